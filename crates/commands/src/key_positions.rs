@@ -235,7 +235,7 @@ fn push_range<V: Argv + ?Sized>(
     Ok(())
 }
 
-/// Resolves the key flags of SET and BITFIELD, which depend on their options.
+/// Resolves the key flags of SET, DELEX and BITFIELD, which depend on their options.
 fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> KeyFlags {
     if !flags.has(KeyFlags::VARIABLE_FLAGS) {
         return flags;
@@ -250,6 +250,8 @@ fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> K
                 flags!(KeyFlags: OW, UPDATE)
             }
         }
+        "delex" if argv.argc() == 2 => flags!(KeyFlags: RM, DELETE),
+        "delex" => flags!(KeyFlags: RW, DELETE),
         "bitfield" => {
             if bitfield_only_reads(argv) {
                 flags!(KeyFlags: RO, ACCESS)

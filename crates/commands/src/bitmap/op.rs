@@ -28,7 +28,19 @@ pub(crate) const BITOP: Command = Command {
         summary: "Stores strings combined bit by bit.",
         complexity: "O(N), N: length of the longest string",
         args: &[
-            Arg::string("operation"),
+            Arg::one_of(
+                "operation",
+                &[
+                    Arg::word("and", "AND"),
+                    Arg::word("or", "OR"),
+                    Arg::word("xor", "XOR"),
+                    Arg::word("not", "NOT"),
+                    Arg::word("diff", "DIFF"),
+                    Arg::word("diff1", "DIFF1"),
+                    Arg::word("andor", "ANDOR"),
+                    Arg::word("one", "ONE"),
+                ],
+            ),
             Arg::key("destkey", 0),
             Arg::key("key", 1).multi(),
         ],

@@ -40,7 +40,11 @@ pub(crate) const RANDOMKEY: Command = Command {
         since: "1.0.0",
         summary: "Returns the name of a random key.",
         complexity: "O(1)",
-        tips: &["request_policy:all_shards", "nondeterministic_output"],
+        tips: &[
+            "request_policy:all_shards",
+            "response_policy:special",
+            "nondeterministic_output",
+        ],
         ..Spec::DEFAULT
     },
     run: randomkey,

@@ -21,7 +21,7 @@ pub(crate) const HEXPIRE: Command = Command {
     spec: &Spec {
         name: "hexpire",
         arity: -6,
-        flags: flags!(Flags: WRITE, DENYOOM, FAST),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
@@ -39,7 +39,7 @@ pub(crate) const HPEXPIRE: Command = Command {
     spec: &Spec {
         name: "hpexpire",
         arity: -6,
-        flags: flags!(Flags: WRITE, DENYOOM, FAST),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
@@ -62,7 +62,7 @@ pub(crate) const HEXPIREAT: Command = Command {
     spec: &Spec {
         name: "hexpireat",
         arity: -6,
-        flags: flags!(Flags: WRITE, DENYOOM, FAST),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
@@ -85,7 +85,7 @@ pub(crate) const HPEXPIREAT: Command = Command {
     spec: &Spec {
         name: "hpexpireat",
         arity: -6,
-        flags: flags!(Flags: WRITE, DENYOOM, FAST),
+        flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: HASH),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,

@@ -41,7 +41,7 @@ pub(crate) const SINTERSTORE: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM),
         acl: flags!(Acl: SET),
         keys: &[
-            KeySpec::one(1, flags!(KeyFlags: RW, UPDATE)),
+            KeySpec::one(1, flags!(KeyFlags: OW, UPDATE)),
             KeySpec::range(2, -1, 1, flags!(KeyFlags: RO, ACCESS)),
         ],
         group: CommandGroup::Set,

@@ -40,7 +40,7 @@ pub(crate) const XIDMPRECORD: Command = Command {
     spec: &Spec {
         name: "xidmprecord",
         arity: 5,
-        flags: flags!(Flags: WRITE, FAST),
+        flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Stream,

@@ -48,7 +48,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|capa",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, ALLOW_BUSY),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.0.0",
@@ -240,6 +240,7 @@ const CLIENT_SETNAME: ServerCommand = ServerCommand {
         since: "2.6.9",
         summary: "Names this connection.",
         complexity: "O(1)",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::string("connection-name")],
         ..Spec::DEFAULT
     },
@@ -317,7 +318,7 @@ fn capa(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn import_source(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if args.is(2, "ON") && !call.server.engine.config.flag(Param::ImportMode) {
+    if !args.is(2, "OFF") && !call.server.engine.config.flag(Param::ImportMode) {
         return Err(ServerError::new("ERR Server is not in import mode"));
     }
     switch(call, args, flag::IMPORT_SOURCE)

@@ -8,11 +8,56 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::{ArgCursor, Args};
 use holdfast_commands::error::CmdError;
+use holdfast_commands::spec::Arg;
 use holdfast_engine::client::{Client, ClientClass, capability, flag, flags_text};
 use holdfast_resp::parse_i64;
 
 use super::ServerError;
 use crate::server::Server;
+
+/// The filters as COMMAND DOCS shows them.
+pub(super) const FILTER_ARGS: &[Arg] = &[
+    Arg::one_of("client-type", CLIENT_TYPES).token("TYPE").opt(),
+    Arg::one_of("not-client-type", CLIENT_TYPES)
+        .token("NOT-TYPE")
+        .opt(),
+    Arg::integer("client-id").multi().token("ID").opt(),
+    Arg::integer("not-client-id").multi().token("NOT-ID").opt(),
+    Arg::integer("db").token("DB").opt(),
+    Arg::integer("not-db").token("NOT-DB").opt(),
+    Arg::string("user").token("USER").opt(),
+    Arg::string("not-user").token("NOT-USER").opt(),
+    Arg::string("addr").token("ADDR").opt(),
+    Arg::string("not-addr").token("NOT-ADDR").opt(),
+    Arg::string("laddr").token("LADDR").opt(),
+    Arg::string("not-laddr").token("NOT-LADDR").opt(),
+    Arg::string("name").token("NAME").opt(),
+    Arg::string("not-name").token("NOT-NAME").opt(),
+    Arg::string("lib-name").token("LIB-NAME").opt(),
+    Arg::string("not-lib-name").token("NOT-LIB-NAME").opt(),
+    Arg::string("lib-ver").token("LIB-VER").opt(),
+    Arg::string("not-lib-ver").token("NOT-LIB-VER").opt(),
+    Arg::string("flags").token("FLAGS").opt(),
+    Arg::string("not-flags").token("NOT-FLAGS").opt(),
+    Arg::string("capa").token("CAPA").opt(),
+    Arg::string("not-capa").token("NOT-CAPA").opt(),
+    Arg::string("ip").token("IP").opt(),
+    Arg::string("not-ip").token("NOT-IP").opt(),
+    Arg::integer("maxage").token("MAXAGE").opt(),
+    Arg::integer("idle").token("IDLE").opt(),
+    Arg::one_of("skipme", &[Arg::word("yes", "YES"), Arg::word("no", "NO")])
+        .token("SKIPME")
+        .opt(),
+];
+
+const CLIENT_TYPES: &[Arg] = &[
+    Arg::word("normal", "NORMAL"),
+    Arg::word("master", "MASTER"),
+    Arg::word("primary", "PRIMARY"),
+    Arg::word("slave", "SLAVE"),
+    Arg::word("replica", "REPLICA"),
+    Arg::word("pubsub", "PUBSUB"),
+];
 
 /// The client attribute that a filter checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 
-use super::client_filter::{ClientFilter, Style};
+use super::client_filter::{ClientFilter, FILTER_ARGS, Style};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
@@ -29,31 +29,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
             "filter",
             &[
                 Arg::string("ip:port"),
-                Arg::one_of(
-                    "new-format",
-                    &[
-                        Arg::integer("client-id").token("ID").opt().since("2.8.12"),
-                        Arg::one_of(
-                            "normal_master_slave_pubsub",
-                            &[
-                                Arg::word("normal", "NORMAL"),
-                                Arg::word("master", "MASTER").since("3.2.0"),
-                                Arg::word("slave", "SLAVE"),
-                                Arg::word("replica", "REPLICA").since("5.0.0"),
-                                Arg::word("pubsub", "PUBSUB"),
-                            ],
-                        )
-                        .token("TYPE")
-                        .opt()
-                        .since("2.8.12"),
-                        Arg::string("username").token("USER").opt(),
-                        Arg::string("ip:port").token("ADDR").opt(),
-                        Arg::string("ip:port").token("LADDR").opt().since("6.2.0"),
-                        Arg::string("yes/no").token("SKIPME").opt(),
-                        Arg::integer("maxage").token("MAXAGE").opt().since("7.4.0"),
-                    ],
-                )
-                .multi(),
+                Arg::one_of("new-format", FILTER_ARGS).multi(),
             ],
         )],
         ..Spec::DEFAULT

@@ -1,15 +1,15 @@
 //! CLIENT LIST and CLIENT INFO: <https://redis.io/commands/client-list>. Prints one line per connection, with the Redis
-//! 7.2 fields plus Valkey's `capa`.
+//! 7.2 fields plus traffic totals and Valkey's `capa`.
 
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::client::{Client, write_client_line};
 use holdfast_engine::session::Flow;
 
-use super::client_filter::{ClientFilter, Style};
+use super::client_filter::{ClientFilter, FILTER_ARGS, Style};
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;
 
@@ -43,37 +43,7 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
         summary: "Lists the open connections.",
         complexity: "O(N), N: connections",
         tips: &["nondeterministic_output"],
-        args: &[
-            Arg::one_of(
-                "normal_master_replica_pubsub",
-                &[
-                    Arg::word("normal", "NORMAL"),
-                    Arg::word("master", "MASTER"),
-                    Arg::word("replica", "REPLICA"),
-                    Arg::word("pubsub", "PUBSUB"),
-                ],
-            )
-            .token("TYPE")
-            .opt()
-            .since("5.0.0"),
-            Arg::block("id", &[Arg::integer("client-id").multi()])
-                .token("ID")
-                .opt()
-                .since("6.2.0"),
-            Arg::string("username").token("USER").opt().since("8.1.0"),
-            Arg::string("ip:port").token("ADDR").opt().since("8.1.0"),
-            Arg::string("local-ip:port").token("LADDR").opt().since("8.1.0"),
-            Arg::string("yes/no").token("SKIPME").opt().since("8.1.0"),
-            Arg::integer("maxage").token("MAXAGE").opt().since("8.1.0"),
-            Arg::string("name").token("NAME").opt().since("9.0.0"),
-            Arg::integer("idle").token("IDLE").opt().since("9.0.0"),
-            Arg::string("flags").token("FLAGS").opt().since("9.0.0"),
-            Arg::string("lib-name").token("LIB-NAME").opt().since("9.0.0"),
-            Arg::string("lib-ver").token("LIB-VER").opt().since("9.0.0"),
-            Arg::integer("db").token("DB").opt().since("9.0.0"),
-            Arg::string("capa").token("CAPA").opt().since("9.0.0"),
-            Arg::string("ip").token("IP").opt().since("9.0.0"),
-        ],
+        args: FILTER_ARGS,
         ..Spec::DEFAULT
     },
     run: Action::Server(list),

@@ -46,7 +46,11 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
         since: "9.1.0",
         summary: "Walks over the names of the keys of all nodes, some per call.",
         complexity: "O(1) per call, O(N) for a whole walk over N keys",
-        tips: &["nondeterministic_output"],
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:special",
+            "response_policy:special",
+        ],
         args: &[
             Arg::string("cursor"),
             Arg::pattern("pattern").token("MATCH").opt(),

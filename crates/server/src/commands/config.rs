@@ -89,6 +89,7 @@ const CONFIG_REWRITE: ServerCommand = ServerCommand {
         since: "2.8.0",
         summary: "Writes the running configuration to the configuration file.",
         complexity: "O(1)",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
     run: Action::Server(rewrite),
@@ -103,6 +104,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
         since: "2.0.0",
         summary: "Sets the counters of INFO back.",
         complexity: "O(1)",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
     run: Action::Server(|call, _| {

@@ -47,6 +47,11 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
         since: "8.6.0",
         summary: "Returns the keys that cost most, as far as they have been looked at.",
         complexity: "O(K), K: keys that were asked for",
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:special",
+            "response_policy:special",
+        ],
         ..Spec::DEFAULT
     },
     run: Action::Server(get),
@@ -89,6 +94,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
         since: "8.6.0",
         summary: "Forgets the keys that were found.",
         complexity: "O(1)",
+        tips: &["request_policy:special"],
         ..Spec::DEFAULT
     },
     run: Action::Server(|call, _| {
@@ -110,6 +116,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
         since: "8.6.0",
         summary: "Begins to look for the keys that cost most.",
         complexity: "O(1); from then on each command costs a little more",
+        tips: &["request_policy:special"],
         args: &[
             Arg::block(
                 "metrics",
@@ -141,6 +148,7 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
         since: "8.6.0",
         summary: "Ends the search for keys that cost much.",
         complexity: "O(1)",
+        tips: &["request_policy:special"],
         ..Spec::DEFAULT
     },
     run: Action::Server(|call, _| {

@@ -168,7 +168,7 @@ const LATENCY_RESET: ServerCommand = ServerCommand {
         since: "2.8.13",
         summary: "Forgets events.",
         complexity: "O(1)",
-        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
         args: &[Arg::string("event").opt().multi()],
         ..Spec::DEFAULT
     },

@@ -34,6 +34,7 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
         since: "6.0.0",
         summary: "Writes the users to the ACL file.",
         complexity: "O(N), N: users",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
     run: Action::Server(save),

@@ -21,6 +21,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         since: "6.0.0",
         summary: "Makes a user, or changes what one may do.",
         complexity: "O(N), N: rules given",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::string("username"), Arg::string("rule").opt().multi()],
         ..Spec::DEFAULT
     },
@@ -51,6 +52,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
         since: "6.0.0",
         summary: "Removes users and closes their connections.",
         complexity: "O(N), N: connections",
+        tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::string("username").multi()],
         ..Spec::DEFAULT
     },

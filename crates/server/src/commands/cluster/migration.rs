@@ -61,7 +61,6 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
         since: "9.0.0",
         summary: "Tells how migrations of slots from and to this node stand.",
         complexity: "O(N), N: migrations",
-        tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
     run: RUN,
@@ -70,7 +69,7 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
 const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|migrateslots",
-        arity: -7,
+        arity: -4,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "9.0.0",

@@ -81,7 +81,7 @@ const CLUSTER_INFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|info",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Returns the state of the cluster as this node sees it.",

@@ -44,7 +44,7 @@ const CLUSTER_COUNT_FAILURE_REPORTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|count-failure-reports",
         arity: 3,
-        flags: flags!(Flags: ADMIN, STALE),
+        flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Counts the reports that a node has failed.",
@@ -94,7 +94,7 @@ const CLUSTER_LINKS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|links",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "7.0.0",
         summary: "Lists the links to the other nodes.",
@@ -128,7 +128,7 @@ const CLUSTER_MYID: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|myid",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Returns the id of this node.",
@@ -142,7 +142,7 @@ const CLUSTER_MYSHARDID: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|myshardid",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "7.2.0",
         summary: "Returns the id of this node's shard.",
@@ -157,7 +157,7 @@ const CLUSTER_NODES: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|nodes",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Lists the nodes in the form of the nodes file.",
@@ -172,7 +172,7 @@ const CLUSTER_REPLICAS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|replicas",
         arity: 3,
-        flags: flags!(Flags: ADMIN, STALE),
+        flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "5.0.0",
         summary: "Lists the replicas of a primary.",
@@ -251,7 +251,7 @@ const CLUSTER_SLAVES: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|slaves",
         arity: 3,
-        flags: flags!(Flags: ADMIN, STALE),
+        flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Lists the replicas of a primary.",

@@ -139,7 +139,7 @@ const CLUSTER_KEYSLOT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|keyslot",
         arity: 3,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Returns the hash slot of a key.",
@@ -180,7 +180,7 @@ const CLUSTER_SHARDS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|shards",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "7.0.0",
         summary: "Lists the shards with their nodes and hash slots.",
@@ -195,7 +195,7 @@ const CLUSTER_SLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|slots",
         arity: 2,
-        flags: flags!(Flags: STALE),
+        flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "3.0.0",
         summary: "Lists the ranges of hash slots with their nodes.",

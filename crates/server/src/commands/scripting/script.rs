@@ -142,7 +142,7 @@ const SHOW: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "script|show",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT),
+        flags: flags!(Flags: NOSCRIPT, STALE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "8.0.0",
@@ -235,7 +235,7 @@ fn show(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     match sha.and_then(|sha| call.server.engine.scripts.cache.get(&sha)) {
         Some(script) => call.w.reply.bulk(&script.source),
         None => {
-            return Err(ServerError::new("NOSCRIPT No matching script. Please use EVAL."));
+            return Err(ServerError::new("NOSCRIPT No matching script."));
         }
     }
     Ok(Flow::Continue)
