@@ -34,6 +34,10 @@ pub(super) const ENTRIES: &[Entry] = &[
             && c.oracle_says("wrong number")
             && (c.subject_says("has no key") || c.subject_says("Invalid number of"))
     }),
+    Replies("ACL DRYRUN names the user", |c| {
+        let denial = c.oracle.text().and_then(|text| text.strip_prefix("This user"));
+        denial.is_some_and(|denial| c.subject_says(denial))
+    }),
     Replies("ACL command rules are shown as entered", |c| {
         c.call.is(&["ACL"])
             && (c.call.has_at(1, "LIST") || c.call.has_at(1, "GETUSER"))
@@ -57,7 +61,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories.
+/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories. Also
+/// ignores the default flag `sanitize-payload`, which Redis 7.0 omits, and the array lengths that it changes.
 fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     let is_rule = |word: &str| {
         let word = word.trim_matches(['"', '(', ')']);
@@ -65,18 +70,29 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     };
     // Keep parentheses and quotes, because the closing parenthesis of a selector may be attached to an ignored rule.
     let rest = |line: String| -> String {
-        let words = line.split(' ').map(|word| {
-            let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));
-            if is_rule(word) {
-                end.collect()
-            } else {
-                // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
-                // docs/compatibility.md.
-                word.replace("%RW~*", "~*")
-            }
-        });
+        let words = line
+            .split(' ')
+            .filter(|word| word.trim_matches('"') != "sanitize-payload")
+            .map(|word| {
+                let end = word.chars().filter(|c| matches!(c, '(' | ')' | '"'));
+                if is_rule(word) {
+                    end.collect()
+                } else {
+                    // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
+                    // docs/compatibility.md.
+                    word.replace("%RW~*", "~*")
+                }
+            });
         words.collect()
     };
-    let text = |reply: &Reply| reply.lines().into_iter().map(rest).collect::<Vec<_>>();
+    let is_value = |line: &String| !line.is_empty() && !line.starts_with(['*', '~']);
+    let text = |reply: &Reply| {
+        reply
+            .lines()
+            .into_iter()
+            .map(rest)
+            .filter(is_value)
+            .collect::<Vec<_>>()
+    };
     !subject.is_error() && !oracle.is_error() && text(subject) == text(oracle)
 }
