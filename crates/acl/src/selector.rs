@@ -250,10 +250,13 @@ impl Selector {
             return Err(RuleError::Syntax);
         }
         let known = self.first_args.entry(id).or_default();
-        if !known.iter().any(|arg| arg.eq_ignore_ascii_case(first_arg)) {
+        let position = known.iter().position(|arg| arg.eq_ignore_ascii_case(first_arg));
+        let index = position.unwrap_or(known.len());
+        if position.is_none() {
             known.push(first_arg.into());
-            self.note(&[catalog.name(id).as_bytes(), b"|", first_arg].concat(), true);
         }
+        let rule = [catalog.name(id).as_bytes(), b"|", &known[index][..]].concat();
+        self.note(&rule, true);
         Ok(())
     }
 

@@ -348,7 +348,7 @@ fn set_repl(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
     let [flags] = args else {
         return Err(RaisedError::at(
             lua,
-            "ERR redis.set_repl() requires two arguments.",
+            "ERR redis.set_repl() requires one argument.",
             false,
         ));
     };
