@@ -337,6 +337,7 @@ fn what_a_command_that_panicked_left_behind_reaches_nobody() {
         messages: b"half".to_vec(),
         cluster_messages: Vec::new(),
         is_void: false,
+        frozen_time: None,
     });
     // Leave the batch unfinished, as a panic would.
     drop(s.client.clone());
