@@ -4,8 +4,8 @@ use std::path::Path;
 
 /// The Redis version that Holdfast reports by default.
 pub const REDIS_VERSION: &str = "7.4.0";
-/// The Valkey version that Holdfast reports to Valkey's tools.
-pub const VALKEY_VERSION: &str = "9.1.0";
+/// The Valkey version that `valkey-server --version` prints.
+const VALKEY_VERSION: &str = "9.1.0";
 
 /// Returns the `--version` line. If `program` is named like Redis or Valkey, the line starts like that server's.
 pub fn version_line(program: &Path) -> String {
