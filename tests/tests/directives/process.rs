@@ -61,7 +61,8 @@ fn log_formats_escape_messages_and_use_local_time() -> Result<()> {
 
 #[test]
 fn a_new_log_level_affects_statements_that_already_ran() -> Result<()> {
-    let (server, mut client) = start(&Options::new().directive("loglevel", "nothing"))?;
+    let (server, mut client) = start(&Options::new())?;
+    text(&mut client, "CONFIG SET loglevel nothing")?;
     for command in [
         "DEBUG LOG first",
         "CONFIG SET loglevel notice",
