@@ -164,17 +164,19 @@ fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> 
     for arg in args {
         match arg {
             Value::String(text) => argv.push(&text.as_bytes()),
-            Value::Integer(i) => argv.push(i.to_string().as_bytes()),
-            Value::Number(x) => {
-                let mut text = Vec::new();
-                // Adding zero turns -0 into 0, which is valid where a command expects an integer.
-                format_double(*x + 0.0, &mut text);
-                argv.push(&text);
-            }
+            Value::Integer(i) => argv.push(&number_text(*i as f64)),
+            Value::Number(x) => argv.push(&number_text(*x)),
             _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
         }
     }
     Ok(())
+}
+
+fn number_text(number: f64) -> Vec<u8> {
+    let mut text = Vec::new();
+    // Adding zero turns -0 into 0, which is valid where a command expects an integer.
+    format_double(number + 0.0, &mut text);
+    text
 }
 
 /// Creates the table `{err = text}`.

@@ -229,8 +229,7 @@ impl<'a> GeoQuery<'a> {
                 rectangle = true;
             } else if asker.is_search()
                 && left >= 1
-                && self.centre.is_none()
-                && self.area.is_none()
+                && (polygon || (self.centre.is_none() && self.area.is_none()))
                 && rest.accept("BYPOLYGON")
             {
                 let shape = words::polygon(&mut rest)?;

@@ -162,16 +162,14 @@ struct FieldExpireOptions {
 impl FieldExpireOptions {
     /// Parses the condition (NX, XX, GT or LT) and the FIELDS clause, in any order.
     fn parse(args: Args<'_>) -> Result<Self, CmdError> {
-        let (mut condition, mut fields) = (FieldExpireCondition::Always, None);
+        let (mut condition, mut fields) = (Some(FieldExpireCondition::Always), None);
         let mut rest = args.cursor(3);
         while let Some(word) = rest.peek() {
             if let Some((_, found)) = FieldExpireCondition::WORDS
                 .into_iter()
                 .find(|(word, _)| rest.accept(word))
             {
-                condition = condition
-                    .and(found)
-                    .ok_or(CmdError::msg("ERR Multiple condition flags specified"))?;
+                condition = condition.and_then(|condition| condition.and(found));
             } else if rest.accept("FIELDS") {
                 if fields.is_some() {
                     return Err(CmdError::msg("ERR FIELDS keyword specified multiple times"));
@@ -196,7 +194,7 @@ impl FieldExpireOptions {
         }
         let (first, count) = fields.ok_or(CmdError::msg("ERR missing FIELDS argument"))?;
         Ok(Self {
-            condition,
+            condition: condition.ok_or(CmdError::msg("ERR Multiple condition flags specified"))?,
             first,
             count,
         })
