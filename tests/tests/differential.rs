@@ -1,20 +1,23 @@
-//! Sends more than 200,000 random commands to Holdfast and `redis-server`, and compares every reply and the final data.
+//! Sends more than 200,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
 //!
 //! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets the number of commands per seed. To replay a single seed, run `cargo run -p
-//! holdfast-tests --bin differential -- --seed N`.
+//! holdfast-tests --bin differential -- --against redis8 --seed N`.
 
 use anyhow::Result;
 use holdfast_tests::differential::oracle::Oracle;
-use holdfast_tests::differential::{Config, run};
+use holdfast_tests::differential::{Config, recording, run};
 
 const COMMANDS: u64 = 60_000;
 
-fn differential(seed: u64) -> Result<()> {
+fn differential(against: Oracle, seed: u64) -> Result<()> {
+    if against != Oracle::Redis7 && !against.role().is_installed() {
+        return Ok(());
+    }
     let commands = match std::env::var("HOLDFAST_DIFFERENTIAL_COMMANDS") {
         Ok(text) => text.parse()?,
         Err(_) => COMMANDS,
     };
-    let report = run(&Config::new(Oracle::Redis7, seed, commands))?;
+    let report = run(&Config::new(against, seed, commands))?;
     println!(
         "seed {seed}: {} commands compared; explained differences:\n{}",
         report.commands, report.explained
@@ -34,23 +37,33 @@ fn differential(seed: u64) -> Result<()> {
 }
 
 #[test]
-fn differential_seed_1() -> Result<()> {
-    differential(1)
+fn matches_redis_7_with_seed_1() -> Result<()> {
+    differential(Oracle::Redis7, 1)
 }
 
 #[test]
-fn differential_seed_2() -> Result<()> {
-    differential(2)
+fn matches_redis_7_with_seed_2() -> Result<()> {
+    differential(Oracle::Redis7, 2)
 }
 
 #[test]
-fn differential_seed_3() -> Result<()> {
-    differential(3)
+fn matches_redis_8() -> Result<()> {
+    differential(Oracle::Redis8, 3)
 }
 
 #[test]
-fn differential_seed_4() -> Result<()> {
-    differential(4)
+fn matches_valkey_9() -> Result<()> {
+    differential(Oracle::Valkey9, 4)
+}
+
+#[test]
+fn matches_the_recording_of_redis_8() -> Result<()> {
+    recording::replay(Oracle::Redis8)
+}
+
+#[test]
+fn matches_the_recording_of_valkey_9() -> Result<()> {
+    recording::replay(Oracle::Valkey9)
 }
 
 /// Checks that the differential test detects a deliberately changed encoding threshold.

@@ -37,6 +37,9 @@ struct Arguments {
     /// Store the oracle's replies to a short stream in tests/recorded, and compare nothing.
     #[arg(long)]
     record: bool,
+    /// Compare with the recorded replies instead of a running oracle.
+    #[arg(long, conflicts_with = "record")]
+    replay: bool,
     /// Print how often each command was compared and how many replies were errors.
     #[arg(long)]
     coverage: bool,
@@ -64,6 +67,11 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     if arguments.record {
         println!("wrote {}", recording::record(&config)?.display());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if arguments.replay {
+        recording::replay(config.against)?;
+        println!("all replies match the recording");
         return Ok(ExitCode::SUCCESS);
     }
     let report = run(&config)?;

@@ -51,6 +51,11 @@ pub(super) const ENTRIES: &[Entry] = &[
         "only Redis 8 omits the empty argument list of an unknown command",
         |c| c.call.0.len() == 1 && c.subject_says("unknown command") && c.oracle_says("unknown command"),
     ),
+    Events(
+        "SORT looks up the weights of a set's members in an undefined order",
+        &["keymiss"],
+        |call| call.is(&["SORT", "SORT_RO"]) && (call.has("BY") || call.has("GET")),
+    ),
 ];
 
 fn differ_in_ties(c: &Case<'_>) -> bool {

@@ -168,6 +168,26 @@ fn same_numbers(left: &Reply, right: &Reply, same: fn(f64, f64) -> bool) -> bool
         }
 }
 
+/// Returns the lines of an ACL reply without `words`. The lengths of collections are omitted too.
+fn lines_without(reply: &Reply, words: &[&str]) -> Vec<String> {
+    if let Some(elements) = reply.elements() {
+        return elements
+            .iter()
+            .flat_map(|element| lines_without(element, words))
+            .collect();
+    }
+    if reply.text().is_some_and(|text| words.contains(&text)) {
+        return Vec::new();
+    }
+    let line = reply.lines().concat();
+    vec![
+        line.split(' ')
+            .filter(|word| !words.contains(word))
+            .collect::<Vec<_>>()
+            .join(" "),
+    ]
+}
+
 /// Returns the text of an error or a string.
 fn message(reply: &Reply) -> Option<String> {
     let bytes = if let Reply::Error(bytes) = reply {

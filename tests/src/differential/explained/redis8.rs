@@ -44,4 +44,18 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && c.subject_says("Invalid arguments specified")
         },
     ),
+    Replies(
+        "Redis counts the key and the TTL toward the size limit of `embstr`",
+        |c| c.has_encodings("embstr", "raw"),
+    ),
+    Skip(
+        "SET with GET reports a malformed digest instead of the old value",
+        |call| {
+            call.is(&["SET"])
+                && call.has("GET")
+                && (3..call.0.len()).any(|at| {
+                    (call.has_at(at - 1, "IFDEQ") || call.has_at(at - 1, "IFDNE")) && call.0[at].len() != 16
+                })
+        },
+    ),
 ];

@@ -1,7 +1,7 @@
 //! Intentional differences from Valkey 9.1. Where Valkey and Redis 8.8 disagree, Holdfast follows Redis.
 
 use super::Entry::{self, Events, Replies, Skip};
-use super::{Call, Case, HEXPIRES, message};
+use super::{Call, Case, HEXPIRES, lines_without, message};
 
 const FIELD_OPTIONS: &[&str] = &[
     "EX", "PX", "EXAT", "PXAT", "KEEPTTL", "PERSIST", "FNX", "FXX", "NX", "XX", "GT", "LT",
@@ -73,6 +73,24 @@ pub(super) const ENTRIES: &[Entry] = &[
         "Valkey's MSETEX publishes `expire` after `set`",
         &["expire"],
         |call| call.is(&["MSETEX"]),
+    ),
+    Replies("Valkey has its own rules for which strings are `embstr`", |c| {
+        c.has_encodings("int", "embstr")
+            || c.has_encodings("raw", "embstr")
+            || c.has_encodings("embstr", "raw")
+    }),
+    Replies("Valkey checks the conditions of HSETEX before the time", |c| {
+        c.call.is(&["HSETEX"])
+            && c.oracle.integer() == Some(0)
+            && (c.subject_says("invalid expire time") || c.subject_says("not an integer"))
+    }),
+    Replies(
+        "Valkey shows the databases of users who may access all of them",
+        |c| {
+            c.call.is(&["ACL"])
+                && lines_without(c.subject, &["databases", "alldbs"])
+                    == lines_without(c.oracle, &["databases", "alldbs"])
+        },
     ),
 ];
 
