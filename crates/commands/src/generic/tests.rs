@@ -415,7 +415,7 @@ fn cursors_and_options_of_scan() {
         ),
         ("SCAN 18446744073709551616", bad),
         ("SCAN x", bad),
-        ("SCAN \" 0\"", bad),
+        ("SCAN \"0 \"", bad),
         ("SCAN 0x", bad),
         ("SCAN +", bad),
         ("SCAN 0 COUNT 0", SYNTAX),

@@ -308,10 +308,7 @@ fn errors_in_order() {
             "HSETEX h FNX FXX FIELDS 1 f v",
             "-ERR Only one of FXX or FNX arguments can be specified",
         ),
-        (
-            "HSETEX h FIELDS 9223372036854775807 f v",
-            "-ERR wrong number of arguments",
-        ),
+        ("HSETEX h FIELDS 2147483647 f v", "-ERR wrong number of arguments"),
         (
             "HSETEX h PX 9223372036854775807 FIELDS 1 f v",
             "-ERR invalid expire time in 'hsetex' command",

@@ -36,7 +36,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     Replies("ACL DRYRUN names the user", |c| {
         let denial = c.oracle.text().and_then(|text| text.strip_prefix("This user"));
-        denial.is_some_and(|denial| c.subject_says(denial))
+        // Redis 7.0 truncates the key at a zero byte, so the text after the key is not compared.
+        denial.is_some_and(|denial| c.subject_says(denial.trim_end_matches("' key")))
     }),
     Replies("ACL command rules are shown as entered", |c| {
         c.call.is(&["ACL"])

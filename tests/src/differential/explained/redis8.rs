@@ -49,7 +49,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         |c| c.has_encodings("embstr", "raw"),
     ),
     Skip(
-        "SET with GET reports a malformed digest instead of the old value",
+        "Redis sends two replies to SET with GET and a malformed digest",
         |call| {
             call.is(&["SET"])
                 && call.has("GET")
