@@ -53,5 +53,6 @@ pub mod server;
 pub mod slots;
 pub mod torture;
 pub mod transcript;
+pub mod vectors;
 pub mod wait;
 pub mod words;

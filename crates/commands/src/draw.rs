@@ -1,5 +1,5 @@
-//! Helpers shared by SRANDMEMBER and HRANDFIELD. They parse the count argument, and limit the reply size when elements
-//! may repeat.
+//! Helpers shared by the commands that return random elements. They parse the count argument, and limit the reply size
+//! when elements may repeat.
 //!
 //! Must not know: the type of the sampled collection.
 
@@ -49,7 +49,7 @@ impl Draw {
 }
 
 /// Returns a separate random generator, which can be used while the data is borrowed.
-pub(crate) fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
+pub fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
     SmallRng::from_rng(ctx.data.rng)
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
 ///
 /// # Errors
 /// Returns an error if the reply would exceed `max` bytes.
-pub(crate) fn repeat(
+pub fn repeat(
     reply: &mut Reply,
     (count, strings, max): (usize, usize, usize),
     mut draw: impl FnMut(&mut Reply),

@@ -190,7 +190,12 @@ pub fn write_docs(reply: &mut Reply, spec: &Spec, subcommands: &[&Spec]) {
     };
     pair(reply, "summary", spec.summary);
     pair(reply, "since", spec.since);
-    pair(reply, "group", spec.group.name());
+    if let Some(module) = spec.module() {
+        pair(reply, "group", "module");
+        pair(reply, "module", module);
+    } else {
+        pair(reply, "group", spec.group.name());
+    }
     if !spec.complexity.is_empty() {
         pair(reply, "complexity", spec.complexity);
     }

@@ -13,7 +13,7 @@ mod bitmap;
 pub mod cost;
 pub mod ctx;
 pub mod docs_page;
-mod draw;
+pub mod draw;
 pub mod error;
 mod generic;
 mod geo;

@@ -248,10 +248,11 @@ pub enum CommandGroup {
     Stream,
     String,
     Transactions,
+    VectorSet,
 }
 
 impl CommandGroup {
-    /// Returns the name that COMMAND DOCS uses.
+    /// Returns the name that COMMAND DOCS uses for the group, or for the module if Redis implements the group as one.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Array => "array",
@@ -272,6 +273,7 @@ impl CommandGroup {
             Self::Stream => "stream",
             Self::String => "string",
             Self::Transactions => "transactions",
+            Self::VectorSet => "vectorset",
         }
     }
 }
@@ -551,6 +553,20 @@ impl Spec {
             all = all.or(Acl::SLOW);
         }
         all
+    }
+
+    /// Returns the name of the module that provides this command in Redis, if any.
+    pub fn module(&self) -> Option<&'static str> {
+        self.flags.has(Flags::MODULE).then(|| self.group.name())
+    }
+
+    /// Returns the error for a wrong number of arguments. Redis spells the commands of modules in upper case.
+    pub fn arity_error(&self) -> String {
+        let mut name = self.name.to_owned();
+        if self.module().is_some() {
+            name.make_ascii_uppercase();
+        }
+        format!("ERR wrong number of arguments for '{name}' command")
     }
 
     /// Returns `true` if the arity allows `argc` arguments, including the command name.

@@ -32,6 +32,9 @@ pub enum RdbError {
     /// A module value.
     #[error("data of the module type '{0}', but modules are not supported")]
     Module(String),
+    /// A damaged value of a built-in module type, with a description of the damage.
+    #[error("{0}")]
+    ModuleValue(String),
     /// An empty collection, which is not a valid value for a key. Redis skips such keys when it loads a file.
     #[error("a collection without elements")]
     Empty,

@@ -27,6 +27,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("arrays", &["commands"]),
     ("tools", &["files", "consensus"]),
     ("config", &["resp", "rdb"]),
+    ("hnsw", &[]),
+    ("vectors", &["commands", "hnsw"]),
     ("wire", &["config"]),
     ("process", &["config"]),
     (
@@ -36,7 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("persistence", &["engine", "files"]),
     ("replication", &["persistence"]),
     ("cluster", &["replication"]),
-    ("server", &["arrays", "cluster", "tools"]),
+    ("server", &["arrays", "cluster", "tools", "vectors"]),
     ("tests", &[]),
 ];
 

@@ -112,14 +112,14 @@ impl<'a> Catalogue<'a> {
     }
 
     /// Handles `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`, which lists command and
-    /// subcommand names. The MODULE filter matches nothing, because Holdfast has no modules.
+    /// subcommand names.
     pub fn list<V: Argv + ?Sized>(&self, reply: &mut Reply, argv: &V) {
         match argv.argc() {
             2 => self.write_list(reply, |_| true),
             5 if argv.arg(2).eq_ignore_ascii_case(b"filterby") => {
                 let (filter, value) = (argv.arg(3), argv.arg(4));
                 if filter.eq_ignore_ascii_case(b"module") {
-                    self.write_list(reply, |_| false);
+                    self.write_list(reply, |spec| spec.module().map(str::as_bytes) == Some(value));
                 } else if filter.eq_ignore_ascii_case(b"aclcat") {
                     let category = category(value);
                     self.write_list(reply, |spec| {

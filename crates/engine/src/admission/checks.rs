@@ -31,7 +31,7 @@ pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     if entry.spec.arity_ok(frame.len()) {
         return Ok(());
     }
-    Err(format!("ERR wrong number of arguments for '{}' command", entry.spec.name).into())
+    Err(entry.spec.arity_error().into())
 }
 
 /// Checks that the command has a valid number of arguments and may be called from a script.

@@ -268,7 +268,7 @@ impl Session {
                 flow
             }
             Run::Container => {
-                let text = format!("ERR wrong number of arguments for '{}' command", entry.spec.name);
+                let text = entry.spec.arity_error();
                 self.reject(w, &text)
             }
         }

@@ -202,7 +202,7 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     reply.bulk(b"role");
     reply.bulk(if is_replica { b"replica" } else { b"master" });
     reply.bulk(b"modules");
-    reply.array(0);
+    super::module::write_list(reply);
     if !zone.is_empty() {
         reply.bulk(b"availability_zone");
         reply.bulk(&zone);

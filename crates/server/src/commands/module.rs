@@ -1,12 +1,14 @@
-//! MODULE, for a server without module support: the list is empty and loading always fails.
+//! MODULE. It lists the built-in features that Redis implements as modules. Loading a module always fails.
 
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
+use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
+use crate::extensions::MODULES;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -47,10 +49,7 @@ const MODULE_HELP: ServerCommand = ServerCommand {
             call,
             "MODULE",
             &[
-                (
-                    "LIST",
-                    "The loaded modules: none, since this server has no modules.",
-                ),
+                ("LIST", "List the built-in modules."),
                 ("LOAD <path> [<arg> ...]", "Always an error."),
                 (
                     "LOADEX <path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]",
@@ -75,7 +74,7 @@ const MODULE_LIST: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     run: Action::Server(|call, _| {
-        call.w.reply.array(0);
+        write_list(&mut call.w.reply);
         Ok(Flow::Continue)
     }),
 };
@@ -132,12 +131,31 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("name")],
         ..Spec::DEFAULT
     },
-    run: Action::Server(|_, _| {
-        Err(ServerError::new(
-            "ERR Error unloading module: no such module with that name",
-        ))
+    run: Action::Server(|_, args| {
+        let is_built_in = MODULES.iter().any(|(name, _)| args.is(2, name));
+        Err(ServerError::new(if is_built_in {
+            "ERR Error unloading module: the module can't be unloaded"
+        } else {
+            "ERR Error unloading module: no such module with that name"
+        }))
     }),
 };
+
+/// Writes the list of modules for MODULE LIST and HELLO.
+pub(super) fn write_list(reply: &mut Reply) {
+    reply.array(MODULES.len());
+    for &(name, version) in MODULES {
+        reply.map(4);
+        reply.bulk(b"name");
+        reply.bulk(name.as_bytes());
+        reply.bulk(b"ver");
+        reply.int(version);
+        reply.bulk(b"path");
+        reply.bulk(b"");
+        reply.bulk(b"args");
+        reply.array(0);
+    }
+}
 
 fn load(_: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let path = String::from_utf8_lossy(args.get(2)).into_owned();

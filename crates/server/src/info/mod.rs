@@ -10,6 +10,7 @@ mod commands;
 mod cpu;
 mod keyspace;
 mod memory;
+mod modules;
 mod persistence;
 mod replica;
 mod replication;
@@ -52,7 +53,7 @@ const SECTIONS: &[InfoSection] = &[
     section("Stats", true, stats::lines),
     section("Replication", true, replication::lines),
     section("CPU", true, cpu::lines),
-    section("Modules", true, |_, _| {}),
+    section("Modules", true, modules::lines),
     section("Commandstats", false, commands::commandstats),
     section("Errorstats", true, commands::errorstats),
     section("Latencystats", false, commands::latencystats),

@@ -104,6 +104,11 @@ impl<T: Collection> Edit<'_, T> {
         self.record(Some(second), changes.max(1));
     }
 
+    /// Records one modification that has no keyspace event. If it empties the collection, `del` is not emitted either.
+    pub fn finish_without_event(mut self) {
+        self.record(None, 1);
+    }
+
     /// Records a change that affects only the value's metadata, such as a stream's consumer groups. Adds `changes` to
     /// the dirty counter.
     ///
@@ -180,7 +185,7 @@ impl<T: Collection> Edit<'_, T> {
         }
         if self.is_empty() {
             self.remove();
-            if !self.unannounced {
+            if !self.unannounced && event.is_some() {
                 self.effects.event(self.db, Event::DEL, self.key);
             }
         }

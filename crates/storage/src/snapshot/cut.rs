@@ -39,9 +39,8 @@ impl Image {
             }
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
-            Value::Set(_) | Value::Hash(_) | Value::Zset(_) | Value::Extension(_) => {
-                self.value.as_ref().memory_usage(1)
-            }
+            Value::Extension(value) => value.duplicate_bytes(),
+            Value::Set(_) | Value::Hash(_) | Value::Zset(_) => self.value.as_ref().memory_usage(1),
         };
         size_of::<Self>() + self.key.len() + ALLOC_OVERHEAD_BYTES + value
     }

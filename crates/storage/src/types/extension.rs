@@ -19,6 +19,10 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     /// Returns a copy for COPY or a snapshot. The shard is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
+    /// Estimates the bytes that a copy does not share with the original. They count toward `snapshot-buffer-limit`.
+    fn duplicate_bytes(&self) -> usize {
+        self.memory_usage(1)
+    }
     /// Estimates the memory usage in bytes from `samples` elements (0 means all).
     fn memory_usage(&self, samples: usize) -> usize;
     /// Estimates the number of allocations in the value. Must run in constant time.

@@ -1,0 +1,155 @@
+//! The layered graph and its invariants.
+//!
+//! - Node IDs are dense: they run from 0 to the number of nodes minus 1.
+//! - Every link exists in both directions, so a removal finds all references to a node.
+//! - No insertion or removal disconnects a layer, so a search can reach every node.
+//! - The links are the only state. A graph that is rebuilt from them behaves exactly like the original.
+
+mod insert;
+mod load;
+mod prune;
+mod remove;
+mod search;
+#[cfg(test)]
+mod tests;
+
+pub use load::GraphError;
+pub use search::{GraphFilter, Neighbor};
+
+use std::cmp::Reverse;
+
+use crate::rows::SharedRows;
+
+/// The highest layer that a node can be in.
+pub const MAX_LEVEL: usize = 16;
+
+/// The largest effective value of `m`. The cost of an insertion grows at least with its square.
+const MAX_M: usize = 128;
+
+/// Chunks of nodes are small, because one insertion changes dozens of them.
+const CHUNK_BYTES: usize = 4 << 10;
+
+/// Returns the distance between two nodes. It must be symmetric and never NaN.
+pub type PairDistance<'a> = &'a dyn Fn(u32, u32) -> f32;
+
+/// Returns the distance between a query and a node. It must never be NaN.
+pub type QueryDistance<'a> = &'a dyn Fn(u32) -> f32;
+
+/// An HNSW graph. Methods panic if they are given a node or a layer that does not exist.
+#[derive(Clone, Debug)]
+pub struct Graph {
+    nodes: SharedRows<NodeLinks>,
+    m: usize,
+    /// The node at which searches start: the one with the lowest ID in the top layer.
+    entry: Option<u32>,
+}
+
+/// The IDs of a node's neighbors in each of its layers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLinks {
+    /// The neighbors in layer 0.
+    pub base: Box<[u32]>,
+    /// The neighbors in layers 1 and above. Most nodes have no such layers.
+    pub upper: Box<[Box<[u32]>]>,
+}
+
+impl Graph {
+    /// Creates a graph that aims for at most `2 * m` links per node in layer 0, and `m` in other layers. `m` is clamped
+    /// to the range from 4 to 128.
+    pub fn new(m: usize) -> Self {
+        Self {
+            nodes: SharedRows::new(1, CHUNK_BYTES),
+            m: m.clamp(4, MAX_M),
+            entry: None,
+        }
+    }
+
+    /// Returns the highest layer that contains a node.
+    pub fn max_level(&self) -> usize {
+        self.entry.map_or(0, |entry| self.level(entry))
+    }
+
+    /// Returns the highest layer that contains node `id`.
+    pub fn level(&self, id: u32) -> usize {
+        self.nodes[id].upper.len()
+    }
+
+    /// Returns a node's neighbors in one layer.
+    pub fn links(&self, id: u32, layer: usize) -> &[u32] {
+        let node = &self.nodes[id];
+        if layer == 0 {
+            &node.base
+        } else {
+            &node.upper[layer - 1]
+        }
+    }
+
+    /// Returns the number of links above which a node in `layer` is pruned.
+    pub fn capacity(&self, layer: usize) -> usize {
+        if layer == 0 { 2 * self.m } else { self.m }
+    }
+
+    /// Returns the memory usage of one node in bytes.
+    pub fn node_bytes(&self, id: u32) -> usize {
+        let links: usize = (0..=self.level(id))
+            .map(|layer| size_of_val(self.links(id, layer)))
+            .sum();
+        size_of::<NodeLinks>() + size_of_val(&*self.nodes[id].upper) + links
+    }
+
+    fn has_room(&self, id: u32, layer: usize) -> bool {
+        self.links(id, layer).len() < self.capacity(layer)
+    }
+
+    fn links_mut(&mut self, id: u32, layer: usize) -> &mut Box<[u32]> {
+        let node = &mut self.nodes[id];
+        if layer == 0 {
+            &mut node.base
+        } else {
+            &mut node.upper[layer - 1]
+        }
+    }
+
+    fn is_linked(&self, a: u32, b: u32, layer: usize) -> bool {
+        self.links(a, layer).contains(&b)
+    }
+
+    fn link(&mut self, a: u32, b: u32, layer: usize) {
+        for (from, to) in [(a, b), (b, a)] {
+            let links = self.links_mut(from, layer);
+            *links = [&links[..], &[to]].concat().into();
+        }
+    }
+
+    fn unlink(&mut self, a: u32, b: u32, layer: usize) {
+        for (from, to) in [(a, b), (b, a)] {
+            let links = self.links_mut(from, layer);
+            let at = links
+                .iter()
+                .position(|&id| id == to)
+                .expect("links exist in both directions");
+            *links = [&links[..at], &links[at + 1..]].concat().into();
+        }
+    }
+
+    /// Returns a node's neighbors, nearest first.
+    fn sorted_links(&self, node: u32, layer: usize, distance: PairDistance<'_>) -> Vec<Neighbor> {
+        let links = self.links(node, layer).iter();
+        let mut sorted: Vec<_> = links
+            .map(|&id| Neighbor {
+                id,
+                distance: distance(node, id),
+            })
+            .collect();
+        sorted.sort_unstable();
+        sorted
+    }
+
+    /// Chooses the entry point among the current one and `candidates`.
+    fn update_entry(&mut self, candidates: impl IntoIterator<Item = u32>) {
+        self.entry = candidates
+            .into_iter()
+            .chain(self.entry)
+            .max_by_key(|&id| (self.level(id), Reverse(id)));
+    }
+}

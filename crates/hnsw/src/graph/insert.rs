@@ -1,0 +1,61 @@
+//! Adds a node and chooses its neighbors.
+
+use super::{Graph, GraphFilter, MAX_LEVEL, Neighbor, NodeLinks, PairDistance};
+
+/// Each layer has 1/8 of the nodes of the layer below, which takes 3 random bits.
+const BITS_PER_LEVEL: u32 = 3;
+
+impl Graph {
+    /// Adds a node whose ID is the current number of nodes. `distance` must already know that ID.
+    ///
+    /// `hash` determines the node's level and must be uniformly distributed. `ef` is the number of candidates from
+    /// which the neighbors are chosen.
+    pub fn push(&mut self, hash: u64, ef: usize, distance: PairDistance<'_>) {
+        let id = self.nodes.len();
+        let level = ((hash.trailing_zeros() / BITS_PER_LEVEL) as usize).min(MAX_LEVEL);
+        self.nodes.push([NodeLinks {
+            base: Box::default(),
+            upper: vec![Box::default(); level].into(),
+        }]);
+        let from_new = &|other| distance(id, other);
+        let mut candidates = self.descend(from_new, level);
+        for layer in (0..=level.min(self.max_level())).rev() {
+            candidates = self.search_layer(from_new, &candidates, layer, ef.max(self.m), GraphFilter::NONE);
+            let neighbors = self.select_neighbors(&candidates, layer, distance);
+            neighbors
+                .iter()
+                .for_each(|&neighbor| self.link(id, neighbor, layer));
+            neighbors
+                .iter()
+                .for_each(|&neighbor| self.prune(neighbor, layer, distance));
+        }
+        self.update_entry([id]);
+    }
+
+    /// Selects neighbors in different directions from sorted `candidates`. A candidate is skipped if it is nearer to a
+    /// selected neighbor than to the new node. Skipped candidates are used if too few others remain.
+    fn select_neighbors(
+        &self,
+        candidates: &[Neighbor],
+        layer: usize,
+        distance: PairDistance<'_>,
+    ) -> Vec<u32> {
+        let (mut selected, mut skipped) = (Vec::new(), Vec::new());
+        for candidate in candidates {
+            if selected.len() == self.m {
+                break;
+            }
+            if selected
+                .iter()
+                .any(|&other| distance(other, candidate.id) < candidate.distance)
+            {
+                skipped.push(candidate.id);
+            } else {
+                selected.push(candidate.id);
+            }
+        }
+        let missing = self.min_links(layer).saturating_sub(selected.len());
+        selected.extend(skipped.into_iter().take(missing));
+        selected
+    }
+}

@@ -1,0 +1,73 @@
+//! Limits the number of links of a node without disconnecting the graph.
+
+use super::{Graph, Neighbor, PairDistance};
+
+/// Maximum number of a node's links that each step examines. It bounds the work in dense graphs.
+const SCAN_LIMIT: usize = 32;
+
+impl Graph {
+    /// Returns the smallest number of links that the graph tries to give each node.
+    pub(super) fn min_links(&self, layer: usize) -> usize {
+        (self.capacity(layer) / 4).max(2)
+    }
+
+    /// Removes one link of `node` if it has too many. The node keeps the extra link if none can be removed safely.
+    pub(super) fn prune(&mut self, node: u32, layer: usize, distance: PairDistance<'_>) {
+        if self.links(node, layer).len() <= self.capacity(layer) {
+            return;
+        }
+        let neighbors = self.sorted_links(node, layer, distance);
+        if let Some(redundant) = self.redundant_link(&neighbors, layer, distance) {
+            self.unlink(node, redundant, layer);
+        } else if let Some((moved, target)) = self.movable_link(&neighbors, layer, distance) {
+            self.unlink(node, moved, layer);
+            if !self.is_linked(target, moved, layer) {
+                self.link(target, moved, layer);
+            }
+        }
+    }
+
+    /// Finds the farthest neighbor whose link is the longest side of a triangle. A search reaches that neighbor through
+    /// the two shorter sides.
+    fn redundant_link(
+        &self,
+        neighbors: &[Neighbor],
+        layer: usize,
+        distance: PairDistance<'_>,
+    ) -> Option<u32> {
+        neighbors
+            .iter()
+            .enumerate()
+            .rev()
+            .take(SCAN_LIMIT)
+            .find_map(|(rank, far)| {
+                let links = self.links(far.id, layer);
+                let mut nearer = neighbors[..rank].iter().take(SCAN_LIMIT);
+                let is_redundant = links.len() > self.min_links(layer)
+                    && nearer
+                        .any(|near| links.contains(&near.id) && distance(near.id, far.id) <= far.distance);
+                is_redundant.then_some(far.id)
+            })
+    }
+
+    /// Finds a distant neighbor, and the nearest other neighbor that can take over the link to it.
+    fn movable_link(
+        &self,
+        neighbors: &[Neighbor],
+        layer: usize,
+        distance: PairDistance<'_>,
+    ) -> Option<(u32, u32)> {
+        neighbors.iter().rev().take(SCAN_LIMIT).find_map(|far| {
+            let target = neighbors
+                .iter()
+                .map(|other| other.id)
+                .filter(|&id| id != far.id && (self.has_room(id, layer) || self.is_linked(far.id, id, layer)))
+                .map(|id| Neighbor {
+                    id,
+                    distance: distance(far.id, id),
+                })
+                .min()?;
+            Some((far.id, target.id))
+        })
+    }
+}

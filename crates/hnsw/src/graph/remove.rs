@@ -1,0 +1,96 @@
+//! Removes a node and links its former neighbors to each other.
+
+use super::{Graph, PairDistance};
+
+/// Maximum number of partners considered for each former neighbor. It bounds the work in dense graphs.
+const PARTNER_LIMIT: usize = 32;
+
+impl Graph {
+    /// Removes a node and gives its ID to the last node. `distance` is called with the IDs from before the removal.
+    pub fn swap_remove(&mut self, id: u32, distance: PairDistance<'_>) {
+        for layer in 0..=self.level(id) {
+            let neighbors: Vec<_> = self
+                .sorted_links(id, layer, distance)
+                .iter()
+                .map(|link| link.id)
+                .collect();
+            neighbors
+                .iter()
+                .for_each(|&neighbor| self.unlink(id, neighbor, layer));
+            self.reconnect(&neighbors, layer, distance);
+        }
+        let last = self.nodes.len() - 1;
+        self.redirect_links(last, id);
+        self.nodes.swap_remove(id);
+        if self.entry == Some(id) {
+            self.entry = None;
+            self.update_entry(0..last);
+        } else if id != last {
+            self.entry.take_if(|entry| *entry == last);
+            self.update_entry([id]);
+        }
+    }
+
+    /// Links pairs of `nodes`, nearest first, until the nodes are connected (Kruskal's algorithm). It also replaces the
+    /// link that each node has lost, because repeated removals would otherwise thin the graph out to a tree.
+    fn reconnect(&mut self, nodes: &[u32], layer: usize, distance: PairDistance<'_>) {
+        let mut components = DisjointSets((0..nodes.len()).collect());
+        let mut pairs = Vec::new();
+        for a in 0..nodes.len() {
+            for b in (a + 1..nodes.len()).take(PARTNER_LIMIT) {
+                if self.is_linked(nodes[a], nodes[b], layer) {
+                    components.join(a, b);
+                } else {
+                    pairs.push((distance(nodes[a], nodes[b]), a, b));
+                }
+            }
+        }
+        pairs.sort_by(|x, y| x.0.total_cmp(&y.0));
+        let mut is_replaced = vec![false; nodes.len()];
+        let mut grown = Vec::new();
+        for (_, a, b) in pairs {
+            let is_sparse =
+                |n: usize| !is_replaced[n] && self.links(nodes[n], layer).len() < self.min_links(layer);
+            if components.join(a, b) || !(is_replaced[a] || is_replaced[b]) || is_sparse(a) || is_sparse(b) {
+                self.link(nodes[a], nodes[b], layer);
+                (is_replaced[a], is_replaced[b]) = (true, true);
+                grown.extend([nodes[a], nodes[b]]);
+            }
+        }
+        // A loaded graph can be much denser than its `m` suggests, so the number of steps needs a limit.
+        for &node in grown.iter().take(4 * self.capacity(layer)) {
+            self.prune(node, layer, distance);
+        }
+    }
+
+    /// Changes every link to `from` into a link to `to`.
+    fn redirect_links(&mut self, from: u32, to: u32) {
+        for layer in 0..=self.level(from) {
+            let neighbors = self.links(from, layer).to_vec();
+            for neighbor in neighbors {
+                let links = self.links_mut(neighbor, layer).iter_mut();
+                links.filter(|id| **id == from).for_each(|id| *id = to);
+            }
+        }
+    }
+}
+
+/// A union-find structure. Each item holds the index of its parent.
+struct DisjointSets(Vec<usize>);
+
+impl DisjointSets {
+    /// Merges the sets of two items. Returns `false` if they were already in the same set.
+    fn join(&mut self, a: usize, b: usize) -> bool {
+        let (a, b) = (self.root(a), self.root(b));
+        self.0[b] = a;
+        a != b
+    }
+
+    fn root(&mut self, mut item: usize) -> usize {
+        while self.0[item] != item {
+            self.0[item] = self.0[self.0[item]];
+            item = self.0[item];
+        }
+        item
+    }
+}

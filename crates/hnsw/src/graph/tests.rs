@@ -1,0 +1,190 @@
+//! Tests the graph with the Euclidean metric.
+
+use proptest::prelude::{ProptestConfig, proptest};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+#[derive(Clone)]
+struct PointCloud {
+    graph: Graph,
+    points: Vec<Vec<f32>>,
+    rng: SmallRng,
+    dimensions: usize,
+}
+
+fn squared_distance(a: &[f32], b: &[f32]) -> f32 {
+    a.iter().zip(b).map(|(a, b)| (a - b) * (a - b)).sum()
+}
+
+impl PointCloud {
+    fn new(m: usize, dimensions: usize, seed: u64) -> Self {
+        Self {
+            graph: Graph::new(m),
+            points: Vec::new(),
+            rng: SmallRng::seed_from_u64(seed),
+            dimensions,
+        }
+    }
+
+    fn random_point(&mut self) -> Vec<f32> {
+        (0..self.dimensions).map(|_| self.rng.random()).collect()
+    }
+
+    fn add(&mut self) {
+        let point = self.random_point();
+        self.points.push(point);
+        let distance = |a: u32, b: u32| squared_distance(&self.points[a as usize], &self.points[b as usize]);
+        self.graph.push(self.rng.random(), 100, &distance);
+    }
+
+    fn remove(&mut self) {
+        let id = self.rng.random_range(0..self.points.len());
+        let distance = |a: u32, b: u32| squared_distance(&self.points[a as usize], &self.points[b as usize]);
+        self.graph.swap_remove(id as u32, &distance);
+        self.points.swap_remove(id);
+    }
+
+    fn nodes(&self) -> Vec<NodeLinks> {
+        (0..self.graph.nodes.len())
+            .map(|id| self.graph.nodes[id].clone())
+            .collect()
+    }
+
+    fn assert_invariants(&self) {
+        let graph = &self.graph;
+        assert_eq!(
+            Graph::from_links(graph.m, self.nodes()).unwrap().entry,
+            graph.entry
+        );
+        let entry = graph.entry.map(|id| Neighbor { id, distance: 0.0 });
+        for layer in 0..=graph.max_level() {
+            let reached =
+                graph.search_layer(&|_| 0.0, entry.as_slice(), layer, usize::MAX, GraphFilter::NONE);
+            assert_eq!(
+                reached.len(),
+                (0..graph.nodes.len())
+                    .filter(|&id| graph.level(id) >= layer)
+                    .count()
+            );
+            let most = reached
+                .iter()
+                .map(|node| graph.links(node.id, layer).len())
+                .max()
+                .unwrap_or(0);
+            assert!(
+                most <= 2 * graph.capacity(layer) + 4,
+                "{most} links in layer {layer}"
+            );
+        }
+    }
+
+    fn assert_recall(&mut self, filter: GraphFilter<'_>) {
+        let mut hits = 0;
+        for _ in 0..100 {
+            let query = self.random_point();
+            let distance = |id: u32| squared_distance(&query, &self.points[id as usize]);
+            let found = self.graph.search(&distance, 50, filter);
+            assert!(found.is_sorted() && found.iter().all(|node| (filter.accepts)(node.id)));
+            hits += self
+                .graph
+                .search_exact(&distance, 10, filter)
+                .iter()
+                .filter(|node| found.contains(node))
+                .count();
+        }
+        assert!(hits >= 950, "found {hits} of 1000 nearest neighbors");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    /// With 0 dimensions, all points are equal.
+    #[test]
+    fn changes_preserve_the_invariants(seed: u64, m in 4..8usize, dimensions in 0..8usize) {
+        let mut cloud = PointCloud::new(m, dimensions, seed);
+        for step in 0..400 {
+            let add_probability = if step < 200 { 0.8 } else { 0.15 };
+            if cloud.points.is_empty() || cloud.rng.random_bool(add_probability) {
+                cloud.add();
+            } else {
+                cloud.remove();
+            }
+            cloud.assert_invariants();
+        }
+    }
+}
+
+#[test]
+fn recall_survives_churn_and_heavy_removal() {
+    let mut cloud = PointCloud::new(16, 24, 1);
+    (0..5000).for_each(|_| cloud.add());
+    cloud.assert_recall(GraphFilter::NONE);
+    cloud.assert_recall(GraphFilter {
+        accepts: &|id| id % 20 == 0,
+        max_expansions: 1000,
+    });
+    for _ in 0..5000 {
+        cloud.remove();
+        cloud.add();
+    }
+    cloud.assert_recall(GraphFilter::NONE);
+    for _ in 0..3 {
+        (0..1500).for_each(|_| cloud.remove());
+        cloud.assert_invariants();
+        cloud.assert_recall(GraphFilter::NONE);
+    }
+}
+
+#[test]
+fn equal_points_do_not_form_a_hub() {
+    let mut cloud = PointCloud::new(16, 0, 1);
+    (0..3000).for_each(|_| cloud.add());
+    cloud.assert_invariants();
+}
+
+#[test]
+fn a_filter_without_matches_stops_at_its_limit() {
+    let mut cloud = PointCloud::new(4, 2, 1);
+    (0..500).for_each(|_| cloud.add());
+    let calls = std::cell::Cell::new(0);
+    let accepts = &|_| {
+        calls.set(calls.get() + 1);
+        false
+    };
+    assert!(
+        cloud
+            .graph
+            .search(
+                &|id| id as f32,
+                10,
+                GraphFilter {
+                    accepts,
+                    max_expansions: 5
+                }
+            )
+            .is_empty()
+    );
+    assert!(calls.get() < 60);
+}
+
+#[test]
+fn invalid_links_are_rejected() {
+    let load = |nodes: [&[u32]; 2]| {
+        Graph::from_links(
+            4,
+            nodes.map(|links| NodeLinks {
+                base: links.into(),
+                upper: Box::default(),
+            }),
+        )
+        .err()
+    };
+    assert_eq!(load([&[1], &[0]]), None);
+    assert_eq!(load([&[1], &[]]), Some(GraphError::OneWay));
+    assert_eq!(load([&[0], &[]]), Some(GraphError::Target));
+    assert_eq!(load([&[2], &[]]), Some(GraphError::Target));
+    assert_eq!(load([&[1, 1], &[0, 0]]), Some(GraphError::Duplicate));
+}

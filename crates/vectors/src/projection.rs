@@ -1,0 +1,43 @@
+//! The linear map with which REDUCE lowers the number of dimensions.
+
+use std::sync::Arc;
+
+/// Maximum number of entries in a new matrix (64 MiB). Without it, one VADD of 256 KiB could allocate 16 GiB.
+const MAX_ENTRIES: usize = 1 << 24;
+
+/// A matrix with one row per output dimension.
+#[derive(Clone, Debug)]
+pub(crate) struct Projection {
+    pub(crate) input_dimensions: usize,
+    pub(crate) matrix: Arc<[f32]>,
+}
+
+impl Projection {
+    /// Creates the scaled upper left corner of a Hadamard matrix, which is what Redis 8.8 stores in its payloads.
+    /// Returns `None` if the matrix would be too large.
+    pub(crate) fn hadamard(input_dimensions: usize, output_dimensions: usize) -> Option<Self> {
+        let entries = input_dimensions
+            .checked_mul(output_dimensions)
+            .filter(|&n| n <= MAX_ENTRIES)?;
+        let scale = 1.0 / (input_dimensions as f32).sqrt();
+        let entry = |index: usize| {
+            let (row, column) = (index / input_dimensions, index % input_dimensions);
+            if (row & column).count_ones().is_multiple_of(2) {
+                scale
+            } else {
+                -scale
+            }
+        };
+        Some(Self {
+            input_dimensions,
+            matrix: (0..entries).map(entry).collect(),
+        })
+    }
+
+    /// Multiplies the matrix by `input`. The products are added in order, so that the result is rounded as in Redis.
+    pub(crate) fn apply(&self, input: &[f32]) -> Vec<f32> {
+        let rows = self.matrix.chunks_exact(self.input_dimensions);
+        rows.map(|row| row.iter().zip(input).fold(0.0, |sum, (a, b)| sum + a * b))
+            .collect()
+    }
+}
