@@ -85,7 +85,10 @@ fn a_cancelled_save_leaves_no_file_and_no_error() -> Result<()> {
     let (server, mut client) = start(&Options::new().directive("rdb-key-save-delay", "5000"))?;
     text(&mut client, "DEBUG POPULATE 10000")?;
     text(&mut client, "BGSAVE")?;
-    assert_eq!(text(&mut client, "BGSAVE CANCEL")?, "+Background saving cancelled");
+    assert_eq!(
+        text(&mut client, "BGSAVE CANCEL")?,
+        "+Background saving cancelled"
+    );
     wait_until("the save ends", || {
         Ok(persistence(&mut client, "rdb_bgsave_in_progress")? == "0")
     })?;
