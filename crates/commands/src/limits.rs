@@ -5,7 +5,7 @@ use holdfast_rdb::Dialect;
 use holdfast_storage::types::hash::HashLimits;
 use holdfast_storage::types::list::ListLimits;
 use holdfast_storage::types::set::SetLimits;
-use holdfast_storage::types::stream::StreamLimits;
+use holdfast_storage::types::stream::{DedupLimits, StreamLimits};
 use holdfast_storage::types::zset::ZsetLimits;
 
 /// Settings copied from the configuration. The comment on each field shows the corresponding config directive.
@@ -21,6 +21,8 @@ pub struct Limits {
     pub zset: ZsetLimits,
     /// `stream-node-max-*`.
     pub stream: StreamLimits,
+    /// `stream-idmp-*`, for new streams.
+    pub stream_dedup: DedupLimits,
     /// `hll-sparse-max-bytes`.
     pub hll_sparse_max_bytes: usize,
     /// `proto-max-bulk-len` in bytes: no string grows beyond it.
@@ -64,6 +66,7 @@ impl Default for Limits {
             lfu: false,
             lfu_decay_minutes: 1,
             rdb_compression: true,
+            stream_dedup: DedupLimits::DEFAULT,
             rdb_dialect: Dialect::Redis,
             skip_checksum: false,
             cluster: false,

@@ -61,7 +61,6 @@ const FIXED_MIGRATION_HISTORY: &str = "the history of slot migrations is not con
 const NO_MPTCP: &str = "Multipath TCP is not supported";
 const NO_RDMA: &str = "RDMA is not supported";
 const ONE_CHANNEL: &str = "a full synchronization uses one connection";
-const PER_STREAM: &str = "XCFGSET sets this for each stream";
 
 macro_rules! table {
     ($($id:ident => $row:expr;)+) => {
@@ -464,7 +463,7 @@ table! {
         .ignored("deleting RDB files after a synchronization is not supported");
     RdbDialect => Directive::new("rdb-dialect", Choice(RdbDialect::CHOICES), "redis",
         "Snapshot and DUMP format for hashes with expiring fields: `redis` is RDB version 12 (Redis 7.4), \
-         `valkey` is version 80 (Valkey 9). All other data uses the Redis 7.0 format.");
+         `valkey` is version 80 (Valkey 9). Data that only Redis 8 supports always uses the Redis format.");
     RdbKeySaveDelay => Directive::new("rdb-key-save-delay", int(i32::MIN as i64, INT_MAX), "0",
         "For tests: microseconds to wait after saving each key; -N waits one microsecond per N keys.").hidden();
     RdbSaveIncrementalFsync => Directive::new("rdb-save-incremental-fsync", Bool, "yes",
@@ -589,9 +588,9 @@ table! {
     StopWritesOnBgsaveError => Directive::new("stop-writes-on-bgsave-error", Bool, "yes",
         "Refuse writes after a snapshot failed.");
     StreamIdmpDuration => Directive::new("stream-idmp-duration", int(1, 86_400), "100",
-        "Default seconds for which a stream remembers an idempotency ID.").ignored(PER_STREAM);
+        "Seconds for which a new stream remembers an idempotent ID (XADD IDMP).");
     StreamIdmpMaxsize => Directive::new("stream-idmp-maxsize", int(1, 10_000), "100",
-        "Default number of idempotency IDs per producer.").ignored(PER_STREAM);
+        "Maximum idempotent IDs that a new stream remembers per producer.");
     StreamNodeMaxBytes => Directive::new("stream-node-max-bytes", memory(0), "4096",
         "Maximum bytes per stream node; 0 means no limit.");
     StreamNodeMaxEntries => Directive::new("stream-node-max-entries", int(0, LONG_MAX), "100",

@@ -14,6 +14,7 @@ use holdfast_config::Param;
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
 use holdfast_files::rdb::Watcher;
 use holdfast_log::SnapshotContent;
+use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -286,14 +287,15 @@ pub fn begin_file(
         lru: matches!(policy, EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru),
     };
     let config = &persistence.engine.config;
+    let dialect = config.rdb_dialect().into();
+    let format = RdbFormat::new(locked.features(), dialect);
+    if format.dialect() != dialect {
+        tracing::warn!("Ignoring 'rdb-dialect valkey' to keep all data: the snapshot uses {format}");
+    }
     let mut file = FileWriter::new(
         config.flag(Param::Rdbcompression),
         config.flag(Param::Rdbchecksum),
-        persistence
-            .engine
-            .keyspace
-            .has_timed_hashes()
-            .then(|| config.rdb_dialect().into()),
+        format,
         clocks,
     );
     file.aux("redis-ver", REDIS_VERSION.as_bytes());

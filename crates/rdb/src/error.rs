@@ -35,6 +35,9 @@ pub enum RdbError {
     /// A damaged value of a built-in module type, with a description of the damage.
     #[error("{0}")]
     ModuleValue(String),
+    /// Metadata that a Redis module has attached to a key.
+    #[error("key metadata of a module, but modules are not supported")]
+    KeyMetadata,
     /// An empty collection, which is not a valid value for a key. Redis skips such keys when it loads a file.
     #[error("a collection without elements")]
     Empty,

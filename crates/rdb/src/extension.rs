@@ -59,16 +59,15 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Extension, Rdb
 }
 
 pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, value: &Extension) -> io::Result<()> {
-    let codec = codec_of(value);
+    let codec = codec_of(value.kind());
     if let Some(id) = codec.module_id {
         w.len(id)?;
     }
     w.with_dyn(|w| (codec.write)(w, value))
 }
 
-pub(crate) fn codec_of(value: &Extension) -> &'static ExtensionCodec {
-    find(|codec| codec.kind == value.kind())
-        .expect("a codec is installed together with the commands of its type")
+pub(crate) fn codec_of(kind: ExtensionKind) -> &'static ExtensionCodec {
+    find(|codec| codec.kind == kind).expect("a codec is installed together with the commands of its type")
 }
 
 fn find(matches: impl Fn(&ExtensionCodec) -> bool) -> Option<&'static ExtensionCodec> {

@@ -153,10 +153,10 @@ fn add(
         return Err(RdbError::Duplicate);
     }
     if let Some(at) = at_ms {
+        // Valkey accepts later expiry times than Redis and Holdfast.
         let at = i64::try_from(at)
-            .ok()
-            .filter(|at| *at <= FIELD_EXPIRY_MAX_MS)
-            .ok_or(RdbError::FieldExpiry)?;
+            .map_err(|_| RdbError::FieldExpiry)?
+            .min(FIELD_EXPIRY_MAX_MS);
         hash.set_expiry_ms(field, Some(at));
     }
     Ok(())

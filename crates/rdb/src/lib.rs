@@ -4,7 +4,7 @@
 //! structure, allocates memory only in proportion to the input size, and never panics.
 //!
 //! Sources: the public descriptions of the format (rdb.fnordig.de, the wikis of redis-rdb-tools and redis-replicator),
-//! and the data that redis-server 7.0.15 writes and accepts.
+//! and the data that Redis 7.0, Redis 8.8 and Valkey 9.1 write and accept.
 
 #![forbid(unsafe_code)]
 
@@ -21,6 +21,7 @@ pub mod file;
 
 // Objects.
 pub mod extension;
+mod format;
 mod hash;
 mod list;
 pub mod payload;
@@ -34,5 +35,6 @@ mod zipmap;
 mod zset;
 
 pub use error::RdbError;
+pub use format::RdbFormat;
 pub use types::{Dialect, Type};
-pub use value::{EncodingLimits, read_value, type_of, version_of, write_value};
+pub use value::{EncodingLimits, read_value, type_of, write_value};

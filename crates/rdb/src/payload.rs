@@ -11,8 +11,9 @@ use holdfast_storage::value::{Value, ValueRef};
 
 use crate::crc64::checksum;
 use crate::error::RdbError;
+use crate::format::RdbFormat;
 use crate::types::{Dialect, Type};
-use crate::value::{EncodingLimits, read_value, type_of, version_of, write_value};
+use crate::value::{EncodingLimits, read_value, type_of, write_value};
 use crate::write::RdbWriter;
 
 /// Size of the footer (version and checksum) in bytes.
@@ -34,14 +35,15 @@ pub enum PayloadError {
 }
 
 /// Returns the DUMP payload of a value, compressing long strings if `compress` is set. The payload uses the lowest RDB
-/// version that can represent the value in the given `dialect`.
+/// version that can represent the value, in `dialect` if possible.
 pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
+    let format = RdbFormat::of(value, dialect);
     let mut w = RdbWriter::new(Vec::new(), compress);
-    w.byte(type_of(value, dialect).code())
-        .and_then(|()| write_value(&mut w, value, dialect))
+    w.byte(type_of(value, format).code())
+        .and_then(|()| write_value(&mut w, value, format))
         .expect("writing to memory cannot fail");
     let mut payload = w.into_inner();
-    seal(&mut payload, version_of(value, dialect));
+    seal(&mut payload, format.version());
     payload
 }
 

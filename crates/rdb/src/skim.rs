@@ -6,6 +6,7 @@
 use crate::error::RdbError;
 use crate::input::RdbInput;
 use crate::read;
+use crate::stream::StreamLayout;
 use crate::types::Type;
 
 /// An input that copies bytes as they are consumed, up to a limit.
@@ -130,7 +131,11 @@ pub(crate) fn skim<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), R
         Type::HashMetadata => (8, &[Number, Text, Text]),
         Type::HashMetadataEarly => (0, &[Number, Text, Text]),
         Type::HashValkey => (0, &[Text, Text, Bytes(8)]),
-        Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => return stream(from, ty),
+        Type::StreamListpacks
+        | Type::StreamListpacks2
+        | Type::StreamListpacks3
+        | Type::StreamListpacks4
+        | Type::StreamListpacks5 => return stream(from, ty),
         // Only the codec knows where such a value ends. Report it as too large, so that the caller decodes it directly.
         Type::Module | Type::Module2 | Type::Array => return from.take(u64::MAX),
     };
@@ -163,25 +168,36 @@ fn parts<I: RdbInput>(from: &mut Tee<'_, I>, parts: &[ElementPart]) -> Result<()
 
 fn stream<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), RdbError> {
     use ElementPart::{Bytes, Number, Text};
-    let counters = ty != Type::StreamListpacks;
+    let layout = StreamLayout::of(ty);
     each(from, &[Text, Text])?;
     // Every stream stores its entry count and last id. Formats with counters also store the first id, the greatest
     // deleted id and the number of entries added.
-    let numbers = if counters { 8 } else { 3 };
+    let numbers = if layout.counters { 8 } else { 3 };
     for _ in 0..numbers {
         read::len(from)?;
     }
     for _ in 0..read::len(from)? {
         parts(from, &[Text, Number, Number])?;
-        if counters {
+        if layout.counters {
             read::len(from)?;
         }
         each(from, &[Bytes(16), Bytes(8), Number])?;
-        let times = if ty == Type::StreamListpacks3 { 16 } else { 8 };
+        let times = if layout.active_times { 16 } else { 8 };
         for _ in 0..read::len(from)? {
             parts(from, &[Text, Bytes(times)])?;
             each(from, &[Bytes(16)])?;
         }
+        if layout.released {
+            each(from, &[Bytes(16)])?;
+        }
+    }
+    if layout.dedup {
+        parts(from, &[Number, Number])?;
+        for _ in 0..read::len(from)? {
+            from.string()?;
+            each(from, &[Text, Number, Number])?;
+        }
+        parts(from, &[Number, Number])?;
     }
     Ok(())
 }

@@ -6,11 +6,17 @@
 //!   groups     count, then each: name, last id; since 7.0: entries read
 //!     pending    count, then each: id (16 bytes), delivered at (8 bytes), deliveries
 //!     consumers  count, then each: name, seen at (8 bytes); since 7.2: active at (8 bytes); count of ids, ids (16 bytes)
+//!     released   since 8.8: count, then ids (16 bytes) in order of release
+//!   IDMP       since 8.6: duration, maximum size, producers, ids ever added, duplicates
+//!     producers  count, then each: name, count of messages, then each: idempotent ID, entry id
 //! ```
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
-use holdfast_storage::types::stream::{ConsumerGroup, Damaged, PendingEntry, Restore, Stream, StreamId};
+use holdfast_storage::types::stream::{
+    ConsumerGroup, Damaged, Dedup, DedupLimits, Restore, Stream, StreamId,
+};
 
 use crate::error::RdbError;
 use crate::input::RdbInput;
@@ -23,22 +29,33 @@ use crate::write::RdbWriter;
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 
-/// Name and `seen-time` of the placeholder consumer for unowned pending entries.
-///
-/// An entry that is released back to the group has no owner, but RDB requires an owner. Such entries are therefore
-/// saved under a placeholder consumer with an empty name and a `seen-time` of 0. Any reader can claim them from that
-/// consumer. The loader can recognize the placeholder because Redis records a `seen-time` for every real consumer.
-///
-/// If a real consumer already has the empty name, no placeholder is written, because Redis rejects duplicate consumer
-/// names. The unowned entries are saved under the real consumer instead, and the loader recognizes them by their
-/// delivery time of 0. As a side effect, if the real consumer claimed an entry with time 0, that entry is also loaded
-/// as unowned.
+/// Name and `seen-time` of the consumer under which earlier Holdfast versions saved released entries.
 const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
-/// Delivery time of an entry that was released back to the group.
-const RELEASED_DELIVERY_MS: i64 = 0;
 
-/// Writes a stream in the Redis 7.0 format, which omits the consumers' active times.
-pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, stream: &Stream) -> io::Result<()> {
+/// The optional parts that a stream type has. Each type has all parts of the types before it.
+#[derive(Clone, Copy)]
+pub(crate) struct StreamLayout {
+    pub(crate) counters: bool,
+    pub(crate) active_times: bool,
+    pub(crate) dedup: bool,
+    pub(crate) released: bool,
+}
+
+impl StreamLayout {
+    pub(crate) fn of(ty: Type) -> Self {
+        let since = |first: Type| ty.code() >= first.code();
+        Self {
+            counters: since(Type::StreamListpacks2),
+            active_times: since(Type::StreamListpacks3),
+            dedup: since(Type::StreamListpacks4),
+            released: since(Type::StreamListpacks5),
+        }
+    }
+}
+
+/// Writes a stream as type `ty`, which must be [`Type::StreamListpacks2`] or newer.
+pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, stream: &Stream, ty: Type) -> io::Result<()> {
+    let layout = StreamLayout::of(ty);
     w.len(stream.node_count() as u64)?;
     for (first, pack) in stream.nodes() {
         w.string(&first.to_bytes())?;
@@ -50,13 +67,25 @@ pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, stream: &Stream) -> io::Resu
     put_id(w, stream.max_deleted_id())?;
     w.len(stream.entries_added())?;
     w.len(stream.group_count() as u64)?;
-    stream.groups().try_for_each(|(name, group)| {
+    for (name, group) in stream.groups() {
         w.string(name)?;
-        write_group(w, group)
-    })
+        write_group(w, group, layout)?;
+    }
+    if layout.dedup {
+        write_dedup(w, stream.dedup())?;
+    }
+    Ok(())
 }
 
-fn write_group<W: Write>(w: &mut RdbWriter<W>, group: &ConsumerGroup) -> io::Result<()> {
+fn write_group<W: Write>(
+    w: &mut RdbWriter<W>,
+    group: &ConsumerGroup,
+    layout: StreamLayout,
+) -> io::Result<()> {
+    assert!(
+        layout.released || group.unowned_len() == 0,
+        "the format must cover released entries, or the file would not load"
+    );
     put_id(w, group.last_id)?;
     w.len(group.entries_read.unwrap_or(UNKNOWN))?;
     w.len(group.pending_len() as u64)?;
@@ -65,37 +94,41 @@ fn write_group<W: Write>(w: &mut RdbWriter<W>, group: &ConsumerGroup) -> io::Res
         w.millis(pending.delivered_ms)?;
         w.len(pending.deliveries)?;
     }
-    let unowned = group.unowned_len();
-    let nobody = unowned > 0 && group.find_consumer(PLACEHOLDER_CONSUMER.0).is_none();
-    w.len(group.consumers().len() as u64 + u64::from(nobody))?;
+    w.len(group.consumers().len() as u64)?;
     for (_, consumer) in group.consumers() {
-        let more = if consumer.name() == PLACEHOLDER_CONSUMER.0 {
-            unowned
-        } else {
-            0
-        };
         w.string(consumer.name())?;
         w.millis(consumer.seen_ms)?;
-        w.len((consumer.pending().len() + more) as u64)?;
+        if layout.active_times {
+            w.millis(consumer.active_ms.unwrap_or(NEVER))?;
+        }
+        w.len(consumer.pending().len() as u64)?;
         for id in consumer.pending().iter() {
             w.raw(&id.to_bytes())?;
         }
-        if more > 0 {
-            write_unowned(w, group)?;
-        }
     }
-    if nobody {
-        w.string(PLACEHOLDER_CONSUMER.0)?;
-        w.millis(PLACEHOLDER_CONSUMER.1)?;
-        w.len(unowned as u64)?;
-        write_unowned(w, group)?;
+    if layout.released {
+        w.len(group.unowned_len() as u64)?;
+        for id in group.in_claim_order(|pending| pending.owner.is_none()) {
+            w.raw(&id.to_bytes())?;
+        }
     }
     Ok(())
 }
 
-fn write_unowned<W: Write>(w: &mut RdbWriter<W>, group: &ConsumerGroup) -> io::Result<()> {
-    let mut unowned = group.pending_range(..).filter(|(_, p)| p.owner.is_none());
-    unowned.try_for_each(|(id, _)| w.raw(&id.to_bytes()))
+fn write_dedup<W: Write>(w: &mut RdbWriter<W>, dedup: &Dedup) -> io::Result<()> {
+    w.len(dedup.limits().duration_s.into())?;
+    w.len(dedup.limits().max_size.into())?;
+    w.len(dedup.producers().len() as u64)?;
+    for (producer, messages) in dedup.producers() {
+        w.string(producer)?;
+        w.len(messages.len() as u64)?;
+        for (message, id) in messages {
+            w.string(message)?;
+            put_id(w, id)?;
+        }
+    }
+    w.len(dedup.added())?;
+    w.len(dedup.duplicates())
 }
 
 fn put_id<W: Write>(w: &mut RdbWriter<W>, id: StreamId) -> io::Result<()> {
@@ -104,8 +137,7 @@ fn put_id<W: Write>(w: &mut RdbWriter<W>, id: StreamId) -> io::Result<()> {
 }
 
 pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbError> {
-    let counters = ty != Type::StreamListpacks;
-    let times = ty == Type::StreamListpacks3;
+    let layout = StreamLayout::of(ty);
     let mut stream = Stream::new();
     for _ in 0..read::len(input)? {
         let first = read::string(input)?;
@@ -113,7 +145,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbErr
         stream.restore_node(StreamId::from_bytes(first), &packed_bytes(input)?)?;
     }
     let (len, last_id) = (read::len(input)?, id(input)?);
-    if counters {
+    if layout.counters {
         let _first = id(input)?; // derived from the nodes
         let numbers = Restore {
             len,
@@ -127,17 +159,26 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbErr
     }
     for _ in 0..read::len(input)? {
         let (name, last_id) = (read::string(input)?, id(input)?);
-        let entries_read = if counters {
+        let entries_read = if layout.counters {
             Some(read::len(input)?).filter(|&n| n != UNKNOWN)
         } else {
             stream.entries_read_at(last_id)
         };
-        read_group(input, stream.restore_group(&name, last_id, entries_read)?, times)?;
+        let mut group = ConsumerGroup::new(last_id, entries_read);
+        read_group(input, &mut group, layout)?;
+        stream.restore_group(&name, group)?;
+    }
+    if layout.dedup {
+        read_dedup(input, &mut stream)?;
     }
     Ok(stream)
 }
 
-fn read_group(input: &mut impl RdbInput, group: &mut ConsumerGroup, times: bool) -> Result<(), RdbError> {
+fn read_group(
+    input: &mut impl RdbInput,
+    group: &mut ConsumerGroup,
+    layout: StreamLayout,
+) -> Result<(), RdbError> {
     for _ in 0..read::len(input)? {
         let id = StreamId::from_bytes(read::bytes(input)?);
         let (delivered_ms, deliveries) = (read::millis(input)?, read::len(input)?);
@@ -145,33 +186,88 @@ fn read_group(input: &mut impl RdbInput, group: &mut ConsumerGroup, times: bool)
             return Err(Damaged::Twice.into());
         }
     }
-    let mut nobodys = 0;
+    let mut released = Vec::new();
     for _ in 0..read::len(input)? {
-        let (name, seen_ms) = (read::string(input)?, read::millis(input)?);
-        let active_ms = if times { read::millis(input)? } else { seen_ms };
-        if (&name[..], seen_ms) == PLACEHOLDER_CONSUMER {
-            nobodys = read::len(input)?;
-            for _ in 0..nobodys {
-                let _id: [u8; 16] = read::bytes(input)?; // the entry is already unowned
-            }
-            continue;
-        }
-        let consumer = group.create_consumer(&name, seen_ms).ok_or(Damaged::Twice)?;
-        group.consumer_mut(consumer).active_ms = Some(active_ms).filter(|&ms| ms != NEVER);
-        for _ in 0..read::len(input)? {
-            let id = StreamId::from_bytes(read::bytes(input)?);
-            let given_back = |p: &PendingEntry| p.owner.is_none() && p.delivered_ms == RELEASED_DELIVERY_MS;
-            if name == PLACEHOLDER_CONSUMER.0 && group.pending(id).is_some_and(given_back) {
-                nobodys += 1;
-            } else if !group.restore_owner(id, consumer) {
-                return Err(RdbError::Pending);
-            }
-        }
+        read_consumer(input, group, layout, &mut released)?;
     }
-    if group.unowned_len() as u64 != nobodys {
+    // Under the placeholder consumer, the delivery times give the order of release.
+    released.sort_by_key(|&id| group.pending(id).map(|pending| pending.delivered_ms));
+    if layout.released {
+        released = raw_ids(input)?;
+    }
+    // Each entry without an owner must be listed exactly once.
+    if released.len() != group.unowned_len() || released.len() != BTreeSet::from_iter(&released).len() {
         return Err(RdbError::Pending);
     }
+    for id in released {
+        let pending = group.pending(id).filter(|pending| pending.owner.is_none());
+        let deliveries = pending.ok_or(RdbError::Pending)?.deliveries;
+        group.redeliver(id, 0, deliveries);
+    }
     Ok(())
+}
+
+/// Reads one consumer. Appends the entries of the [`PLACEHOLDER_CONSUMER`] to `released`.
+fn read_consumer(
+    input: &mut impl RdbInput,
+    group: &mut ConsumerGroup,
+    layout: StreamLayout,
+    released: &mut Vec<StreamId>,
+) -> Result<(), RdbError> {
+    let (name, seen_ms) = (read::string(input)?, read::millis(input)?);
+    let active_ms = if layout.active_times {
+        read::millis(input)?
+    } else {
+        seen_ms
+    };
+    let ids = raw_ids(input)?;
+    let may_be_placeholder = !layout.active_times && name == PLACEHOLDER_CONSUMER.0;
+    if may_be_placeholder && seen_ms == PLACEHOLDER_CONSUMER.1 {
+        released.extend(ids);
+        return Ok(());
+    }
+    let consumer = group.create_consumer(&name, seen_ms).ok_or(Damaged::Twice)?;
+    group.consumer_mut(consumer).active_ms = Some(active_ms).filter(|&ms| ms != NEVER);
+    for id in ids {
+        if !group.restore_owner(id, consumer) {
+            return Err(RdbError::Pending);
+        }
+    }
+    Ok(())
+}
+
+fn read_dedup(input: &mut impl RdbInput, stream: &mut Stream) -> Result<(), RdbError> {
+    let mut limit = |range: std::ops::RangeInclusive<u32>| {
+        let value = u32::try_from(read::len(input)?).ok();
+        value
+            .filter(|value| range.contains(value))
+            .ok_or(RdbError::Stream(Damaged::Dedup))
+    };
+    stream.set_dedup_limits(DedupLimits {
+        duration_s: limit(DedupLimits::DURATION_S)?,
+        max_size: limit(DedupLimits::MAX_SIZE)?,
+    });
+    for _ in 0..read::len(input)? {
+        let (producer, mut messages) = (read::string(input)?, Vec::new());
+        for _ in 0..read::len(input)? {
+            messages.push((read::string(input)?, id(input)?));
+        }
+        if !messages.is_empty() && !stream.dedup_mut().restore_producer(&producer, &messages) {
+            return Err(Damaged::Dedup.into());
+        }
+    }
+    let (added, duplicates) = (read::len(input)?, read::len(input)?);
+    if (added, duplicates) != (0, 0) {
+        stream.dedup_mut().restore_counters(added, duplicates);
+    }
+    Ok(())
+}
+
+/// Reads a count and that many 16-byte ids.
+fn raw_ids(input: &mut impl RdbInput) -> Result<Vec<StreamId>, RdbError> {
+    (0..read::len(input)?)
+        .map(|_| read::bytes(input).map(StreamId::from_bytes))
+        .collect()
 }
 
 fn id(input: &mut impl RdbInput) -> Result<StreamId, RdbError> {
@@ -179,165 +275,4 @@ fn id(input: &mut impl RdbInput) -> Result<StreamId, RdbError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use holdfast_storage::types::stream::StreamLimits;
-
-    use super::*;
-
-    fn sample() -> Stream {
-        let mut stream = Stream::new();
-        let limits = StreamLimits {
-            node_max_entries: 3,
-            ..StreamLimits::default()
-        };
-        for i in 1..=8 {
-            let fields = [(&b"f"[..], &b"value"[..]), (b"g", b"7")];
-            let fields = fields.into_iter().take(1 + (i % 2) as usize);
-            stream.append(StreamId::new(i, 2 * i), fields, &limits).unwrap();
-        }
-        stream.remove(StreamId::new(4, 8));
-        let mut group = ConsumerGroup::new(StreamId::new(6, 0), Some(5));
-        let (a, b) = (
-            group.create_consumer(b"a", 100).unwrap(),
-            group.create_consumer(b"b", 200).unwrap(),
-        );
-        group.assign(StreamId::new(1, 2), a, 1000, 1);
-        group.assign(StreamId::new(2, 4), b, 1001, 3);
-        group.assign(StreamId::new(3, 6), b, 1002, 1);
-        stream.create_group(b"group", group);
-        stream.create_group(b"fresh", ConsumerGroup::new(StreamId::ZERO, None));
-        stream
-    }
-
-    fn written(stream: &Stream) -> Vec<u8> {
-        let mut w = RdbWriter::new(Vec::new(), false);
-        write(&mut w, stream).unwrap();
-        w.into_inner()
-    }
-
-    fn restored(mut bytes: &[u8], ty: Type) -> Result<Stream, String> {
-        let stream = read(&mut bytes, ty).map_err(|e| e.to_string())?;
-        assert!(bytes.is_empty());
-        Ok(stream)
-    }
-
-    #[test]
-    fn a_stream_comes_back_with_its_groups() {
-        let stream = sample();
-        let bytes = written(&stream);
-        let again = restored(&bytes, Type::StreamListpacks2).unwrap();
-        assert_eq!(written(&again), bytes);
-        assert_eq!((again.len(), again.node_count()), (7, 3));
-        let group = again.group(b"group").unwrap();
-        let b = group.find_consumer(b"b").unwrap();
-        assert_eq!(
-            group
-                .pending(StreamId::new(2, 4))
-                .map(|p| (p.delivered_ms, p.deliveries, p.owner)),
-            Some((1001, 3, Some(b)))
-        );
-        assert_eq!(
-            (group.consumer(b).seen_ms, group.consumer(b).active_ms),
-            (200, Some(200))
-        );
-        let empty = written(&Stream::new());
-        assert!(restored(&empty, Type::StreamListpacks2).unwrap().is_empty());
-    }
-
-    #[test]
-    fn what_was_given_back_stays_nobodys() {
-        let mut stream = sample();
-        stream
-            .group_mut(b"group")
-            .unwrap()
-            .give_back(StreamId::new(3, 6), 4);
-        let check = |stream: &Stream, consumers| {
-            let bytes = written(stream);
-            let again = restored(&bytes, Type::StreamListpacks2).unwrap();
-            let group = again.group(b"group").unwrap();
-            assert_eq!((group.unowned_len(), group.consumers().len()), (1, consumers));
-            assert_eq!(
-                group
-                    .pending(StreamId::new(3, 6))
-                    .map(|p| (p.deliveries, p.owner)),
-                Some((4, None))
-            );
-            assert_eq!(written(&again), bytes);
-            bytes
-        };
-        check(&stream, 2);
-        // Redis rejects duplicate consumer names, so no placeholder is written if a real consumer has the empty name.
-        let group = stream.group_mut(b"group").unwrap();
-        let nameless = group.create_consumer(b"", 300).unwrap();
-        group.assign(StreamId::new(5, 10), nameless, 1003, 1);
-        let bytes = check(&stream, 3);
-        let head = [&[3, 0], &300_i64.to_le_bytes()[..], &[2]].concat();
-        assert!(bytes.windows(head.len()).any(|w| w == head), "{bytes:?}");
-    }
-
-    #[test]
-    fn older_and_newer_types_are_read() {
-        let first = StreamId::new(1, 0).to_bytes();
-        let pack = b"\x01\x01\x00\x01\x01\x01\x81f\x02\x00\x01\x02\x01\x00\x01\x00\x01\x81v\x02\x04\x01\xff";
-        let mut pack = [&[0, 0, 0, 0, 10, 0], &pack[..]].concat();
-        let total = pack.len() as u32;
-        pack[..4].copy_from_slice(&total.to_le_bytes());
-        let ids = |numbers: &[u8]| numbers.to_vec();
-        let node = [&[1, 16], &first[..], &[pack.len() as u8], &pack[..]].concat();
-        let pending = [&[1], &first[..], &7_i64.to_le_bytes(), &[2]].concat();
-        let owned = [&[1], &first[..]].concat();
-        let old = [
-            &node[..],
-            &ids(&[1, 1, 0]),
-            &[1, 1, b'g', 1, 0],
-            &pending,
-            &[1, 1, b'c'],
-            &5_i64.to_le_bytes(),
-            &owned,
-        ]
-        .concat();
-        let stream = restored(&old, Type::StreamListpacks).unwrap();
-        assert_eq!(
-            (stream.len(), stream.entries_added(), stream.last_id()),
-            (1, 1, StreamId::new(1, 0))
-        );
-        assert_eq!(stream.group(b"g").unwrap().entries_read, Some(1));
-        let new = [
-            &node[..],
-            &ids(&[1, 1, 0, 1, 0, 0, 0, 9]),
-            &[1, 1, b'g', 1, 0, 3],
-            &pending,
-            &[1, 1, b'c'],
-            &5_i64.to_le_bytes(),
-            &(-1_i64).to_le_bytes(),
-            &owned,
-        ]
-        .concat();
-        let stream = restored(&new, Type::StreamListpacks3).unwrap();
-        let group = stream.group(b"g").unwrap();
-        let consumer = group.consumer(group.find_consumer(b"c").unwrap());
-        assert_eq!((stream.entries_added(), group.entries_read), (9, Some(3)));
-        assert_eq!((consumer.seen_ms, consumer.active_ms), (5, None));
-        // Two invalid cases: a pending entry without an owner, and a consumer's entry that is missing from the group's
-        // pending list.
-        let lost = [&node[..], &ids(&[1, 1, 0]), &[1, 1, b'g', 1, 0], &pending, &[0]].concat();
-        assert_eq!(
-            restored(&lost, Type::StreamListpacks).err(),
-            Some(RdbError::Pending.to_string())
-        );
-        let alien = [
-            &node[..],
-            &ids(&[1, 1, 0]),
-            &[1, 1, b'g', 1, 0, 0, 1, 1, b'c'],
-            &5_i64.to_le_bytes(),
-            &owned,
-        ]
-        .concat();
-        assert_eq!(
-            restored(&alien, Type::StreamListpacks).err(),
-            Some(RdbError::Pending.to_string())
-        );
-        let wrong = [&node[..], &ids(&[2, 1, 0, 0])].concat();
-        assert!(restored(&wrong, Type::StreamListpacks).is_err());
-    }
-}
+mod tests;

@@ -81,6 +81,10 @@ types! {
     HashMetadata = 24,
     /// A listpack hash whose fields may expire (Redis 7.4).
     HashListpackEx = 25,
+    /// A stream that also stores idempotent IDs (Redis 8.6).
+    StreamListpacks4 = 26,
+    /// A stream that also stores the entries released by XNACK (Redis 8.8).
+    StreamListpacks5 = 27,
     /// A hash whose fields may expire (Valkey 9).
     HashValkey = 22,
     /// A sparse array (Redis 8.8).
@@ -99,14 +103,6 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Returns the RDB version required to read a hash with expiring fields.
-    pub const fn timed_version(self) -> u16 {
-        match self {
-            Self::Redis => 12,
-            Self::Valkey => 80,
-        }
-    }
-
     /// Returns the RDB type for a hash with expiring fields.
     pub const fn timed_hash(self) -> Type {
         match self {
@@ -115,6 +111,9 @@ impl Dialect {
         }
     }
 }
+
+/// Precedes the type byte if a Redis module has attached metadata to the key.
+const KEY_METADATA: u8 = 0xF3;
 
 /// The lowest RDB version that belongs to Valkey.
 pub(crate) const FIRST_VALKEY_VERSION: u16 = 80;
@@ -128,6 +127,7 @@ impl Type {
         match Self::of_code(code) {
             Some(Self::HashMetadataEarly) if version >= FIRST_VALKEY_VERSION => Ok(Self::HashValkey),
             Some(ty) => Ok(ty),
+            None if code == KEY_METADATA => Err(RdbError::KeyMetadata),
             None => Err(RdbError::Type(code)),
         }
     }
@@ -145,7 +145,7 @@ mod tests {
                     assert_eq!((redis.code(), valkey.code()), (code, code));
                     assert_eq!(redis == valkey, code != 22);
                 }
-                (Err(_), Err(_)) => assert!(code == 8 || code > 25),
+                (Err(_), Err(_)) => assert!(code == 8 || code > 28),
                 other => panic!("{code}: {other:?}"),
             }
         }

@@ -13,9 +13,10 @@ use holdfast_storage::types::zset::ZsetLimits;
 use holdfast_storage::value::{HeapStr, Value, ValueRef};
 
 use crate::error::RdbError;
+use crate::format::RdbFormat;
 use crate::input::RdbInput;
 use crate::read::{self, EncodedString};
-use crate::types::{Dialect, Type};
+use crate::types::Type;
 use crate::write::RdbWriter;
 use crate::{extension, hash, list, set, stream, zset};
 
@@ -32,36 +33,20 @@ pub struct EncodingLimits {
     pub zset: ZsetLimits,
 }
 
-/// Returns the RDB type used to write a value. Prefers a type that Redis 7.0 can read.
-pub fn type_of(value: ValueRef<'_>, dialect: Dialect) -> Type {
+/// Returns the RDB type used to write a value. `format` must cover the features of the value.
+pub fn type_of(value: ValueRef<'_>, format: RdbFormat) -> Type {
     match value {
         ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => Type::String,
         ValueRef::List(_) => Type::ListQuicklist2,
         ValueRef::Set(set) if set.as_intset().is_some() => Type::SetIntset,
         ValueRef::Set(_) => Type::Set,
         ValueRef::Hash(hash) if hash.as_listpack().is_some() => Type::HashListpack,
-        ValueRef::Hash(hash) if hash.expiring_len() > 0 => dialect.timed_hash(),
+        ValueRef::Hash(hash) if hash.expiring_len() > 0 => format.dialect().timed_hash(),
         ValueRef::Hash(_) => Type::Hash,
         ValueRef::Zset(zset) if zset.as_listpack().is_some() => Type::ZsetListpack,
         ValueRef::Zset(_) => Type::Zset2,
-        ValueRef::Stream(_) => Type::StreamListpacks2,
-        ValueRef::Extension(value) => extension::codec_of(value).rdb_type,
-    }
-}
-
-/// Returns the minimum RDB version that a reader must support to load `value` when it is written in `dialect`.
-pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
-    match value {
-        ValueRef::Hash(hash) if hash.expiring_len() > 0 => dialect.timed_version(),
-        ValueRef::Int(_)
-        | ValueRef::Str { .. }
-        | ValueRef::Heap(_)
-        | ValueRef::List(_)
-        | ValueRef::Set(_)
-        | ValueRef::Hash(_)
-        | ValueRef::Zset(_)
-        | ValueRef::Stream(_) => 10,
-        ValueRef::Extension(value) => extension::codec_of(value).rdb_version,
+        ValueRef::Stream(_) => format.stream_type(),
+        ValueRef::Extension(value) => extension::codec_of(value.kind()).rdb_type,
     }
 }
 
@@ -69,16 +54,16 @@ pub fn version_of(value: ValueRef<'_>, dialect: Dialect) -> u16 {
 ///
 /// # Errors
 /// Returns any I/O error from the writer.
-pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, dialect: Dialect) -> io::Result<()> {
+pub fn write_value<W: Write>(w: &mut RdbWriter<W>, value: ValueRef<'_>, format: RdbFormat) -> io::Result<()> {
     match value {
         ValueRef::Int(int) => w.int(int),
         ValueRef::Str { bytes, .. } => w.string(bytes),
         ValueRef::Heap(text) => w.string(text.as_slice()),
         ValueRef::List(value) => list::write(w, value),
         ValueRef::Set(value) => set::write(w, value),
-        ValueRef::Hash(value) => hash::write(w, value, dialect),
+        ValueRef::Hash(value) => hash::write(w, value, format.dialect()),
         ValueRef::Zset(value) => zset::write(w, value),
-        ValueRef::Stream(value) => stream::write(w, value),
+        ValueRef::Stream(value) => stream::write(w, value, format.stream_type()),
         ValueRef::Extension(value) => extension::write(w, value),
     }
 }
@@ -106,9 +91,11 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
         | Type::HashMetadata
         | Type::HashListpackEx
         | Type::HashValkey => hash::read(input, ty, &limits.hash).map(Value::Hash),
-        Type::StreamListpacks | Type::StreamListpacks2 | Type::StreamListpacks3 => {
-            stream::read(input, ty).map(Value::Stream)
-        }
+        Type::StreamListpacks
+        | Type::StreamListpacks2
+        | Type::StreamListpacks3
+        | Type::StreamListpacks4
+        | Type::StreamListpacks5 => stream::read(input, ty).map(Value::Stream),
         Type::Module | Type::Module2 | Type::Array => extension::read(input, ty).map(Value::Extension),
     }
 }

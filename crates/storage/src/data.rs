@@ -27,6 +27,7 @@ use crate::access::AccessPolicy;
 use crate::effects::{Class, Effects, Event, Garbage, Removal, RemovalCause};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
+use crate::features::DataFeatures;
 use crate::keyspace::{Db, KeyHash, Keyspace, Locked, Shard};
 use crate::snapshot::{self, SnapshotCut};
 use crate::value::{Kind, Value, ValueMut};
@@ -225,7 +226,9 @@ impl<'a, 'k> Data<'a, 'k> {
                     Expiry::At(ms) => Some(ms),
                 };
                 let old_kind = entry.kind();
+                let old_features = entry.counted_features();
                 let old = replace(entry, at);
+                d.features.update(old_features, entry.counted_features());
                 entry.set_access(access.touched(entry.access(), now_ms, self.rng));
                 let changed_kind = entry.kind() != old_kind;
                 let new_next_field = entry.next_field_expiry_ms();
@@ -320,6 +323,7 @@ impl<'a, 'k> Data<'a, 'k> {
         let shard = self.locked.shard(s);
         entry.set_epoch(shard.epoch);
         let d = &mut shard.dbs[db as usize];
+        d.features.update(DataFeatures::NONE, entry.counted_features());
         keyspace.note_fields(d, key, None, entry.next_field_expiry_ms());
         let pos = d.table.insert(h.hash, entry, |k| keyspace.table_hash(k));
         (s, pos)
@@ -439,6 +443,7 @@ fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
 /// Removes an entry from a database's table and from the field expiry index.
 fn remove_entry(keyspace: &Keyspace, db: &mut Db, pos: Pos) -> Entry {
     let entry = db.table.remove(pos, |k| keyspace.table_hash(k));
+    db.features.update(entry.counted_features(), DataFeatures::NONE);
     keyspace.note_fields(db, entry.key(), entry.next_field_expiry_ms(), None);
     entry
 }

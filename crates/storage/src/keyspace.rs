@@ -28,6 +28,7 @@ pub use waiting::{WaitQueue, WaitTicket, Waiting};
 use crate::encoding::prefetch::PrefetchStage;
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
+use crate::features::{DataFeature, DataFeatures, FeatureCounts};
 use crate::slot;
 use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
@@ -70,6 +71,20 @@ pub struct Keyspace {
     /// Held while `extending` is set. Other threads block on this mutex until the extending thread has locked its
     /// additional shards.
     extension: Mutex<()>,
+}
+
+impl Locked<'_> {
+    /// Returns the features that the data uses. All shards must be locked.
+    pub fn features(&mut self) -> DataFeatures {
+        let mut features =
+            DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_timed_hashes());
+        for (_, shard) in self.each() {
+            for db in shard.dbs.iter().filter(|db| !db.table.is_empty()) {
+                features = db.features.add_to(features);
+            }
+        }
+        features
+    }
 }
 
 impl Keyspace {
@@ -150,6 +165,7 @@ impl Keyspace {
         let fields = std::mem::take(&mut db.fields);
         self.timed_hashes
             .fetch_sub(fields.len() as isize, Ordering::Relaxed);
+        db.features = FeatureCounts::default();
         std::mem::take(&mut db.table)
     }
 

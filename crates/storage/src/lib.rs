@@ -8,6 +8,7 @@ pub mod data;
 pub mod effects;
 pub mod encoding;
 pub mod evict;
+pub mod features;
 pub mod field_expiry;
 pub mod keyspace;
 pub mod slot;

@@ -1,4 +1,4 @@
-//! Parses roles and slots from a Redis Cluster `nodes.conf`. Redis 3 to 7.2 and Valkey write one line per node in
+//! Parses roles and slots from a Redis Cluster `nodes.conf`. Redis 3 to 8.8 and Valkey write one line per node in
 //! CLUSTER NODES format, plus a line starting with `vars`. Must not know: how the result is used.
 
 use std::collections::BTreeMap;

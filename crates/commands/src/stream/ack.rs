@@ -3,9 +3,9 @@
 use holdfast_storage::types::stream::{Deleted, MAX_DELIVERIES, Stream};
 
 use super::del::{self, all_missing, counted_ids, outcome, references_and_ids};
-use super::events;
 use super::logged::Removals;
-use crate::args::Args;
+use super::{events, id};
+use crate::args::{ArgCursor, Args};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -96,21 +96,21 @@ pub(crate) const XNACK: Command = Command {
     run: xnack,
 };
 
+/// Returns `true` if the command's stream and group exist. As in Redis, the lookup counts as a keyspace hit or miss.
+fn has_group(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> Result<bool, CmdError> {
+    let stream = ctx.data.read::<Stream>(args.get(1))?;
+    Ok(stream.is_some_and(|stream| stream.group(args.get(2)).is_some()))
+}
+
 fn xack(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
+    if !has_group(ctx, args)? {
         return ctx.done_int(0);
-    };
-    let Some(group) = stream.group_mut(args.get(2)) else {
-        stream.unchanged();
-        return ctx.done_int(0);
-    };
-    let acknowledged = match del::ids(args.from(3)) {
-        Ok(ids) => ids.into_iter().filter(|&id| group.acknowledge(id)).count(),
-        Err(error) => {
-            stream.unchanged();
-            return Err(error);
-        }
-    };
+    }
+    let ids = del::ids(args.from(3))?;
+    let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
+    let acknowledged = stream.group_mut(args.get(2)).map_or(0, |group| {
+        ids.into_iter().filter(|&id| group.acknowledge(id)).count()
+    });
     if acknowledged > 0 {
         stream.finish_quietly(acknowledged as u64);
     } else {
@@ -121,14 +121,13 @@ fn xack(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn xackdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let name = args.get(2);
-    let (references, ids) = references_and_ids(args.cursor(3))?;
-    let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
-        return all_missing(ctx, ids.len());
-    };
-    if stream.group(name).is_none() {
-        stream.unchanged();
-        return all_missing(ctx, ids.len());
+    let exists = has_group(ctx, args)?;
+    let (references, arguments) = references_and_ids(args.cursor(3))?;
+    if !exists {
+        return all_missing(ctx, arguments.len());
     }
+    let ids = del::ids(arguments.into_iter())?;
+    let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let mut removals = Removals::default();
     ctx.reply.array(ids.len());
     for id in ids {
@@ -170,50 +169,71 @@ impl Mode {
     }
 }
 
+/// The arguments of XNACK after the group.
+struct XnackArgs {
+    mode: Mode,
+    ids: del::Ids,
+    retries: Option<u64>,
+    force: bool,
+}
+
+impl XnackArgs {
+    fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
+        let (_, mode) = [
+            ("SILENT", Mode::Silent),
+            ("FAIL", Mode::Fail),
+            ("FATAL", Mode::Fatal),
+        ]
+        .into_iter()
+        .find(|(word, _)| rest.accept(word))
+        .ok_or(CmdError::msg("ERR mode must be SILENT, FAIL, or FATAL"))?;
+        let (mut ids, mut retries, mut force) = (None, None, false);
+        while rest.left() > 0 {
+            if rest.left() > 1 && rest.accept("IDS") {
+                ids = Some(counted_ids(
+                    &mut rest,
+                    "ERR numids must be a positive integer",
+                    "ERR number of IDs doesn't match numids",
+                )?);
+            } else if rest.left() > 1 && rest.accept("RETRYCOUNT") {
+                let count = u64::try_from(rest.int()?)
+                    .map_err(|_| CmdError::msg("ERR Invalid RETRYCOUNT value, must be >= 0"))?;
+                retries = Some(count);
+            } else if rest.accept("FORCE") {
+                force = true;
+            } else {
+                return Err(id::quoting(&[
+                    b"ERR Unrecognized XNACK option '",
+                    rest.word()?,
+                    b"'",
+                ]));
+            }
+        }
+        let ids = ids.ok_or(CmdError::msg("ERR syntax error, expected IDS keyword"))?;
+        Ok(Self {
+            mode,
+            ids: del::ids(ids.into_iter())?,
+            retries,
+            force,
+        })
+    }
+}
+
 fn xnack(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (key, name) = (args.get(1), args.get(2));
-    let mut rest = args.cursor(3);
-    let mode = if rest.accept("SILENT") {
-        Mode::Silent
-    } else if rest.accept("FAIL") {
-        Mode::Fail
-    } else if rest.accept("FATAL") {
-        Mode::Fatal
-    } else {
-        return Err(CmdError::Syntax);
-    };
-    let (mut ids, mut retries, mut force) = (None, None, false);
-    while rest.left() > 0 {
-        if ids.is_none() && rest.accept("IDS") {
-            ids = Some(counted_ids(&mut rest)?);
-        } else if rest.accept("RETRYCOUNT") {
-            retries = Some(u64::try_from(rest.int()?).map_err(|_| CmdError::NotPositive)?);
-        } else if rest.accept("FORCE") {
-            force = true;
-        } else {
-            return Err(CmdError::Syntax);
-        }
-    }
-    let ids = ids.ok_or(CmdError::Syntax)?;
-    let Some(mut stream) = ctx.data.edit::<Stream>(key)? else {
-        return Err(events::no_key_or_group(key, name));
-    };
-    if stream.group(name).is_none() {
-        stream.unchanged();
+    if del::lookup(ctx, key)?.is_none_or(|stream| stream.group(name).is_none()) {
         return Err(events::no_key_or_group(key, name));
     }
+    let parsed = XnackArgs::parse(args.cursor(3))?;
+    let mut stream = ctx.data.edit::<Stream>(key)?.ok_or(CmdError::NoSuchKey)?;
     let mut released = 0;
-    for id in ids {
-        let exists = force && stream.contains(id);
-        let Some(group) = stream.group_mut(name) else {
-            continue;
-        };
-        let before = match group.pending(id) {
+    for id in parsed.ids {
+        let before = match stream.group(name).and_then(|group| group.pending(id)) {
             Some(pending) => pending.deliveries,
-            None if exists => 0,
+            None if parsed.force && stream.contains(id) => 0,
             None => continue,
         };
-        group.give_back(id, retries.unwrap_or_else(|| mode.deliveries(before)));
+        stream.release(name, id, parsed.retries.unwrap_or(parsed.mode.deliveries(before)));
         released += 1;
     }
     if released > 0 {

@@ -3,8 +3,8 @@
 use holdfast_storage::types::stream::{AppendError, Stream, StreamId};
 use smallvec::SmallVec;
 
-use super::idempotence::IdempotencyKey;
-use super::trim_args::TrimArgs;
+use super::idempotence::{IdempotencyKey, arrival_ms};
+use super::trim_args::{ExactBound, TrimArgs};
 use super::{events, id};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
@@ -171,6 +171,11 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
     let obeys = ctx.obeys();
     let parsed = XaddArgs::of(args)?;
+    if parsed.message.is_some() && parsed.wanted != RequestedId::Any && !obeys {
+        return Err(CmdError::msg(
+            "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+        ));
+    }
     parsed.trim.check(false, obeys)?;
     let fields = args.pairs(parsed.at + 1);
     let left = args.len().saturating_sub(parsed.at + 1);
@@ -182,10 +187,7 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             "ERR The ID specified in XADD must be greater than 0-0",
         ));
     }
-    let message = match &parsed.message {
-        None => None,
-        Some(message) => Some(message.identify(obeys || parsed.wanted == RequestedId::Any, fields.clone())?),
-    };
+    let message = parsed.message.map(|message| message.identify(fields.clone()));
     let now_ms = ctx.data.now_ms;
     let stream = if parsed.create {
         Some(ctx.data.edit_or_create::<Stream>(key)?)
@@ -196,11 +198,15 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.reply.null();
         return Ok(Outcome::Done);
     };
-    if let Some((producer, message)) = &message
-        && !obeys
-        && stream.dedup().is_some()
-        && let Some(id) = stream.dedup_mut().find(producer, message, now_ms)
-    {
+    if stream.is_new() {
+        stream.set_dedup_limits(ctx.limits.stream_dedup);
+    }
+    let duplicate = message.as_ref().and_then(|(producer, message)| match obeys {
+        // Redis logs a duplicate with the ID `*`. It must not be added, even if its idempotent ID has expired since.
+        true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
+        false => stream.dedup().find(producer, message, now_ms),
+    });
+    if let Some(id) = duplicate {
         stream.dedup_mut().count_duplicate();
         id::write(ctx.reply, id);
         stream.unchanged();
@@ -214,17 +220,12 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     };
     if let Some((producer, message)) = &message {
-        stream.dedup_mut().record(producer, message, id, now_ms);
+        stream
+            .dedup_mut()
+            .record(producer, message, id, arrival_ms(id, now_ms, obeys));
     }
     id::write(ctx.reply, id);
-    let trimmed = parsed
-        .trim
-        .trim(&ctx.limits.stream, obeys)
-        .map_or(0, |trim| stream.trim(&trim));
-    let exact = parsed
-        .trim
-        .is_logged_otherwise()
-        .then(|| parsed.trim.exact_threshold(&stream));
+    let (trimmed, exact) = parsed.trim.apply(&mut stream, &ctx.limits.stream, obeys);
     stream.wake();
     if trimmed > 0 {
         stream.finish2(events::XADD, events::XTRIM, 1);
@@ -233,13 +234,7 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     if !matches!(parsed.wanted, RequestedId::Id(_)) || exact.is_some() || message.is_some() {
         let message = message.as_ref().map(|(producer, name)| (*producer, &**name));
-        log(
-            ctx.log,
-            args,
-            &parsed,
-            (id, message),
-            exact.as_deref().unwrap_or_default(),
-        );
+        log(ctx.log, args, &parsed, (id, message), exact.as_ref());
     }
     Ok(Outcome::Done)
 }
@@ -270,29 +265,30 @@ fn append<'f>(
 /// A producer ID and a message name. Together they identify a message for deduplication (IDMP).
 type MessageName<'a> = (&'a [u8], &'a [u8]);
 
-/// Logs XADD in a deterministic form. Any generated entry ID or IDMP message name is written out explicitly. An
-/// approximate trim is replaced with an exact trim.
+/// Logs XADD in a deterministic form, with an explicit entry ID and an exact trim.
+///
+/// The idempotent ID follows in a separate XIDMPRECORD. Redis applies deduplication to a replayed XADD IDMP, so it would
+/// drop the entry if it still remembered an ID that had expired here.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,
     parsed: &XaddArgs<'_>,
     (id, message): (StreamId, Option<MessageName<'_>>),
-    exact: &[u8],
+    exact: Option<&ExactBound>,
 ) {
     let id = id::text(id);
     let mut argv: SmallVec<[&[u8]; 16]> = SmallVec::with_capacity(args.len());
     for (at, argument) in args.from(0).enumerate() {
         if at == parsed.at {
             argv.push(&id);
-        } else if let Some(option) = parsed.message.as_ref().filter(|option| option.covers(at)) {
-            if let Some((producer, name)) = message.filter(|_| option.begins(at)) {
-                argv.extend([b"IDMP", producer, name]);
-            }
         } else if at > parsed.at {
             argv.push(argument);
-        } else if let Some(logged) = parsed.trim.logged(at, argument, exact) {
-            argv.push(logged);
+        } else if !parsed.message.is_some_and(|option| option.covers(at)) {
+            argv.extend(parsed.trim.logged(at, argument, exact));
         }
     }
     log.rewrite(&argv);
+    if let Some((producer, name)) = message {
+        log.rewrite(&[b"XIDMPRECORD", args.get(1), producer, name, &id]);
+    }
 }

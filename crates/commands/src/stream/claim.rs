@@ -136,12 +136,12 @@ impl<'a> EntryClaim<'a> {
         ctx_log: &mut crate::ctx::Propagation,
         stream: &mut Stream,
         id: StreamId,
-        pending: PendingEntry,
+        previous_deliveries: u64,
     ) {
         let deliveries = match self.deliveries {
             Some(deliveries) => deliveries,
-            None if self.just_id => pending.deliveries,
-            None => pending.deliveries.saturating_add(1),
+            None if self.just_id => previous_deliveries,
+            None => previous_deliveries.saturating_add(1),
         };
         let Some(group) = stream.group_mut(self.place.group) else {
             return;
@@ -313,14 +313,8 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             Some(pending) if !exists => claim.forget(ctx.log, &mut stream, id, pending),
             None if !exists || !options.force => {}
             Some(pending) if !claim.may_take(&pending) => {}
-            pending => {
-                let new = PendingEntry {
-                    delivered_ms: 0,
-                    deliveries: 1,
-                    owner: None,
-                };
-                claim.take(ctx.log, &mut stream, id, pending.unwrap_or(new));
-            }
+            Some(pending) => claim.take(ctx.log, &mut stream, id, pending.deliveries),
+            None => claim.take(ctx.log, &mut stream, id, 1),
         }
     }
     claim.write(ctx.reply, &stream);
@@ -383,7 +377,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             gone.push(id);
             left -= 1;
         } else if claim.may_take(&pending) {
-            claim.take(ctx.log, &mut stream, id, pending);
+            claim.take(ctx.log, &mut stream, id, pending.deliveries);
             left -= 1;
         }
     };

@@ -1,6 +1,6 @@
 //! XDEL and XDELEX: <https://redis.io/commands/xdel>, <https://redis.io/commands/xdelex>.
 
-use holdfast_storage::data::Edit;
+use holdfast_storage::data::{Collection, Edit, WrongType};
 use holdfast_storage::types::stream::{Deleted, References, Stream, StreamId};
 use smallvec::SmallVec;
 
@@ -63,13 +63,16 @@ pub(crate) const XDELEX: Command = Command {
 /// The entry IDs given in one command.
 pub(super) type Ids = SmallVec<[StreamId; 8]>;
 
+/// ID arguments that have not been parsed yet.
+pub(super) type IdArgs<'a> = SmallVec<[&'a [u8]; 8]>;
+
 /// Parses every argument as an ID.
 pub(super) fn ids<'a>(arguments: impl Iterator<Item = &'a [u8]>) -> Result<Ids, CmdError> {
     arguments.map(|argument| id::strict(argument, 0)).collect()
 }
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`. The two clauses may come in either order.
-pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References, Ids), CmdError> {
+pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References, IdArgs<'_>), CmdError> {
     let (mut references, mut found) = (None, None);
     while rest.left() > 0 {
         let chosen = if rest.accept("KEEPREF") {
@@ -78,8 +81,12 @@ pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References,
             References::Delete
         } else if rest.accept("ACKED") {
             References::Acknowledged
-        } else if found.is_none() && rest.accept("IDS") {
-            found = Some(counted_ids(&mut rest)?);
+        } else if rest.left() > 1 && rest.accept("IDS") {
+            found = Some(counted_ids(
+                &mut rest,
+                "ERR Number of IDs must be a positive integer",
+                "ERR The `numids` parameter must match the number of arguments",
+            )?);
             continue;
         } else {
             return Err(CmdError::Syntax);
@@ -91,20 +98,30 @@ pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References,
     Ok((references.unwrap_or_default(), found.ok_or(CmdError::Syntax)?))
 }
 
-/// Parses `numids id [id ...]`.
-pub(super) fn counted_ids(rest: &mut ArgCursor<'_>) -> Result<Ids, CmdError> {
+/// Consumes `numids id [id ...]`. The errors are for an invalid count and for too few IDs.
+pub(super) fn counted_ids<'a>(
+    rest: &mut ArgCursor<'a>,
+    invalid_count: &'static str,
+    too_few: &'static str,
+) -> Result<IdArgs<'a>, CmdError> {
     let count = rest
         .int()
         .ok()
         .and_then(|count| usize::try_from(count).ok())
         .filter(|&count| count > 0)
-        .ok_or(CmdError::msg("ERR Number of IDs must be a positive integer"))?;
+        .ok_or(CmdError::msg(invalid_count))?;
     if count > rest.left() {
-        return Err(CmdError::msg(
-            "ERR The `numids` parameter must match the number of arguments",
-        ));
+        return Err(CmdError::msg(too_few));
     }
-    ids(rest.by_ref().take(count))
+    Ok(rest.by_ref().take(count).collect())
+}
+
+/// Returns the stream at `key` for the checks that precede an edit. A missing key does not count as a keyspace miss.
+pub(super) fn lookup<'c>(ctx: &'c mut Ctx<'_, '_>, key: &[u8]) -> Result<Option<&'c Stream>, WrongType> {
+    ctx.data
+        .peek(key)
+        .map(|value| Stream::of(value).ok_or(WrongType))
+        .transpose()
 }
 
 /// Converts the result of deleting an entry to the integer that is sent in the reply.
@@ -144,10 +161,13 @@ fn xdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn xdelex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let (references, ids) = references_and_ids(args.cursor(2))?;
-    let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
-        return all_missing(ctx, ids.len());
-    };
+    let exists = lookup(ctx, args.get(1))?.is_some();
+    let (references, arguments) = references_and_ids(args.cursor(2))?;
+    if !exists {
+        return all_missing(ctx, arguments.len());
+    }
+    let ids = ids(arguments.into_iter())?;
+    let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let mut removals = Removals::default();
     ctx.reply.array(ids.len());
     for id in ids {

@@ -186,12 +186,10 @@ impl XgroupOptions {
     fn parse(args: Args<'_>, may_make: bool) -> Result<Self, CmdError> {
         let mut options = Self::default();
         let mut rest = args.cursor(5);
-        let mut is_counted = false;
         while rest.left() > 0 {
             if may_make && rest.accept("MKSTREAM") {
                 options.make_stream = true;
-            } else if !is_counted && rest.left() > 1 && rest.accept("ENTRIESREAD") {
-                is_counted = true;
+            } else if rest.left() > 1 && rest.accept("ENTRIESREAD") {
                 options.entries_read = match rest.int()? {
                     -1 => None,
                     count => Some(
@@ -255,6 +253,9 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             last
         }
     };
+    if args.len() > 8 {
+        return Err(misfit(args, "XGROUP"));
+    }
     let at = position(args.get(4), last)?;
     let mut stream = ctx.data.edit_or_create::<Stream>(key)?;
     let entries_read = options.entries_read(&stream);
@@ -263,6 +264,7 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(CmdError::msg("BUSYGROUP Consumer Group name already exists"));
     }
     if stream.is_new() {
+        stream.set_dedup_limits(ctx.limits.stream_dedup);
         // Emit the keyspace event for creating the key before the event for creating the group.
         stream.finish(events::GROUP_CREATE, 1);
     } else {
@@ -276,6 +278,7 @@ fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = XgroupOptions::parse(args, false)?;
     let mut stream = stream_of(ctx, args, true)?;
     let at = match args.get(4) {
+        _ if args.len() > 7 => Err(misfit(args, "XGROUP")),
         // Unlike XGROUP CREATE, SETID also accepts `-` and `+`.
         end @ (b"-" | b"+") => id::interval(end, IntervalEnd::Start),
         id => position(id, stream.last_id()),

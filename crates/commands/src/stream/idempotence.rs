@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
-use holdfast_storage::types::stream::{DedupLimits, Stream};
-use sha1::{Digest, Sha1};
+use holdfast_storage::types::stream::{DedupLimits, Stream, StreamId};
+use twox_hash::XxHash3_128;
 
 use super::id;
 use crate::args::{ArgCursor, Args};
@@ -73,16 +73,24 @@ impl<'a> IdempotencyKey<'a> {
     /// Consumes IDMP or IDMPAUTO and its arguments. Returns `false` if the next argument is neither.
     pub(super) fn take(into: &mut Option<Self>, rest: &mut ArgCursor<'a>) -> Result<bool, CmdError> {
         let at = rest.at();
-        let named = rest.accept("IDMP");
-        if !named && !rest.accept("IDMPAUTO") {
+        let named = rest.left() > 2 && rest.accept("IDMP");
+        let automatic = !named && rest.left() > 1 && rest.accept("IDMPAUTO");
+        if !named && !automatic {
             return Ok(false);
         }
         let producer = rest.word()?;
         let name = if named { Some(rest.word()?) } else { None };
-        match into.replace(Self { producer, name, at }) {
-            None => Ok(true),
-            Some(_) => Err(CmdError::Syntax),
-        }
+        let problem = match (producer, name) {
+            _ if into.is_some() => "IDMP/IDMPAUTO specified multiple times",
+            (b"", None) => "IDMPAUTO requires a non-empty producer ID",
+            (b"", Some(_)) => "IDMP requires a non-empty producer ID",
+            (_, Some(b"")) => "IDMP requires a non-empty idempotent ID",
+            _ => {
+                *into = Some(Self { producer, name, at });
+                return Ok(true);
+            }
+        };
+        Err(CmdError::msg(format!("ERR syntax error, {problem}")))
     }
 
     /// Returns `true` if argument `at` belongs to the option.
@@ -91,112 +99,123 @@ impl<'a> IdempotencyKey<'a> {
         (self.at..self.at + words).contains(&at)
     }
 
-    /// Returns `true` if the option starts at argument `at`.
-    pub(super) fn begins(&self, at: usize) -> bool {
-        self.at == at
-    }
-
     /// Returns the producer ID and the message name.
-    ///
-    /// Pass `true` for `any_id` if the server generates the entry ID, or if the command is replayed from a log.
-    /// Otherwise the client chose the entry ID. That is an error, because the server could not tell a resent message
-    /// from a new message.
     pub(super) fn identify<'f>(
         &self,
-        any_id: bool,
         fields: impl Iterator<Item = (&'f [u8], &'f [u8])>,
-    ) -> Result<(&'a [u8], Cow<'a, [u8]>), CmdError> {
-        if !any_id || self.producer.is_empty() || self.name.is_some_and(<[u8]>::is_empty) {
-            return Err(CmdError::Syntax);
-        }
-        let name = match self.name {
-            Some(name) => Cow::Borrowed(name),
-            None => Cow::Owned(fingerprint(fields)),
-        };
-        Ok((self.producer, name))
+    ) -> (&'a [u8], Cow<'a, [u8]>) {
+        let name = self
+            .name
+            .map_or_else(|| Cow::Owned(fingerprint(fields)), Cow::Borrowed);
+        (self.producer, name)
     }
 }
 
-/// Derives a message name by hashing the entry. Two entries get the same name if they have the same fields and values
-/// in the same order.
+/// Derives a message name from the fields and values, regardless of their order. The result equals the name in a DUMP
+/// payload of Redis 8.8, so a duplicate is still detected after a migration.
 fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8> {
-    let mut hash = Sha1::new();
-    for part in fields.flat_map(|(field, value)| [field, value]) {
-        hash.update((part.len() as u64).to_le_bytes());
-        hash.update(part);
+    let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
+    for (field, value) in fields {
+        let hash = XxHash3_128::oneshot(&[field, &(field.len() as u64).to_le_bytes(), value].concat());
+        for (i, half) in [hash as u64, (hash >> 64) as u64].into_iter().enumerate() {
+            sums[i] = sums[i].wrapping_add(half);
+            xors[i] ^= half;
+        }
     }
-    hex::encode(hash.finalize()).into_bytes()
+    [sums[0] ^ xors[1].rotate_left(1), sums[1] ^ xors[0].rotate_left(1)]
+        .map(u64::to_le_bytes)
+        .concat()
 }
 
-fn within(
-    rest: &mut ArgCursor<'_>,
-    range: std::ops::RangeInclusive<u32>,
-    error: &'static str,
-) -> Result<u32, CmdError> {
-    u32::try_from(rest.int()?)
-        .ok()
-        .filter(|n| range.contains(n))
-        .ok_or(CmdError::msg(error))
+/// Parses the options of XCFGSET and applies them to `current`.
+fn parse_limits(mut rest: ArgCursor<'_>, current: DedupLimits) -> Result<DedupLimits, CmdError> {
+    if rest.left() == 0 {
+        return Err(CmdError::msg("ERR At least one parameter must be specified"));
+    }
+    let (mut duration_s, mut max_size) = (None, None);
+    while rest.left() > 0 {
+        let (option, value, range, unit) = if rest.left() > 1 && rest.accept("IDMP-DURATION") {
+            (
+                "IDMP-DURATION",
+                &mut duration_s,
+                DedupLimits::DURATION_S,
+                "seconds",
+            )
+        } else if rest.left() > 1 && rest.accept("IDMP-MAXSIZE") {
+            ("IDMP-MAXSIZE", &mut max_size, DedupLimits::MAX_SIZE, "entries")
+        } else {
+            return Err(CmdError::Syntax);
+        };
+        if value.is_some() {
+            return Err(CmdError::msg(format!("ERR {option} specified multiple times")));
+        }
+        *value = u32::try_from(rest.int()?).ok().filter(|n| range.contains(n));
+        if value.is_none() {
+            let (min, max) = range.into_inner();
+            return Err(CmdError::msg(format!(
+                "ERR {option} must be between {min} and {max} {unit}"
+            )));
+        }
+    }
+    Ok(DedupLimits {
+        duration_s: duration_s.unwrap_or(current.duration_s),
+        max_size: max_size.unwrap_or(current.max_size),
+    })
 }
 
 fn xcfgset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let mut rest = args.cursor(2);
-    let (mut duration, mut size) = (None, None);
-    while rest.left() > 0 {
-        let twice = |option| Err(CmdError::msg(format!("ERR {option} specified multiple times")));
-        if rest.accept("IDMP-DURATION") {
-            if duration.is_some() {
-                return twice("IDMP-DURATION");
-            }
-            duration = Some(within(
-                &mut rest,
-                DedupLimits::DURATION_S,
-                "ERR invalid duration",
-            )?);
-        } else if rest.accept("IDMP-MAXSIZE") {
-            if size.is_some() {
-                return twice("IDMP-MAXSIZE");
-            }
-            size = Some(within(&mut rest, DedupLimits::MAX_SIZE, "ERR invalid maxsize")?);
-        } else {
-            return Err(CmdError::Syntax);
-        }
-    }
-    if duration.is_none() && size.is_none() {
-        return Err(CmdError::msg("ERR At least one parameter must be specified"));
-    }
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    let dedup = stream.dedup_mut();
-    let mut limits = dedup.limits();
-    limits.duration_s = duration.unwrap_or(limits.duration_s);
-    limits.max_size = size.unwrap_or(limits.max_size);
-    dedup.set_limits(limits);
-    stream.finish_quietly(1);
+    let limits = parse_limits(args.cursor(2), stream.dedup().limits());
+    if limits
+        .as_ref()
+        .is_ok_and(|limits| stream.set_dedup_limits(*limits))
+    {
+        stream.finish_quietly(1);
+    } else {
+        stream.unchanged();
+    }
+    limits?;
     ctx.done_ok()
 }
 
 fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (producer, message) = (args.get(2), args.get(3));
-    if producer.is_empty() || message.is_empty() {
-        return Err(CmdError::msg("ERR producer and message must not be empty"));
-    }
     let id = id::strict(args.get(4), 0)?;
-    let now_ms = ctx.data.now_ms;
+    if producer.is_empty() {
+        return Err(CmdError::msg("ERR producer ID must be non-empty"));
+    }
+    if message.is_empty() {
+        return Err(CmdError::msg("ERR idempotent ID must be non-empty"));
+    }
+    let (now_ms, obeys) = (ctx.data.now_ms, ctx.obeys());
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    if !stream.contains(id) {
+    // A log may name an entry that has been trimmed, or reuse an idempotent ID that had expired on the primary.
+    if !obeys && !stream.contains(id) {
         stream.unchanged();
-        return Err(CmdError::msg("ERR no such entry in the stream"));
+        return Err(CmdError::msg("ERR No such message in stream"));
     }
-    let known = stream.dedup_mut().find(producer, message, now_ms);
-    if known.is_some_and(|known| known != id) {
-        stream.unchanged();
-        return Err(CmdError::msg("ERR the message was added under another ID"));
-    }
-    if known.is_some() {
-        stream.unchanged();
-    } else {
-        stream.dedup_mut().record(producer, message, id, now_ms);
-        stream.finish_quietly(1);
+    match stream.dedup().find(producer, message, now_ms) {
+        Some(known) if known == id => stream.unchanged(),
+        Some(_) if !obeys => {
+            stream.unchanged();
+            return Err(CmdError::msg(
+                "ERR IID already exists for this producer with a different stream ID",
+            ));
+        }
+        Some(_) | None => {
+            stream
+                .dedup_mut()
+                .record(producer, message, id, arrival_ms(id, now_ms, obeys));
+            stream.finish_quietly(1);
+        }
     }
     ctx.done_ok()
+}
+
+/// Returns the time at which a message arrived. For a command from a log (`obeys`), that is the time in the entry ID.
+pub(super) fn arrival_ms(id: StreamId, now_ms: i64, obeys: bool) -> i64 {
+    match i64::try_from(id.ms) {
+        Ok(ms) if obeys => ms.min(now_ms),
+        Ok(_) | Err(_) => now_ms,
+    }
 }

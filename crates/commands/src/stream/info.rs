@@ -171,6 +171,7 @@ fn groups(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 const DEFAULT_FULL_COUNT: usize = 10;
 
 fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    let now_ms = ctx.data.now_ms;
     let stream = ctx.data.read::<Stream>(args.get(2))?.ok_or(CmdError::NoSuchKey)?;
     let full = match args.len() {
         3 => None,
@@ -181,9 +182,7 @@ fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         _ => return Err(misfit(args, "XINFO")),
     };
     let reply = &mut *ctx.reply;
-    let dedup = stream.dedup();
-    let own = if full.is_some() { 9 } else { 10 };
-    reply.map(own + dedup.map_or(0, |_| 6));
+    reply.map(if full.is_some() { 15 } else { 16 });
     name_int(reply, "length", int(stream.len()));
     name_int(reply, "radix-tree-keys", stream.node_count() as i64);
     name_int(reply, "radix-tree-nodes", stream.radix_tree_nodes() as i64);
@@ -197,9 +196,7 @@ fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     name_int(reply, "entries-added", int(stream.entries_added()));
     reply.bulk(b"recorded-first-entry-id");
     id::write(reply, stream.first_id());
-    if let Some(dedup) = dedup {
-        describe_dedup(reply, dedup);
-    }
+    describe_dedup(reply, stream.dedup(), now_ms);
     match full {
         None => {
             name_int(reply, "groups", stream.group_count() as i64);
@@ -227,23 +224,24 @@ fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-fn describe_dedup(reply: &mut Reply, dedup: &Dedup) {
+fn describe_dedup(reply: &mut Reply, dedup: &Dedup, now_ms: i64) {
     let limits = dedup.limits();
     name_int(reply, "idmp-duration", i64::from(limits.duration_s));
     name_int(reply, "idmp-maxsize", i64::from(limits.max_size));
-    name_int(reply, "pids-tracked", dedup.producers() as i64);
-    name_int(reply, "iids-tracked", dedup.remembered() as i64);
+    name_int(reply, "pids-tracked", dedup.tracked(now_ms).count() as i64);
+    name_int(reply, "iids-tracked", dedup.tracked(now_ms).sum::<usize>() as i64);
     name_int(reply, "iids-added", int(dedup.added()));
     name_int(reply, "iids-duplicates", int(dedup.duplicates()));
 }
 
 fn describe_group(reply: &mut Reply, stream: &Stream, name: &[u8], group: &ConsumerGroup, count: usize) {
     let most = if count == 0 { usize::MAX } else { count };
-    reply.map(7);
+    reply.map(8);
     reply.bulk(b"name");
     reply.bulk(name);
     progress(reply, stream, group);
     name_int(reply, "pel-count", group.pending_len() as i64);
+    name_int(reply, "nacked-count", group.unowned_len() as i64);
     reply.bulk(b"pending");
     reply.array(group.pending_len().min(most));
     for (entry, pending) in group.pending_range(..).take(most) {

@@ -139,7 +139,7 @@ fn list(reply: &mut holdfast_resp::Reply, group: &ConsumerGroup, filter: &Pendin
                 return;
             };
             let idle = now_ms.saturating_sub(pending.delivered_ms).max(0);
-            if idle < filter.min_idle_ms || written == filter.count {
+            if (pending.owner.is_some() && idle < filter.min_idle_ms) || written == filter.count {
                 return;
             }
             written += 1;

@@ -63,9 +63,7 @@ impl<'a> ReadArgs<'a> {
             } else if more >= 1 && rest.accept("STREAMS") {
                 let first = rest.at();
                 if !rest.left().is_multiple_of(2) {
-                    return Err(CmdError::msg(
-                        "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-                    ));
+                    return Err(unbalanced(which));
                 }
                 parsed.keys = first..first + rest.left() / 2;
                 break;
@@ -83,12 +81,8 @@ impl<'a> ReadArgs<'a> {
                     ));
                 }
                 parsed.no_ack = true;
-            } else if which == Which::ReadGroup && more >= 1 && rest.accept("CLAIM") {
-                let claim_ms = rest.int()?;
-                if claim_ms < 0 {
-                    return Err(CmdError::NotPositive);
-                }
-                parsed.claim_ms = Some(claim_ms);
+            } else if more >= 1 && rest.accept("CLAIM") {
+                parsed.claim_ms = Some(min_idle_time(rest.word()?, which)?);
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -111,6 +105,28 @@ impl<'a> ReadArgs<'a> {
     pub(super) fn id_of(&self, key: usize) -> usize {
         key + self.keys.len()
     }
+}
+
+fn unbalanced(which: Which) -> CmdError {
+    let (name, ids) = match which {
+        Which::Read => ("xread", "an ID, '+', or '$'"),
+        Which::ReadGroup => ("xreadgroup", "an ID or '>'"),
+    };
+    CmdError::msg(format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified."
+    ))
+}
+
+/// Parses the argument of CLAIM, in ms.
+fn min_idle_time(text: &[u8], which: Which) -> Result<i64, CmdError> {
+    Err(CmdError::msg(match args::int(text) {
+        _ if which == Which::Read => {
+            "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead."
+        }
+        Ok(ms @ 0..) => return Ok(ms),
+        Ok(_) => "ERR min-idle-time must be a positive integer",
+        Err(_) => "ERR min-idle-time is not an integer or out of range",
+    }))
 }
 
 fn positive(number: i64) -> Result<usize, CmdError> {

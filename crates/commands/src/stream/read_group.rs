@@ -343,8 +343,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         };
         group.last_id = group.last_id.max(last);
         group.entries_read = read;
-        group.consumer_mut(self.consumer).active_ms = Some(self.now_ms);
         if !no_ack {
+            group.consumer_mut(self.consumer).active_ms = Some(self.now_ms);
             for &entry in ids {
                 group.assign(entry, self.consumer, self.now_ms, 1);
                 let delivery = LoggedDelivery {
@@ -374,19 +374,20 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         let Some(group) = self.stream.group(self.place.group) else {
             return Vec::new();
         };
-        let (mut idle, mut longest_ms) = (Vec::new(), None);
-        for (entry, pending) in group.pending_range(..) {
-            let idle_ms = self.now_ms.saturating_sub(pending.delivered_ms);
-            if pending.owner.is_some() && idle_ms < claim_ms {
+        let mut longest_ms = None;
+        let idle = group.in_claim_order(|pending| {
+            let idle_ms = self.now_ms.saturating_sub(pending.delivered_ms).max(0);
+            let is_claimable = pending.owner.is_none() || idle_ms >= claim_ms;
+            if !is_claimable {
                 longest_ms = longest_ms.max(Some(idle_ms));
-            } else if self.stream.contains(entry) {
-                idle.push((pending.delivered_ms, entry));
             }
-        }
+            is_claimable
+        });
         self.claimable_after_ms = longest_ms.map(|idle_ms| claim_ms.abs_diff(idle_ms));
-        idle.sort_unstable();
-        idle.truncate(most);
-        idle.into_iter().map(|(_, entry)| entry).collect()
+        idle.into_iter()
+            .filter(|&entry| self.stream.contains(entry))
+            .take(most)
+            .collect()
     }
 
     /// Claims pending entries and writes each with its idle time and delivery count.

@@ -313,7 +313,7 @@ fn entries_are_given_back() {
         ),
         // Unowned entries can be claimed regardless of their idle time.
         ("XAUTOCLAIM s g e 999999 0 JUSTID", "*3 $3 0-0 *3 $3 1-0 $3 2-0 $3 4-0 *0"),
-        ("XNACK s g OTHER IDS 1 1-0", "-ERR syntax error"),
+        ("XNACK s g OTHER IDS 1 1-0", "-ERR mode must be SILENT, FAIL, or FATAL"),
         ("XNACK s x FAIL IDS 1 1-0", "-NOGROUP No such key 's' or consumer group 'x'"),
         ("XNACK n g FAIL IDS 1 1-0", "-NOGROUP No such key 'n' or consumer group 'g'"),
     ]);
@@ -388,7 +388,10 @@ fn a_message_that_comes_again_is_added_once() {
         ("XADD s IDMPAUTO p * f v", "$9 1000000-2"),
         ("XADD s IDMPAUTO p * f v", "$9 1000000-2"),
         ("XADD s IDMPAUTO p * f w", "$9 1000000-3"),
-        ("XADD s IDMP p m 5-5 f v", "-ERR syntax error"),
+        (
+            "XADD s IDMP p m 5-5 f v",
+            "-ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+        ),
         (
             "XADD s IDMP p * f v",
             "-ERR Invalid stream ID specified as stream command argument",
@@ -400,15 +403,21 @@ fn a_message_that_comes_again_is_added_once() {
             "XCFGSET s IDMP-MAXSIZE 5 IDMP-MAXSIZE 5",
             "-ERR IDMP-MAXSIZE specified multiple times",
         ),
-        ("XCFGSET s IDMP-DURATION 0", "-ERR invalid duration"),
-        ("XCFGSET s IDMP-MAXSIZE 10001", "-ERR invalid maxsize"),
+        (
+            "XCFGSET s IDMP-DURATION 0",
+            "-ERR IDMP-DURATION must be between 1 and 86400 seconds",
+        ),
+        (
+            "XCFGSET s IDMP-MAXSIZE 10001",
+            "-ERR IDMP-MAXSIZE must be between 1 and 10000 entries",
+        ),
         ("XCFGSET n IDMP-MAXSIZE 1", "-ERR no such key"),
         ("XIDMPRECORD s p m 1000000-4", "+OK"),
         (
             "XIDMPRECORD s p m 1000000-3",
-            "-ERR the message was added under another ID",
+            "-ERR IID already exists for this producer with a different stream ID",
         ),
-        ("XIDMPRECORD s p n 1-1", "-ERR no such entry in the stream"),
+        ("XIDMPRECORD s p n 1-1", "-ERR No such message in stream"),
     ]);
     f.now_ms += 10_001;
     assert_eq!(f.run("XADD s IDMP p m * f v"), "$9 1010001-0");
@@ -417,7 +426,7 @@ fn a_message_that_comes_again_is_added_once() {
     f.check_effects(&[
         (
             "XADD s IDMP p k * f v",
-            "XADD s IDMP p k 1010001-1 f v",
+            "XADD s 1010001-1 f v; XIDMPRECORD s p k 1010001-1",
             "xadd s",
             1,
         ),

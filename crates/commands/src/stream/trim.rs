@@ -71,24 +71,20 @@ fn xtrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     }
     options.check(true, obeys)?;
-    let trim = options.trim(&ctx.limits.stream, obeys).ok_or(CmdError::Syntax)?;
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return ctx.done_int(0);
     };
-    let removed = stream.trim(&trim);
+    let (removed, exact) = options.apply(&mut stream, &ctx.limits.stream, obeys);
     if removed == 0 {
         stream.unchanged();
         return ctx.done_int(0);
     }
-    let exact = options
-        .is_logged_otherwise()
-        .then(|| options.exact_threshold(&stream));
     stream.finish(events::XTRIM, removed);
     if let Some(exact) = exact {
         let argv: SmallVec<[&[u8]; 8]> = args
             .from(0)
             .enumerate()
-            .filter_map(|(at, argument)| options.logged(at, argument, &exact))
+            .filter_map(|(at, argument)| options.logged(at, argument, Some(&exact)))
             .collect();
         ctx.log.rewrite(&argv);
     }

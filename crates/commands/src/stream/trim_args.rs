@@ -1,8 +1,6 @@
 //! The trimming options of XADD and XTRIM.
-//!
-//! Must not know: the data being trimmed.
 
-use holdfast_storage::types::stream::{Bound, References, Stream, StreamLimits, Trim};
+use holdfast_storage::types::stream::{Bound, References, Stream, StreamId, StreamLimits, Trim};
 
 use super::id;
 use crate::args::ArgCursor;
@@ -34,6 +32,28 @@ struct TrimArgPositions {
     limit: Option<usize>,
 }
 
+/// The arguments of an exact trim that removes the same entries on a replica.
+#[derive(Debug)]
+pub(super) struct ExactBound {
+    strategy: &'static [u8],
+    threshold: id::IdText,
+}
+
+impl From<Bound> for ExactBound {
+    fn from(bound: Bound) -> Self {
+        match bound {
+            Bound::MinId(id) => Self {
+                strategy: b"MINID",
+                threshold: id::text(id),
+            },
+            Bound::MaxLen(len) => Self {
+                strategy: b"MAXLEN",
+                threshold: itoa::Buffer::new().format(len).as_bytes().into(),
+            },
+        }
+    }
+}
+
 impl TrimArgs {
     /// Consumes the next argument if it is a trimming option. Returns `false` otherwise.
     pub(super) fn take(&mut self, rest: &mut ArgCursor<'_>) -> Result<bool, CmdError> {
@@ -43,13 +63,10 @@ impl TrimArgs {
             ("DELREF", References::Delete),
             ("ACKED", References::Acknowledged),
         ] {
-            if rest.accept(word) {
+            if self.references.is_none() && rest.accept(word) {
                 self.places.references = Some(rest.at() - 1);
-                // A command may contain only one KEEPREF, DELREF or ACKED option.
-                return match self.references.replace(references) {
-                    None => Ok(true),
-                    Some(_) => Err(CmdError::Syntax),
-                };
+                self.references = Some(references);
+                return Ok(true);
             }
         }
         if !has_more {
@@ -125,8 +142,32 @@ impl TrimArgs {
         Ok(())
     }
 
+    /// Trims `stream` if the options ask for it. Returns the number of removed entries. Also returns the bound to log if
+    /// the command must be rewritten.
+    pub(super) fn apply(
+        &self,
+        stream: &mut Stream,
+        limits: &StreamLimits,
+        obeys: bool,
+    ) -> (u64, Option<ExactBound>) {
+        let mut last_removed = StreamId::ZERO;
+        let removed = self
+            .trim(limits, obeys)
+            .map_or(0, |trim| stream.trim_with(&trim, |id| last_removed = id));
+        let exact = (self.depends_on_nodes() || self.has_idle_reference()).then(|| match self.bound {
+            // ACKED skips entries, so neither the length nor the first ID shows where the trim ended.
+            _ if self.references == Some(References::Acknowledged) => {
+                last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
+            }
+            Some(Bound::MinId(_)) if stream.is_empty() => Bound::MinId(StreamId::MAX),
+            Some(Bound::MinId(_)) => Bound::MinId(stream.first_id()),
+            Some(Bound::MaxLen(_)) | None => Bound::MaxLen(stream.len()),
+        });
+        (removed, exact.map(ExactBound::from))
+    }
+
     /// Returns the trim to perform, if any.
-    pub(super) fn trim(&self, limits: &StreamLimits, obeys: bool) -> Option<Trim> {
+    fn trim(&self, limits: &StreamLimits, obeys: bool) -> Option<Trim> {
         let by_default = match limits.node_max_entries.saturating_mul(100) {
             0 => DEFAULT_LIMIT,
             limit => limit.min(MAX_DEFAULT_LIMIT),
@@ -150,13 +191,18 @@ impl TrimArgs {
     ///
     /// Returns `None` if the argument has no effect. Such an argument is left out of the log, because servers older
     /// than Redis 8.2 may not support it.
-    pub(super) fn logged<'a>(&self, at: usize, argument: &'a [u8], exact: &'a [u8]) -> Option<&'a [u8]> {
+    pub(super) fn logged<'a>(
+        &self,
+        at: usize,
+        argument: &'a [u8],
+        exact: Option<&'a ExactBound>,
+    ) -> Option<&'a [u8]> {
         if self.has_idle_reference() && self.places.references == Some(at) {
             return None;
         }
-        if !self.approximate {
+        let Some(exact) = exact.filter(|_| self.depends_on_nodes()) else {
             return Some(argument);
-        }
+        };
         let TrimArgPositions {
             references: _,
             operator,
@@ -166,7 +212,9 @@ impl TrimArgs {
         if operator == Some(at) {
             Some(b"=")
         } else if threshold == at {
-            Some(exact)
+            Some(&exact.threshold)
+        } else if at + 1 == operator.unwrap_or(threshold) {
+            Some(exact.strategy)
         } else if limit.is_some_and(|limit| limit == at || limit + 1 == at) {
             None
         } else {
@@ -174,21 +222,9 @@ impl TrimArgs {
         }
     }
 
-    /// Returns the MAXLEN or MINID threshold to log after `stream` has been trimmed. An exact trim with this threshold
-    /// keeps the same entries.
-    pub(super) fn exact_threshold(&self, stream: &Stream) -> id::IdText {
-        match self.bound {
-            Some(Bound::MinId(_)) if stream.is_empty() => {
-                id::text(holdfast_storage::types::stream::StreamId::MAX)
-            }
-            Some(Bound::MinId(_)) => id::text(stream.first_id()),
-            Some(Bound::MaxLen(_)) | None => itoa::Buffer::new().format(stream.len()).as_bytes().into(),
-        }
-    }
-
-    /// Returns `true` if the command must be rewritten for the log.
-    pub(super) fn is_logged_otherwise(&self) -> bool {
-        (self.bound.is_some() && self.approximate) || self.has_idle_reference()
+    /// Returns `true` if the result depends on node boundaries, which may differ on a replica.
+    fn depends_on_nodes(&self) -> bool {
+        self.bound.is_some() && (self.approximate || self.references == Some(References::Acknowledged))
     }
 
     /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. KEEPREF never has an effect, because it

@@ -11,7 +11,7 @@ use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::types::hash::HashLimits;
 use holdfast_storage::types::list::ListLimits;
 use holdfast_storage::types::set::SetLimits;
-use holdfast_storage::types::stream::StreamLimits;
+use holdfast_storage::types::stream::{DedupLimits, StreamLimits};
 use holdfast_storage::types::zset::ZsetLimits;
 
 use super::Engine;
@@ -48,6 +48,10 @@ impl Engine {
             stream: StreamLimits {
                 node_max_bytes: size(Param::StreamNodeMaxBytes),
                 node_max_entries: c.int(Param::StreamNodeMaxEntries).max(0) as u64,
+            },
+            stream_dedup: DedupLimits {
+                duration_s: c.int(Param::StreamIdmpDuration) as u32,
+                max_size: c.int(Param::StreamIdmpMaxsize) as u32,
             },
             hll_sparse_max_bytes: size(Param::HllSparseMaxBytes),
             max_string: size(Param::ProtoMaxBulkLen),

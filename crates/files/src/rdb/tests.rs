@@ -1,5 +1,6 @@
 use std::path::PathBuf;
 
+use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, RdbItem};
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};
@@ -43,7 +44,7 @@ fn filled(count: usize) -> Keyspace {
 
 fn save_to(fs: &dyn Fs, keyspace: &Keyspace) -> Result<u64, SaveError> {
     let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot");
-    let file = FileWriter::new(true, true, None, CLOCKS);
+    let file = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     save(
         fs,
         &PathBuf::from("dir/dump.rdb"),
@@ -146,7 +147,7 @@ fn a_save_that_is_stopped_leaves_nothing() {
     let (fs, keyspace) = (MemoryFs::default(), filled(5000));
     fs.create_dir(&PathBuf::from("dir")).unwrap();
     let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot");
-    let file = FileWriter::new(true, true, None, CLOCKS);
+    let file = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     let saved = save(
         &fs,
         &PathBuf::from("dir/dump.rdb"),

@@ -2,6 +2,7 @@ use std::io::{self, Read};
 
 use holdfast_log::ReplicationLog;
 use holdfast_rdb::EncodingLimits;
+use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::{Data, Expiry};
@@ -68,7 +69,7 @@ fn file(keyspace: &Keyspace) -> Vec<u8> {
         lfu_decay_minutes: 1,
         lru: false,
     };
-    let mut file = FileWriter::new(false, true, None, clocks);
+    let mut file = FileWriter::new(false, true, RdbFormat::default(), clocks);
     file.aux("repl-id", b"0123456789012345678901234567890123456789");
     file.aux("repl-offset", b"4711");
     file.aux("repl-stream-db", b"2");

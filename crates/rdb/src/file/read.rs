@@ -233,8 +233,10 @@ impl<R: Read> FileReader<R> {
                         "data of the module type '{name}', but modules are not supported"
                     )));
                 }
-                op::SLOT_IMPORT => {
-                    return Err(ItemFailure::Foreign("an unfinished Valkey slot import".into()));
+                op::SLOT_IMPORT if self.version == VALKEY_VERSION => {
+                    return Err(ItemFailure::Foreign(
+                        "an unfinished Valkey slot import (finish or cancel it, then save again)".into(),
+                    ));
                 }
                 op::EXPIRE_MS => expire_at_ms = Some(read::millis(input)?),
                 op::EXPIRE_S => {

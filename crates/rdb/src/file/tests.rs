@@ -1,8 +1,10 @@
+use holdfast_storage::features::{DataFeature, DataFeatures};
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{HeapStr, Kind, Value, ValueRef};
 use proptest::prelude::*;
 
 use super::*;
+use crate::RdbFormat;
 use crate::types::Dialect;
 use crate::value::EncodingLimits;
 
@@ -28,7 +30,9 @@ fn whole(mut w: FileWriter) -> Vec<u8> {
 }
 
 fn sample(timed: Option<Dialect>, clocks: Clocks) -> Vec<u8> {
-    let mut w = FileWriter::new(true, true, timed, clocks);
+    let features = DataFeatures::NONE.with(DataFeature::FieldExpiry, timed.is_some());
+    let format = RdbFormat::new(features, timed.unwrap_or_default());
+    let mut w = FileWriter::new(true, true, format, clocks);
     w.aux("redis-ver", b"7.2.4");
     w.function(b"#!lua name=x\n");
     w.resize(0, 2, 1);
@@ -139,6 +143,8 @@ fn other_files_are_refused_with_the_reason() {
         (b"VALKEY079\xff", "can't handle RDB format version 079"),
         (b"REDIS0010", "unexpected end of the data, at byte 9"),
         (b"REDIS0010\xff", "unexpected end of the data, at byte 10"),
+        (b"REDIS0014\xf3\x01", "key metadata of a module"),
+        (b"VALKEY080\xf3\x01", "an unfinished Valkey slot import"),
         (b"REDIS0010\x63\x01k", "unknown object type 99, at byte 10"),
         (
             b"REDIS0010\xf7\x81\0\0\0\0\0\0\x04\0",
@@ -182,7 +188,7 @@ fn other_files_are_refused_with_the_reason() {
 #[test]
 fn pieces_give_the_same_file_as_the_whole() {
     let whole = sample(None, CLOCKS);
-    let mut w = FileWriter::new(true, true, None, CLOCKS);
+    let mut w = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     let mut pieces = Vec::new();
     w.aux("redis-ver", b"7.2.4");
     w.drain(|b| pieces.extend_from_slice(b));
@@ -243,7 +249,7 @@ fn sorted(items: Result<Vec<String>, String>) -> Result<Vec<String>, String> {
 
 #[test]
 fn batches_of_raw_bytes_hold_the_same() {
-    let mut w = FileWriter::new(true, true, None, CLOCKS);
+    let mut w = FileWriter::new(true, true, RdbFormat::default(), CLOCKS);
     w.value(&meta(0, b"a", None), ValueRef::Int(5));
     for len in [0, 1, 9, 30, 62, 63, 64, 65, 300, 3_000] {
         let key = format!("text{len}").into_bytes();

@@ -8,6 +8,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 use super::op;
 use super::stage::{StagedKeys, StagedValue};
 use crate::crc64::Crc64;
+use crate::format::RdbFormat;
 use crate::hash::NEVER;
 use crate::list;
 use crate::types::{Dialect, Type};
@@ -27,18 +28,13 @@ pub struct Clocks {
     pub lru: bool,
 }
 
-/// The default RDB version for writing. A newer version is used only if the data requires it (docs/adr/0008).
-const BASELINE_VERSION: u16 = 10;
-
 /// An RDB writer that buffers its output in memory.
 #[derive(Debug)]
 pub struct FileWriter {
     w: RdbWriter<Vec<u8>>,
     crc: Option<Crc64>,
     clocks: Clocks,
-    /// The format (Redis or Valkey) for hashes with expiring fields, or `None` if there are no such hashes. This choice
-    /// also determines the file's RDB version.
-    timed: Option<Dialect>,
+    format: RdbFormat,
     db: Option<u32>,
     taken: usize,
     keys: u64,
@@ -48,19 +44,14 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// Starts a new RDB file. `timed` selects the format for hashes with expiring fields, and must be set if the data
-    /// may contain any. If `checked` is set, the file ends with a checksum.
-    pub fn new(compress: bool, checked: bool, timed: Option<Dialect>, clocks: Clocks) -> Self {
-        let magic = match timed {
-            None => format!("REDIS{BASELINE_VERSION:04}"),
-            Some(Dialect::Redis) => format!("REDIS{:04}", Dialect::Redis.timed_version()),
-            Some(Dialect::Valkey) => format!("VALKEY{:03}", Dialect::Valkey.timed_version()),
-        };
+    /// Starts a new RDB file. `format` must cover the features of all values. If `checked` is set, the file ends with a
+    /// checksum.
+    pub fn new(compress: bool, checked: bool, format: RdbFormat, clocks: Clocks) -> Self {
         Self {
-            w: RdbWriter::new(magic.into_bytes(), compress),
+            w: RdbWriter::new(format.signature().into_bytes(), compress),
             crc: checked.then(Crc64::new),
             clocks,
-            timed,
+            format,
             db: None,
             taken: 0,
             keys: 0,
@@ -68,9 +59,9 @@ impl FileWriter {
         }
     }
 
-    /// Returns `true` if reading the file requires support for hash field expiry.
-    pub fn is_timed(&self) -> bool {
-        self.timed.is_some()
+    /// Returns the format of the file.
+    pub fn format(&self) -> RdbFormat {
+        self.format
     }
 
     /// Adds an auxiliary field.
@@ -207,9 +198,9 @@ impl SnapshotSink for FileWriter {
         if self.stage.add(meta, value) {
             return;
         }
-        let dialect = self.timed.unwrap_or_default();
-        self.key(meta, type_of(value, dialect));
-        self.put(|w| write_value(w, value, dialect));
+        let format = self.format;
+        self.key(meta, type_of(value, format));
+        self.put(|w| write_value(w, value, format));
     }
 
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
@@ -218,7 +209,7 @@ impl SnapshotSink for FileWriter {
         let ty = match kind {
             Kind::Set => Type::Set,
             Kind::Zset => Type::Zset2,
-            Kind::Hash => self.timed.map_or(Type::Hash, Dialect::timed_hash),
+            Kind::Hash => self.format.field_expiry().map_or(Type::Hash, Dialect::timed_hash),
             // Written uncompressed, because compression would need the whole string in one piece.
             Kind::String => Type::String,
             Kind::List | Kind::Stream | Kind::Extension(_) => {
@@ -237,7 +228,7 @@ impl SnapshotSink for FileWriter {
     }
 
     fn element(&mut self, element: Element<'_>) {
-        let timed = self.timed;
+        let timed = self.format.field_expiry();
         self.put(|w| match element {
             Element::Member(member) => w.string(member),
             Element::Field(field, value, at_ms) => {

@@ -7,8 +7,10 @@ mod bodies;
 
 use std::path::Path;
 
+use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_rdb::{EncodingLimits, payload};
+use holdfast_storage::features::{DataFeature, DataFeatures};
 use holdfast_storage::snapshot::{KeyMeta, SnapshotSink};
 use tikv_jemalloc_ctl::thread;
 
@@ -161,7 +163,9 @@ fn file_seeds(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
         (Some(Dialect::Redis), true),
         (Some(Dialect::Valkey), false),
     ] {
-        let mut file = FileWriter::new(true, true, timed, Clocks { lfu, ..clocks });
+        let features = DataFeatures::NONE.with(DataFeature::FieldExpiry, timed.is_some());
+        let format = RdbFormat::new(features, timed.unwrap_or_default());
+        let mut file = FileWriter::new(true, true, format, Clocks { lfu, ..clocks });
         file.aux("redis-ver", b"7.2.4");
         file.function(b"#!lua name=lib");
         file.resize(0, 9, 1);

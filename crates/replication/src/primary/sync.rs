@@ -209,10 +209,9 @@ fn make(
     };
     replication.note_told();
     let cut = snapshots::cut(&replication.persistence, claim, notes).map_err(|e| e.to_string())?;
-    if cut.file.is_timed() {
-        tracing::warn!(
-            "Some hashes have expiring fields: the snapshot for replicas uses an RDB version that Redis before 7.4 refuses"
-        );
+    let format = cut.file.format();
+    if !format.is_portable() {
+        tracing::warn!("Replicas that run older servers will reject this snapshot: it uses {format}");
     }
     let id = replication.history().id();
     let mut targets = Vec::new();

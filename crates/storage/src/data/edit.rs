@@ -8,6 +8,7 @@ use std::ops::{Deref, DerefMut};
 use super::{Collection, Data, WrongType, discard, keep_state, note_touched, remove_entry};
 use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
+use crate::features::DataFeatures;
 use crate::keyspace::{Keyspace, Shard};
 use crate::snapshot::SnapshotCut;
 use crate::types::hash::Hash;
@@ -29,6 +30,8 @@ pub struct Edit<'d, T: Collection> {
     done: bool,
     /// The earliest field expiry before the change.
     next_expiry_ms: Option<i64>,
+    /// The features before the change.
+    features: DataFeatures,
     kind: PhantomData<T>,
 }
 
@@ -70,12 +73,14 @@ impl Data<'_, '_> {
         let keyspace = self.keyspace();
         let db = self.db;
         let shard = self.locked.shard(s);
-        let next_expiry_ms = shard.dbs[db as usize].table.get(pos).next_field_expiry_ms();
+        let entry = shard.dbs[db as usize].table.get(pos);
+        let (next_expiry_ms, features) = (entry.next_field_expiry_ms(), entry.counted_features());
         Edit {
             keyspace,
             shard,
             effects: self.effects,
             next_expiry_ms,
+            features,
             db,
             pos,
             key,
@@ -118,7 +123,7 @@ impl<T: Collection> Edit<'_, T> {
         if self.new {
             return self.record(None, changes.max(1));
         }
-        self.done = true;
+        self.close();
         self.shard.touch_quietly(self.db, self.key);
         self.effects.dirty += changes.max(1);
     }
@@ -155,14 +160,24 @@ impl<T: Collection> Edit<'_, T> {
 
     /// Releases the guard without recording a change.
     pub fn unchanged(mut self) {
-        self.done = true;
+        self.close();
         if self.new || self.is_empty() {
             self.remove();
         }
     }
 
-    fn record(&mut self, event: Option<Event>, changes: u64) {
+    /// Marks the edit as finished and updates the feature counts. An edit changes the counts only for a stream.
+    fn close(&mut self) {
         self.done = true;
+        if T::KIND == Kind::Stream {
+            let db = &mut self.shard.dbs[self.db as usize];
+            db.features
+                .update(self.features, db.table.get(self.pos).counted_features());
+        }
+    }
+
+    fn record(&mut self, event: Option<Event>, changes: u64) {
+        self.close();
         self.effects.dirty += changes;
         self.shard.touch(self.db, self.key);
         note_touched(self.effects, self.db, self.key);

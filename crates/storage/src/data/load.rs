@@ -4,6 +4,7 @@
 
 use super::{Data, discard};
 use crate::encoding::entry::{Entry, INLINE_MAX};
+use crate::features::DataFeatures;
 use crate::value::Value;
 
 /// A value to load.
@@ -47,6 +48,7 @@ impl Data<'_, '_> {
         let shard = self.locked.shard(s);
         entry.set_epoch(shard.epoch);
         let d = &mut shard.dbs[db as usize];
+        d.features.update(DataFeatures::NONE, entry.counted_features());
         keyspace.note_fields(d, key, None, entry.next_field_expiry_ms());
         d.table.insert(h.hash, entry, |k| keyspace.table_hash(k));
         if shard.is_awaited(db, key) {

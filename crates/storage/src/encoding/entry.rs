@@ -23,6 +23,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use crate::features::DataFeatures;
 use crate::types::extension::Extension;
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -251,6 +252,15 @@ impl Entry {
             return hash.next_expiry_ms();
         }
         None
+    }
+
+    /// Returns the features of a stream or an extension value. Returns the empty set for other types.
+    #[inline]
+    pub(crate) fn counted_features(&self) -> DataFeatures {
+        match self.byte(0) {
+            P_STREAM | P_EXTENSION => DataFeatures::of(self.value()),
+            _ => DataFeatures::NONE,
+        }
     }
 
     /// Returns the access clock (LRU seconds or LFU counter), 24 bits.

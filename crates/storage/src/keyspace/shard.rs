@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::waiting::{WaitQueue, WaitTicket, Waiting};
 use crate::encoding::table::KeyTable;
+use crate::features::{DataFeatures, FeatureCounts};
 use crate::field_expiry::FieldIndex;
 use crate::snapshot::SnapshotCut;
 
@@ -19,6 +20,8 @@ pub struct Db {
     pub table: KeyTable,
     /// Hashes whose fields expire.
     pub fields: FieldIndex,
+    /// The number of keys that need a newer file format.
+    pub(crate) features: FeatureCounts,
     /// This database's number when the running snapshot started.
     pub(crate) cut_db: u32,
     /// The cursor at which the running snapshot resumes, or `None` if it has finished this table.
@@ -128,6 +131,8 @@ impl Shard {
                 let entry = from.table.remove(pos, hash);
                 from.fields.note(key, entry.next_field_expiry_ms(), None);
                 to.fields.note(key, None, entry.next_field_expiry_ms());
+                from.features.update(entry.counted_features(), DataFeatures::NONE);
+                to.features.update(DataFeatures::NONE, entry.counted_features());
                 to.table.insert(key_hash, entry, hash);
             }
             if !self.watched.is_empty() {

@@ -97,6 +97,8 @@ struct StreamData {
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
+    /// True if an entry was ever released. While it is false, writes need not check each group for released entries.
+    has_ever_released: bool,
 }
 
 impl Default for Stream {
@@ -332,9 +334,20 @@ impl Stream {
 
     // ---- deduplication ----
 
-    /// Returns the deduplication state, or `None` if no producer has ever supplied a message id.
-    pub fn dedup(&self) -> Option<&Dedup> {
-        self.0.dedup.as_deref()
+    /// Returns the deduplication state.
+    pub fn dedup(&self) -> &Dedup {
+        static UNUSED: Dedup = Dedup::new(DedupLimits::DEFAULT, 0, 0);
+        self.0.dedup.as_deref().unwrap_or(&UNUSED)
+    }
+
+    /// Sets the deduplication limits. A change clears all tracked ids. Returns `false` if the limits are unchanged.
+    pub fn set_dedup_limits(&mut self, limits: DedupLimits) -> bool {
+        let old = self.dedup();
+        if limits == old.limits() {
+            return false;
+        }
+        self.0.dedup = Some(Box::new(Dedup::new(limits, old.added(), old.duplicates())));
+        true
     }
 
     /// Returns a mutable reference to the deduplication state, creating it if necessary.
@@ -378,14 +391,14 @@ impl Stream {
                 size_of::<(Box<[u8]>, ConsumerGroup)>() * 3 / 2 + name.len() + group.memory_usage()
             })
             .sum();
-        let dedup = self.dedup().map_or(0, Dedup::memory_usage);
+        let dedup = self.0.dedup.as_deref().map_or(0, Dedup::memory_usage);
         size_of::<StreamData>() + packs + self.0.nodes.memory_usage() + groups + dedup
     }
 
     /// Returns the approximate number of allocations to free.
     pub fn free_effort(&self) -> usize {
         let groups: usize = self.groups().map(|(_, group)| group.free_effort()).sum();
-        1 + self.0.nodes.len() + groups + self.dedup().map_or(0, Dedup::free_effort)
+        1 + self.0.nodes.len() + groups + self.0.dedup.as_deref().map_or(0, Dedup::free_effort)
     }
 
     /// Returns the number of nodes in the radix tree that Redis would use to index the macro nodes. Reported by XINFO

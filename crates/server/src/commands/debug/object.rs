@@ -2,6 +2,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
+use holdfast_rdb::{Dialect, RdbFormat};
 use holdfast_storage::access;
 use holdfast_storage::data::Data;
 use holdfast_storage::encoding::entry::Entry;
@@ -160,7 +161,7 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
         ValueRef::Stream(stream) => stream_length(stream),
         ValueRef::Extension(_) => {
             let mut writer = holdfast_rdb::write::RdbWriter::new(Vec::new(), false);
-            holdfast_rdb::write_value(&mut writer, value, holdfast_rdb::Dialect::Redis)
+            holdfast_rdb::write_value(&mut writer, value, RdbFormat::of(value, Dialect::Redis))
                 .expect("writing to memory cannot fail");
             writer.into_inner().len()
         }

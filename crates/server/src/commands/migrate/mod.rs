@@ -24,7 +24,7 @@ use holdfast_consensus::state::Route;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY, execute};
-use holdfast_rdb::{Dialect, payload};
+use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
@@ -282,6 +282,9 @@ fn pack(
     let mut dumps = Vec::new();
     for key in keys {
         let value = data.get(key);
+        let format = value
+            .map(|value| RdbFormat::of(value, plan.dialect))
+            .unwrap_or_default();
         let payload = value.map(|value| payload::dump(value, plan.compress, plan.dialect));
         let ttl_ms = match data.peek_entry(key).and_then(|e| e.expire_at_ms()) {
             Some(at) => at.saturating_sub(now_ms).max(1),
@@ -291,6 +294,7 @@ fn pack(
             key: key.clone(),
             ttl_ms,
             payload,
+            format,
         });
     }
     // The lookups above may have removed expired keys.
@@ -313,7 +317,7 @@ async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool) ->
     let (mut arrived, mut refused) = (Vec::new(), None);
     let ended = target.deliver(dumps, replace, |i, answer| match answer {
         Ok(()) => arrived.push(i),
-        Err(text) => refused = refused.take().or(Some(TargetError::Refused(text))),
+        Err(text) => refused = refused.take().or(Some(dumps[i].refusal(text))),
     });
     let ended = ended.await;
     Sent {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use holdfast_rdb::RdbFormat;
 use holdfast_resp::encode_command;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -30,6 +31,19 @@ pub struct DumpedKey {
     pub ttl_ms: i64,
     /// The DUMP payload, or `None` to delete the key on the target.
     pub payload: Option<Vec<u8>>,
+    /// The format of the payload.
+    pub format: RdbFormat,
+}
+
+impl DumpedKey {
+    /// Converts the target's error reply. If the target cannot read the payload, the error names the data that it lacks.
+    pub fn refusal(&self, reply: String) -> TargetError {
+        let is_unreadable = reply.contains("payload version") || reply.contains("Bad data format");
+        if is_unreadable && !self.format.is_portable() {
+            return TargetError::Refused(format!("{reply} (the payload uses {})", self.format));
+        }
+        TargetError::Refused(reply)
+    }
 }
 
 /// The target's address and connection options.

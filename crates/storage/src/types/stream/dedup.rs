@@ -4,7 +4,7 @@
 //!
 //! Source: the documentation of XADD (IDMP), XCFGSET and "Idempotent message processing".
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::id::StreamId;
 
@@ -19,14 +19,16 @@ pub struct DedupLimits {
 
 impl Default for DedupLimits {
     fn default() -> Self {
-        Self {
-            duration_s: 100,
-            max_size: 100,
-        }
+        Self::DEFAULT
     }
 }
 
 impl DedupLimits {
+    /// The default limits.
+    pub const DEFAULT: Self = Self {
+        duration_s: 100,
+        max_size: 100,
+    };
     /// Valid range of `duration_s`.
     pub const DURATION_S: std::ops::RangeInclusive<u32> = 1..=86_400;
     /// Valid range of `max_size`.
@@ -37,7 +39,7 @@ impl DedupLimits {
 #[derive(Clone, Debug, Default)]
 pub struct Dedup {
     limits: DedupLimits,
-    producers: HashMap<Box<[u8]>, Producer, foldhash::fast::RandomState>,
+    producers: BTreeMap<Box<[u8]>, Producer>,
     /// Idle producers are removed when the number of producers reaches this value.
     sweep_at: usize,
     added: u64,
@@ -46,7 +48,8 @@ pub struct Dedup {
 
 #[derive(Clone, Debug, Default)]
 struct Producer {
-    by_id: HashMap<Box<[u8]>, StreamId, foldhash::fast::RandomState>,
+    /// Arrival time and entry id of each message.
+    by_id: HashMap<Box<[u8]>, (i64, StreamId), foldhash::fast::RandomState>,
     /// Arrival time and id of each message, oldest first.
     order: VecDeque<(i64, Box<[u8]>)>,
 }
@@ -63,30 +66,82 @@ impl Producer {
             self.by_id.remove(&id);
         }
     }
+
+    /// Adds the newest message. Returns `false` if it replaces a message with the same id.
+    fn push(&mut self, message: &[u8], id: StreamId, now_ms: i64, max_size: u32) -> bool {
+        let previous_ms = self.order.back().map_or(0, |(at, _)| *at);
+        let at_ms = i64::try_from(id.ms)
+            .unwrap_or(i64::MAX)
+            .max(now_ms)
+            .max(previous_ms);
+        let is_new = self.by_id.insert(message.into(), (at_ms, id)).is_none();
+        if !is_new {
+            self.order.retain(|(_, other)| **other != *message);
+        }
+        self.order.push_back((at_ms, message.into()));
+        if self.order.len() > max_size as usize {
+            self.forget_oldest();
+        }
+        is_new
+    }
 }
 
 impl Dedup {
+    pub(super) const fn new(limits: DedupLimits, added: u64, duplicates: u64) -> Self {
+        Self {
+            limits,
+            producers: BTreeMap::new(),
+            sweep_at: 0,
+            added,
+            duplicates,
+        }
+    }
+
     /// Returns the limits.
     pub fn limits(&self) -> DedupLimits {
         self.limits
     }
 
-    /// Sets the limits. Changing them clears all tracked ids.
-    pub fn set_limits(&mut self, limits: DedupLimits) {
-        if limits != self.limits {
-            self.limits = limits;
-            self.producers.clear();
-        }
+    /// Returns `true` if any id is stored or the limits are not the defaults.
+    pub fn is_in_use(&self) -> bool {
+        !self.producers.is_empty() || self.limits != DedupLimits::DEFAULT
     }
 
-    /// Returns the number of tracked producers.
-    pub fn producers(&self) -> usize {
-        self.producers.len()
+    /// Returns the number of unexpired message ids of each producer that has any.
+    pub fn tracked(&self, now_ms: i64) -> impl Iterator<Item = usize> {
+        let before_ms = self.oldest_ms(now_ms);
+        self.producers
+            .values()
+            .map(move |Producer { order, .. }| order.len() - order.partition_point(|(at, _)| *at < before_ms))
+            .filter(|&count| count > 0)
     }
 
-    /// Returns the number of tracked message ids.
-    pub fn remembered(&self) -> usize {
-        self.producers.values().map(|producer| producer.order.len()).sum()
+    /// Iterates over the producers in name order. Each comes with its message ids and entry ids, oldest first.
+    pub fn producers(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (&[u8], impl ExactSizeIterator<Item = (&[u8], StreamId)>)> {
+        self.producers.iter().map(|(name, producer)| {
+            let messages = producer.order.iter();
+            (
+                &**name,
+                messages.map(|(_, message)| (&**message, producer.by_id[message].1)),
+            )
+        })
+    }
+
+    /// Adds a producer's stored messages, oldest first. The time in each entry id serves as the arrival time. Returns
+    /// `false` if the producer or a message id occurs twice.
+    pub fn restore_producer(&mut self, name: &[u8], messages: &[(Vec<u8>, StreamId)]) -> bool {
+        let mut producer = Producer::default();
+        messages
+            .iter()
+            .all(|(message, id)| producer.push(message, *id, 0, self.limits.max_size))
+            && self.producers.insert(name.into(), producer).is_none()
+    }
+
+    /// Sets the counters to their stored values.
+    pub fn restore_counters(&mut self, added: u64, duplicates: u64) {
+        (self.added, self.duplicates) = (added, duplicates);
     }
 
     /// Returns the number of message ids ever added.
@@ -104,11 +159,9 @@ impl Dedup {
     }
 
     /// Returns the id of the stream entry created for this message, or `None` if the message is not a known duplicate.
-    pub fn find(&mut self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
-        let before_ms = self.oldest_ms(now_ms);
-        let producer = self.producers.get_mut(producer)?;
-        producer.expire(before_ms);
-        producer.by_id.get(message).copied()
+    pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
+        let &(at_ms, id) = self.producers.get(producer)?.by_id.get(message)?;
+        (at_ms >= self.oldest_ms(now_ms)).then_some(id)
     }
 
     /// Increments the duplicate counter.
@@ -119,7 +172,6 @@ impl Dedup {
     /// Remembers that the message was added as `id`.
     pub fn record(&mut self, producer: &[u8], message: &[u8], id: StreamId, now_ms: i64) {
         let before_ms = self.oldest_ms(now_ms);
-        let max_size = self.limits.max_size as usize;
         if !self.producers.contains_key(producer) {
             if self.producers.len() >= self.sweep_at {
                 self.producers
@@ -132,13 +184,8 @@ impl Dedup {
             return;
         };
         known.expire(before_ms);
-        if known.by_id.insert(message.into(), id).is_none() {
-            known.order.push_back((now_ms, message.into()));
-            self.added = self.added.saturating_add(1);
-        }
-        while known.order.len() > max_size {
-            known.forget_oldest();
-        }
+        known.push(message, id, now_ms, self.limits.max_size);
+        self.added = self.added.saturating_add(1);
     }
 
     pub(super) fn memory_usage(&self) -> usize {
@@ -154,7 +201,11 @@ impl Dedup {
     }
 
     pub(super) fn free_effort(&self) -> usize {
-        1 + self.producers.len() + 2 * self.remembered()
+        1 + self
+            .producers
+            .values()
+            .map(|producer| 1 + 2 * producer.order.len())
+            .sum::<usize>()
     }
 }
 
@@ -164,11 +215,11 @@ mod tests {
 
     #[test]
     fn by_number_and_by_age() {
-        let mut dedup = Dedup::default();
-        dedup.set_limits(DedupLimits {
+        let limits = DedupLimits {
             duration_s: 10,
             max_size: 2,
-        });
+        };
+        let mut dedup = Dedup::new(limits, 0, 0);
         for (i, name) in [b"a", b"b", b"c"].iter().enumerate() {
             dedup.record(b"p", *name, StreamId::new(i as u64, 0), 1000 * i as i64);
         }
@@ -176,8 +227,8 @@ mod tests {
         assert_eq!(dedup.find(b"p", b"b", 11_000), Some(StreamId::new(1, 0)));
         assert_eq!(dedup.find(b"q", b"b", 11_000), None);
         assert_eq!(dedup.find(b"p", b"b", 11_001), None);
-        assert_eq!((dedup.remembered(), dedup.added()), (1, 3));
+        assert_eq!((dedup.tracked(11_001).sum::<usize>(), dedup.added()), (1, 3));
         dedup.record(b"q", b"x", StreamId::MAX, 12_001);
-        assert_eq!(dedup.producers(), 1, "p has been silent for too long");
+        assert_eq!(dedup.producers().len(), 1, "p has been silent for too long");
     }
 }

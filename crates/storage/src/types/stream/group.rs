@@ -2,6 +2,7 @@
 //! were delivered but not acknowledged). This module does not access the stream's entries.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::ops::RangeBounds;
 
 use super::id::StreamId;
@@ -9,7 +10,13 @@ use crate::encoding::block_map::BlockMap;
 
 /// A consumer's id within its group, stable for the consumer's lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConsumerId(u32);
+pub struct ConsumerId(NonZeroU32);
+
+impl ConsumerId {
+    fn index(self) -> usize {
+        self.0.get() as usize - 1
+    }
+}
 
 /// Maximum delivery count. Commands and files represent the count as a signed 64-bit number.
 pub const MAX_DELIVERIES: u64 = i64::MAX as u64;
@@ -17,13 +24,14 @@ pub const MAX_DELIVERIES: u64 = i64::MAX as u64;
 /// An entry that was delivered but not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// Time of the last delivery, in Unix ms. If the entry was released back to the group, this is a small sequence
-    /// number instead. That number determines the order in which released entries are redelivered.
+    /// Time of the last delivery, in Unix ms, or 0 if the entry was released back to the group.
     pub delivered_ms: i64,
     /// Delivery count, at most [`MAX_DELIVERIES`].
     pub deliveries: u64,
     /// The consumer that last received the entry, or `None` if it was released back to the group (XNACK).
     pub owner: Option<ConsumerId>,
+    /// Orders the entries that have the same delivery time.
+    sequence: u32,
 }
 
 /// An ordered set of stream ids.
@@ -88,8 +96,10 @@ pub struct ConsumerGroup {
     consumers: Vec<Option<Consumer>>,
     /// Reusable slots of deleted consumers.
     free: Vec<ConsumerId>,
-    /// Total number of entries ever released back to the group.
-    given_back: i64,
+    /// Number of pending entries without an owner.
+    unowned: usize,
+    /// Sequence number of the latest delivery or release. It wraps around.
+    sequence: u32,
 }
 
 impl ConsumerGroup {
@@ -102,7 +112,8 @@ impl ConsumerGroup {
             names: BTreeMap::new(),
             consumers: Vec::new(),
             free: Vec::new(),
-            given_back: 0,
+            unowned: 0,
+            sequence: 0,
         }
     }
 
@@ -118,7 +129,7 @@ impl ConsumerGroup {
     /// # Panics
     /// Panics if the consumer no longer exists.
     pub fn consumer(&self, id: ConsumerId) -> &Consumer {
-        self.consumers[id.0 as usize]
+        self.consumers[id.index()]
             .as_ref()
             .expect("a consumer's id is used only while the consumer exists")
     }
@@ -128,7 +139,7 @@ impl ConsumerGroup {
     /// # Panics
     /// Panics if the consumer no longer exists.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> &mut Consumer {
-        self.consumers[id.0 as usize]
+        self.consumers[id.index()]
             .as_mut()
             .expect("a consumer's id is used only while the consumer exists")
     }
@@ -145,11 +156,11 @@ impl ConsumerGroup {
             pending: IdSet::default(),
         };
         let id = self.free.pop().unwrap_or_else(|| {
-            let at = self.consumers.len();
             self.consumers.push(None);
-            ConsumerId(u32::try_from(at).expect("the number of consumers fits in a consumer id"))
+            let number = u32::try_from(self.consumers.len()).ok().and_then(NonZeroU32::new);
+            ConsumerId(number.expect("the number of consumers fits in a consumer id"))
         });
-        self.consumers[id.0 as usize] = Some(consumer);
+        self.consumers[id.index()] = Some(consumer);
         self.names.insert(name.into(), id);
         Some(id)
     }
@@ -158,7 +169,7 @@ impl ConsumerGroup {
     /// not exist.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
-        let consumer = self.consumers[id.0 as usize].take()?;
+        let consumer = self.consumers[id.index()].take()?;
         for entry in consumer.pending.iter() {
             self.pending.remove(&entry);
         }
@@ -183,8 +194,21 @@ impl ConsumerGroup {
 
     /// Returns the number of pending entries that were released back to the group and therefore have no owner.
     pub fn unowned_len(&self) -> usize {
-        let owned: usize = self.consumers().map(|(_, consumer)| consumer.pending.len()).sum();
-        self.pending.len() - owned
+        self.unowned
+    }
+
+    /// Returns the ids of the pending entries that match `filter`. Released entries come first, in order of release. The
+    /// others follow in order of delivery.
+    pub fn in_claim_order(&self, mut filter: impl FnMut(&PendingEntry) -> bool) -> Vec<StreamId> {
+        let mut entries: Vec<_> = self
+            .pending_range(..)
+            .filter(|(_, entry)| filter(entry))
+            .collect();
+        entries.sort_unstable_by_key(|(_, entry)| {
+            let age = self.sequence.wrapping_sub(entry.sequence);
+            (entry.owner.is_some(), entry.delivered_ms, std::cmp::Reverse(age))
+        });
+        entries.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Returns the pending entry with this id.
@@ -205,39 +229,18 @@ impl ConsumerGroup {
     /// # Panics
     /// Panics if the consumer does not exist.
     pub fn assign(&mut self, id: StreamId, owner: ConsumerId, delivered_ms: i64, deliveries: u64) {
-        let pending = PendingEntry {
-            delivered_ms,
-            deliveries: deliveries.min(MAX_DELIVERIES),
-            owner: Some(owner),
-        };
-        let before = self.pending.insert(id, pending).and_then(|before| before.owner);
-        if before == Some(owner) {
-            return;
-        }
-        if let Some(before) = before {
-            self.consumer_mut(before).pending.0.remove(&id);
-        }
-        self.consumer_mut(owner).pending.0.insert(id, ());
+        self.set_pending(id, Some(owner), delivered_ms, deliveries);
     }
 
     /// Releases the entry back to the group, leaving it pending without an owner.
-    pub fn give_back(&mut self, id: StreamId, deliveries: u64) {
-        let pending = PendingEntry {
-            delivered_ms: self.given_back,
-            deliveries: deliveries.min(MAX_DELIVERIES),
-            owner: None,
-        };
-        self.given_back += 1;
-        if let Some(before) = self.pending.insert(id, pending).and_then(|before| before.owner) {
-            self.consumer_mut(before).pending.0.remove(&id);
-        }
+    pub(super) fn release(&mut self, id: StreamId, deliveries: u64) {
+        self.set_pending(id, None, 0, deliveries);
     }
 
     /// Updates a pending entry's delivery time and count.
     pub fn redeliver(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) {
-        if let Some(pending) = self.pending.get_mut(&id) {
-            pending.delivered_ms = delivered_ms;
-            pending.deliveries = deliveries.min(MAX_DELIVERIES);
+        if let Some(pending) = self.pending(id) {
+            self.set_pending(id, pending.owner, delivered_ms, deliveries);
         }
     }
 
@@ -246,10 +249,34 @@ impl ConsumerGroup {
         let Some(pending) = self.pending.remove(&id) else {
             return false;
         };
-        if let Some(owner) = pending.owner {
-            self.consumer_mut(owner).pending.0.remove(&id);
-        }
+        self.remove_from_owner(id, pending.owner);
         true
+    }
+
+    fn set_pending(&mut self, id: StreamId, owner: Option<ConsumerId>, delivered_ms: i64, deliveries: u64) {
+        self.sequence = self.sequence.wrapping_add(1);
+        let pending = PendingEntry {
+            delivered_ms,
+            deliveries: deliveries.min(MAX_DELIVERIES),
+            owner,
+            sequence: self.sequence,
+        };
+        match self.pending.insert(id, pending) {
+            Some(before) if before.owner == owner => return,
+            Some(before) => self.remove_from_owner(id, before.owner),
+            None => {}
+        }
+        match owner {
+            Some(owner) => _ = self.consumer_mut(owner).pending.0.insert(id, ()),
+            None => self.unowned += 1,
+        }
+    }
+
+    fn remove_from_owner(&mut self, id: StreamId, owner: Option<ConsumerId>) {
+        match owner {
+            Some(owner) => _ = self.consumer_mut(owner).pending.0.remove(&id),
+            None => self.unowned -= 1,
+        }
     }
 
     // ---- loading ----
@@ -257,18 +284,9 @@ impl ConsumerGroup {
     /// Adds a pending entry whose owner is set later by [`ConsumerGroup::restore_owner`]. Returns `false` if the id is already
     /// pending.
     pub fn restore_pending(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> bool {
-        /// Earliest plausible delivery time, in Unix ms (a date in 2004). A smaller value is not a time, but the
-        /// sequence number of an entry that was released back to the group.
-        const MIN_REAL_DELIVERY_MS: i64 = 1 << 40;
-        if delivered_ms < MIN_REAL_DELIVERY_MS {
-            self.given_back = self.given_back.max(delivered_ms + 1);
-        }
-        let pending = PendingEntry {
-            delivered_ms,
-            deliveries: deliveries.min(MAX_DELIVERIES),
-            owner: None,
-        };
-        self.pending.insert(id, pending).is_none()
+        let before = self.pending.len();
+        self.set_pending(id, None, delivered_ms, deliveries);
+        self.pending.len() > before
     }
 
     /// Sets the owner of a restored pending entry. Returns `false` if the entry is not pending or already has an owner.
@@ -276,6 +294,7 @@ impl ConsumerGroup {
         match self.pending.get_mut(&id) {
             Some(pending) if pending.owner.is_none() => {
                 pending.owner = Some(owner);
+                self.unowned -= 1;
                 self.consumer_mut(owner).pending.0.insert(id, ()).is_none()
             }
             Some(_) | None => false,

@@ -49,8 +49,12 @@ impl Stream {
     /// group's entries-read counter was set above the number of entries ever added.
     pub fn lag(&self, group: &ConsumerGroup) -> Option<i64> {
         let added = self.0.entries_added;
-        if added == 0 {
+        if added == 0 || self.is_empty() {
             return Some(0);
+        }
+        // Every remaining entry is unread. The counter is of no use, because it omits entries that were trimmed unread.
+        if group.last_id.max(self.0.max_deleted_id) < self.0.first_id {
+            return Some(self.0.len as i64);
         }
         let read = match group.entries_read {
             Some(read) if !self.has_holes_from(group.last_id) => read,
@@ -64,9 +68,11 @@ impl Stream {
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {
-            // Increment only if nothing was deleted after `last_id`. Otherwise the counter could miss a deleted entry
+            // Increment only if nothing was deleted or trimmed after `last_id`. Otherwise the counter could miss an entry
             // between `last_id` and `id`.
-            Some(read) if read < added && !self.has_holes_from(last_id) => Some(read + 1),
+            Some(read) if read < added && last_id >= self.0.first_id && !self.has_holes_from(last_id) => {
+                Some(read + 1)
+            }
             Some(_) | None if added > 0 => self.entries_read_at(id),
             unknown => unknown,
         }

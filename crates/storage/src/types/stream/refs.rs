@@ -1,4 +1,4 @@
-//! Handling of deleted entries that are still pending in consumer groups.
+//! Deletes and releases entries that are pending in consumer groups.
 
 use super::Stream;
 use super::id::StreamId;
@@ -52,6 +52,19 @@ impl Stream {
         } else {
             Deleted::Missing
         }
+    }
+
+    /// Makes the entry pending in `group` without an owner (XNACK). Does nothing if the group does not exist.
+    pub fn release(&mut self, group: &[u8], id: StreamId, deliveries: u64) {
+        if let Some(group) = self.0.groups.get_mut(group) {
+            group.release(id, deliveries);
+            self.0.has_ever_released = true;
+        }
+    }
+
+    /// Returns `true` if any group has a pending entry without an owner.
+    pub fn has_released_entries(&self) -> bool {
+        self.0.has_ever_released && self.groups().any(|(_, group)| group.unowned_len() > 0)
     }
 
     /// Returns `true` if every group has read and acknowledged the entry.

@@ -22,6 +22,9 @@ pub enum Damaged {
     /// A group, consumer or pending entry is duplicated.
     #[error("duplicate stream group")]
     Twice,
+    /// The deduplication state has invalid limits or a duplicate id.
+    #[error("invalid stream IDMP state")]
+    Dedup,
 }
 
 /// A stream's stored metadata. The first entry's id is omitted because it is derived from the nodes. RDB files before
@@ -87,21 +90,13 @@ impl Stream {
         })
     }
 
-    /// Adds a group, to be populated with [`ConsumerGroup::restore_pending`], [`ConsumerGroup::create_consumer`] and
-    /// [`ConsumerGroup::restore_owner`].
+    /// Adds a group.
     ///
     /// # Errors
     /// Returns an error if the name is taken.
-    pub fn restore_group(
-        &mut self,
-        name: &[u8],
-        last_id: StreamId,
-        entries_read: Option<u64>,
-    ) -> Result<&mut ConsumerGroup, Damaged> {
-        let entries_read = entries_read.map(|read| read.min(super::MAX_ENTRIES_ADDED));
-        if !self.create_group(name, ConsumerGroup::new(last_id, entries_read)) {
-            return Err(Damaged::Twice);
-        }
-        self.group_mut(name).ok_or(Damaged::Twice)
+    pub fn restore_group(&mut self, name: &[u8], mut group: ConsumerGroup) -> Result<(), Damaged> {
+        group.entries_read = group.entries_read.map(|read| read.min(super::MAX_ENTRIES_ADDED));
+        self.0.has_ever_released |= group.unowned_len() > 0;
+        self.create_group(name, group).then_some(()).ok_or(Damaged::Twice)
     }
 }

@@ -232,7 +232,7 @@ fn consumers_come_and_go() {
     group.assign(id(1, 0), a, 5, 1);
     group.assign(id(2, 0), a, 5, 1);
     group.assign(id(1, 0), b, 6, 2);
-    group.give_back(id(2, 0), 1);
+    group.release(id(2, 0), 1);
     assert_eq!((group.consumer(a).pending().len(), group.unowned_len()), (0, 1));
     assert_eq!(group.remove_consumer(b"b"), Some(1));
     assert_eq!(group.remove_consumer(b"b"), None);
@@ -459,13 +459,11 @@ fn stored_numbers_must_agree() {
     let mut old = build(&[0, 1]).unwrap();
     old.restore_old(5, id(9, 0)).unwrap();
     assert_eq!((old.entries_added(), old.first_id()), (5, id(1, 0)));
-    let group = old.restore_group(b"g", id(3, 0), None).unwrap();
+    let mut group = ConsumerGroup::new(id(3, 0), None);
     let consumer = group.create_consumer(b"c", 0).unwrap();
     assert!(group.restore_pending(id(1, 0), 7, 1) && !group.restore_pending(id(1, 0), 7, 1));
     assert!(group.restore_owner(id(1, 0), consumer) && !group.restore_owner(id(1, 0), consumer));
     assert!(!group.restore_owner(id(2, 0), consumer));
-    assert_eq!(
-        old.restore_group(b"g", id(3, 0), None).unwrap_err(),
-        Damaged::Twice
-    );
+    old.restore_group(b"g", group.clone()).unwrap();
+    assert_eq!(old.restore_group(b"g", group).unwrap_err(), Damaged::Twice);
 }

@@ -19,7 +19,7 @@ pub enum Bound {
 pub struct Trim {
     /// The entries to keep.
     pub bound: Bound,
-    /// True to remove only whole nodes.
+    /// True to remove only whole nodes. It applies only with [`References::Keep`].
     pub approximate: bool,
     /// Maximum number of entries to remove, or `None` for no limit.
     pub limit: Option<u64>,
@@ -30,6 +30,11 @@ pub struct Trim {
 impl Stream {
     /// Trims the stream and returns the number of entries removed.
     pub fn trim(&mut self, trim: &Trim) -> u64 {
+        self.trim_with(trim, |_| {})
+    }
+
+    /// Trims like [`Stream::trim`]. With [`References::Acknowledged`], passes each removed id to `on_removed`, in order.
+    pub fn trim_with(&mut self, trim: &Trim, on_removed: impl FnMut(StreamId)) -> u64 {
         let removed = match trim.references {
             References::Keep => self.trim_nodes(trim, |_| {}),
             References::Delete => {
@@ -40,7 +45,7 @@ impl Stream {
                 }
                 removed
             }
-            References::Acknowledged => self.trim_acknowledged(trim),
+            References::Acknowledged => self.trim_acknowledged(trim, on_removed),
         };
         if removed > 0 && self.0.first_id <= self.0.last_id {
             self.find_first();
@@ -82,7 +87,7 @@ impl Stream {
                 removed += live;
                 continue;
             }
-            if !trim.approximate {
+            if !trim.approximate || trim.references == References::Delete {
                 removed += trim_inside(inner, first, trim.bound, &mut leaves);
             }
             break;
@@ -91,48 +96,40 @@ impl Stream {
     }
 
     /// Trims only the entries that every group has read and acknowledged. Any other entry is kept, and trimming
-    /// continues after it.
-    fn trim_acknowledged(&mut self, trim: &Trim) -> u64 {
-        let surplus = match trim.bound {
-            Bound::MaxLen(max) => self.0.len.saturating_sub(max),
-            Bound::MinId(_) => u64::MAX,
+    /// continues after it. As in Redis, trimming ends with the first node that the bound does not cover completely.
+    fn trim_acknowledged(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
+        // Entries after this id are unread in some group, so the scan can stop there.
+        let last_read = self
+            .groups()
+            .map(|(_, group)| group.last_id)
+            .min()
+            .unwrap_or(StreamId::MAX);
+        let is_excess = |id: StreamId, removed: u64| match trim.bound {
+            Bound::MaxLen(max) => self.0.len.saturating_sub(removed) > max,
+            Bound::MinId(min) => id < min,
         };
-        let mut most = surplus.min(trim.limit.unwrap_or(u64::MAX));
-        let mut going: Vec<StreamId> = Vec::new();
-        let mut looked_at = 0_u64;
-        for (first, pack) in self.nodes() {
-            let live = node::counts(pack).live;
-            looked_at = looked_at.saturating_add(live);
-            let whole = match trim.bound {
-                Bound::MaxLen(_) => looked_at <= surplus,
-                Bound::MinId(id) => node::StreamNodeIter::new(first, pack)
-                    .next_back()
-                    .is_none_or(|last| last.entry.id < id),
-            };
-            if most == 0 || (trim.approximate && (!whole || live > most)) {
+        let mut ids: Vec<StreamId> = Vec::new();
+        for (first, pack) in self.nodes().take_while(|(first, _)| *first <= last_read) {
+            let with_node = ids.len() as u64 + node::counts(pack).live;
+            if trim.limit.is_some_and(|limit| with_node > limit) {
                 break;
             }
+            let mut last = first;
             for raw in node::StreamNodeIter::new(first, pack).filter(|raw| !raw.deleted) {
-                let out = match trim.bound {
-                    Bound::MaxLen(_) => false,
-                    Bound::MinId(id) => raw.entry.id >= id,
-                };
-                if out || most == 0 {
-                    break;
-                }
-                if self.is_acknowledged(raw.entry.id) {
-                    going.push(raw.entry.id);
-                    most -= 1;
+                last = raw.entry.id;
+                if is_excess(last, ids.len() as u64) && self.is_acknowledged(last) {
+                    ids.push(last);
                 }
             }
-            if !whole && matches!(trim.bound, Bound::MinId(_)) {
+            if !is_excess(last, with_node.saturating_sub(1)) {
                 break;
             }
         }
-        for id in &going {
-            self.unlink(*id);
+        for &id in &ids {
+            self.unlink(id);
+            on_removed(id);
         }
-        going.len() as u64
+        ids.len() as u64
     }
 }
 

@@ -1,0 +1,117 @@
+//! Tracks the kinds of data that need a newer file format. A snapshot writes its format version before the first key, so
+//! it must know which of them are in use without a scan.
+//!
+//! Must not know: file formats and their versions.
+
+use crate::value::{ExtensionKind, ValueRef};
+
+/// A kind of data that Redis 7.0 does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataFeature {
+    /// A hash with expiring fields.
+    FieldExpiry,
+    /// A stream with idempotent IDs, or with custom limits for them.
+    IdempotentIds,
+    /// A stream with pending entries that XNACK has released.
+    ReleasedEntries,
+    /// A value of an extension type.
+    Extension(ExtensionKind),
+}
+
+impl DataFeature {
+    const ALL: [Self; 5] = [
+        Self::FieldExpiry,
+        Self::IdempotentIds,
+        Self::ReleasedEntries,
+        Self::Extension(ExtensionKind::Array),
+        Self::Extension(ExtensionKind::VectorSet),
+    ];
+
+    /// Returns the position in [`Self::ALL`].
+    const fn index(self) -> usize {
+        match self {
+            Self::FieldExpiry => 0,
+            Self::IdempotentIds => 1,
+            Self::ReleasedEntries => 2,
+            Self::Extension(ExtensionKind::Array) => 3,
+            Self::Extension(ExtensionKind::VectorSet) => 4,
+        }
+    }
+
+    /// Returns the name used in errors and log messages.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::FieldExpiry => "hash field expiry",
+            Self::IdempotentIds => "stream IDMP state",
+            Self::ReleasedEntries => "stream entries released by XNACK",
+            Self::Extension(ExtensionKind::Array) => "arrays",
+            Self::Extension(ExtensionKind::VectorSet) => "vector sets",
+        }
+    }
+}
+
+/// A set of [`DataFeature`]s.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DataFeatures(u8);
+
+impl DataFeatures {
+    /// The empty set.
+    pub const NONE: Self = Self(0);
+
+    /// Returns the features that `value` uses.
+    pub fn of(value: ValueRef<'_>) -> Self {
+        match value {
+            ValueRef::Hash(hash) => Self::NONE.with(DataFeature::FieldExpiry, hash.expiring_len() > 0),
+            ValueRef::Stream(stream) => Self::NONE
+                .with(DataFeature::IdempotentIds, stream.dedup().is_in_use())
+                .with(DataFeature::ReleasedEntries, stream.has_released_entries()),
+            ValueRef::Extension(value) => Self::NONE.with(DataFeature::Extension(value.kind()), true),
+            ValueRef::Int(_)
+            | ValueRef::Str { .. }
+            | ValueRef::Heap(_)
+            | ValueRef::List(_)
+            | ValueRef::Set(_)
+            | ValueRef::Zset(_) => Self::NONE,
+        }
+    }
+
+    /// Adds `feature` if `is_used` is true.
+    #[must_use]
+    pub const fn with(self, feature: DataFeature, is_used: bool) -> Self {
+        Self(self.0 | ((is_used as u8) << feature.index()))
+    }
+
+    /// Returns `true` if `feature` is in the set.
+    pub const fn contains(self, feature: DataFeature) -> bool {
+        self.0 & (1 << feature.index()) != 0
+    }
+
+    /// Iterates over the features in the set.
+    pub fn iter(self) -> impl Iterator<Item = DataFeature> {
+        DataFeature::ALL
+            .into_iter()
+            .filter(move |&feature| self.contains(feature))
+    }
+}
+
+/// The number of keys that use each feature. Hashes are not counted, because the field expiry index lists them.
+#[derive(Debug, Default)]
+pub(crate) struct FeatureCounts([u32; DataFeature::ALL.len()]);
+
+impl FeatureCounts {
+    /// Records that the features of one key changed from `before` to `after`.
+    #[inline]
+    pub(crate) fn update(&mut self, before: DataFeatures, after: DataFeatures) {
+        if before != after {
+            before.iter().for_each(|feature| self.0[feature.index()] -= 1);
+            after.iter().for_each(|feature| self.0[feature.index()] += 1);
+        }
+    }
+
+    /// Returns `features` plus every feature that a counted key uses.
+    pub(crate) fn add_to(&self, features: DataFeatures) -> DataFeatures {
+        DataFeature::ALL.into_iter().fold(features, |features, feature| {
+            features.with(feature, self.0[feature.index()] > 0)
+        })
+    }
+}
