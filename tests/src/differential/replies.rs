@@ -84,6 +84,7 @@ fn rule(against: Oracle, args: &[Vec<u8>]) -> Rule {
         (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") if against == Oracle::Redis7 => {
             Rule::SameType
         }
+        (b"XREADGROUP", _) if args.iter().any(|arg| arg.eq_ignore_ascii_case(b"CLAIM")) => Rule::Stream,
         (b"XPENDING" | b"XINFO", _) => Rule::Stream,
         (b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN", _) => Rule::Page,
         _ => Rule::Exact,
@@ -109,24 +110,38 @@ pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// Strips times and time-derived values from a stream reply. For Redis 7.0, also strips the consumers and the groups'
-/// counters, which later versions compute differently.
+/// Strips times and time-derived values from a stream reply. Also strips the fields that the oracle lacks, or
+/// computes differently from Redis 8.8.
 fn timeless(against: Oracle, reply: &Reply) -> Reply {
+    const REDIS8_FIELDS: [&str; 7] = [
+        "idmp-duration",
+        "idmp-maxsize",
+        "pids-tracked",
+        "iids-tracked",
+        "iids-added",
+        "iids-duplicates",
+        "nacked-count",
+    ];
     const MIN_TIMESTAMP_MS: i64 = 1_000_000_000_000;
     let left_out: &[&str] = match against {
         Oracle::Redis7 => &["consumers", "entries-read", "lag"],
-        Oracle::Redis8 | Oracle::Valkey9 => &["idle", "inactive"],
+        Oracle::Redis8 => &["idle", "inactive"],
+        Oracle::Valkey9 => &["idle", "inactive", "entries-read", "lag"],
     };
-    let is_left_out = |name: &Reply| name.text().is_some_and(|name| left_out.contains(&name));
+    let is_left_out = |name: &Reply| {
+        name.text().is_some_and(|name| {
+            left_out.contains(&name) || (against != Oracle::Redis8 && REDIS8_FIELDS.contains(&name))
+        })
+    };
     match reply {
         Reply::Integer(time) if *time > MIN_TIMESTAMP_MS => Reply::Integer(0),
-        // An XPENDING entry: ID, owner, idle time and delivery count.
+        // An entry of XPENDING or XREADGROUP CLAIM: ID, owner or fields, idle time and delivery count.
         Reply::Array(elements)
             if matches!(
                 elements.as_slice(),
                 [
                     Reply::Bulk(_),
-                    Reply::Bulk(_),
+                    Reply::Bulk(_) | Reply::Array(_),
                     Reply::Integer(_),
                     Reply::Integer(_)
                 ]

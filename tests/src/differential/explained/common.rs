@@ -15,6 +15,10 @@ pub(super) const ENTRIES: &[Entry] = &[
         &["spop", "srem"],
         |call| call.is(&["SPOP"]),
     ),
+    Replies(
+        "the error for unbalanced streams has the wording of Redis 8.8",
+        |c| c.subject_says("Unbalanced") && c.oracle_says("Unbalanced"),
+    ),
     Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
     Replies(
         "ACL checks the keys that are found even if others are not; the oracle then checks none",

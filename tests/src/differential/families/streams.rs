@@ -1,7 +1,8 @@
-//! Random commands on streams. They never use the automatic ID `*`, because it depends on the current time and would
-//! differ between the two servers.
+//! Random commands on streams. The automatic ID `*` normally depends on the clock. It is used only on one stream, whose
+//! last ID is in the future.
 
 use super::Maker;
+use crate::differential::oracle::REDIS8;
 use crate::differential::pool::Kind::Log;
 use crate::differential::pool::{Command, Pool, cmd};
 
@@ -41,6 +42,10 @@ pub(super) const MAKERS: &[Maker] = &[
     pending,
     claim,
     auto_claim,
+    delete_with_references,
+    release,
+    idempotent,
+    idempotent,
     |p| cmd("XINFO").arg("STREAM").arg(p.key(Log)),
     |p| counted(cmd("XINFO").arg("STREAM").arg(p.key(Log)).arg("FULL"), p),
     |p| cmd("XINFO").arg("GROUPS").arg(p.key(Log)),
@@ -132,6 +137,7 @@ fn add(p: &mut Pool) -> Command {
 }
 
 fn trim(command: Command, p: &mut Pool) -> Command {
+    let command = references(command, p);
     let by_number = p.chance(1, 2);
     let command = command.arg(if by_number { "MAXLEN" } else { "MINID" });
     let operator = p.below(3);
@@ -156,7 +162,9 @@ fn set_id(p: &mut Pool) -> Command {
     let last = p.ticket();
     let command = cmd("XSETID").arg(p.key(Log)).number(last);
     let command = if p.chance(1, 3) {
-        command.arg("ENTRIESADDED").number(p.below(200))
+        // Keep the count above every `entries-read`, because Redis 8 would otherwise report a negative lag.
+        let added = if p.knows(REDIS8) { last * 100 } else { p.below(200) };
+        command.arg("ENTRIESADDED").number(added)
     } else {
         command
     };
@@ -172,7 +180,12 @@ fn read(p: &mut Pool) -> Command {
     let keys: Vec<_> = (0..1 + p.below(3)).map(|_| p.key(Log)).collect();
     let ids: Vec<_> = keys
         .iter()
-        .map(|_| if p.chance(1, 10) { b"$".to_vec() } else { id(p) })
+        .map(|_| match p.below(10) {
+            0 => b"$".to_vec(),
+            // Valkey can return nothing for `+` although the stream has entries.
+            1 if p.knows(REDIS8) => b"+".to_vec(),
+            _ => id(p),
+        })
         .collect();
     command.args(keys).args(ids)
 }
@@ -206,7 +219,9 @@ fn group(p: &mut Pool) -> Command {
             let make = what == "CREATE" && p.chance(1, 2);
             let command = command.when(make, |command| command.arg("MKSTREAM"));
             if p.chance(1, 4) {
-                command.arg("ENTRIESREAD").number(p.between(-2, 50))
+                // Redis 8 lets an overstated counter grow beyond `entries-added`. Holdfast recomputes it.
+                let max = if p.knows(REDIS8) { 0 } else { 50 };
+                command.arg("ENTRIESREAD").number(p.between(-2, max))
             } else {
                 command
             }
@@ -220,6 +235,9 @@ fn read_group(p: &mut Pool) -> Command {
     let command = cmd("XREADGROUP").arg("GROUP").arg(group_name(p)).arg(consumer(p));
     let command = counted(command, p);
     let command = command.when(p.chance(1, 5), |command| command.arg("NOACK"));
+    let command = command.when(p.knows(REDIS8) && p.chance(1, 3), |command| {
+        command.arg("CLAIM").arg(idle(p))
+    });
     let keys: Vec<_> = (0..1 + p.below(8) / 7).map(|_| p.key(Log)).collect();
     let ids: Vec<_> = keys
         .iter()
@@ -286,4 +304,74 @@ fn auto_claim(p: &mut Pool) -> Command {
         command
     };
     command.when(p.chance(1, 3), |command| command.arg("JUSTID"))
+}
+
+fn references(command: Command, p: &mut Pool) -> Command {
+    command.when(p.knows(REDIS8) && p.chance(1, 2), |command| {
+        command.arg(p.one_of(&["KEEPREF", "DELREF", "ACKED"]))
+    })
+}
+
+/// Appends `IDS numids id [id ...]`, sometimes with a wrong count.
+fn counted_ids(command: Command, p: &mut Pool) -> Command {
+    let ids = ids(p);
+    let count = if p.chance(1, 12) {
+        p.below(4)
+    } else {
+        ids.len() as u64
+    };
+    command.arg("IDS").number(count).args(ids)
+}
+
+fn delete_with_references(p: &mut Pool) -> Command {
+    p.require(REDIS8);
+    let command = if p.chance(1, 2) {
+        cmd("XDELEX").arg(p.key(Log))
+    } else {
+        cmd("XACKDEL").arg(p.key(Log)).arg(group_name(p))
+    };
+    counted_ids(references(command, p), p).when(p.chance(1, 8), |command| references(command, p))
+}
+
+fn release(p: &mut Pool) -> Command {
+    p.require(REDIS8);
+    let mode = p.one_of(&["SILENT", "FAIL", "FATAL"]);
+    counted_ids(cmd("XNACK").arg(p.key(Log)).arg(group_name(p)).arg(mode), p)
+        .when(p.chance(1, 4), |command| command.arg("RETRYCOUNT").arg(p.count()))
+        .when(p.chance(1, 2), |command| command.arg("FORCE"))
+}
+
+/// Returns a command about idempotent IDs. The entry IDs are in the future, so the idempotent IDs never expire.
+fn idempotent(p: &mut Pool) -> Command {
+    const KEY: &str = "idempotent";
+    const FUTURE_MS: u64 = 9_000_000_000_000;
+    p.require(REDIS8);
+    let producer = p.one_of(&["p", "p", "p", "q", "q", ""]);
+    let message = p.one_of(&["a", "b", "c", "d", "e", ""]);
+    let add = cmd("XADD").arg(KEY);
+    let add = match p.below(8) {
+        0 => return cmd("XINFO").arg("STREAM").arg(KEY),
+        1 => {
+            return cmd("XCFGSET")
+                .arg(KEY)
+                .arg(p.one_of(&["IDMP-DURATION", "IDMP-MAXSIZE"]))
+                .arg(p.count());
+        }
+        2 => {
+            return cmd("XIDMPRECORD")
+                .arg(KEY)
+                .arg(producer)
+                .arg(message)
+                .arg(format!("{FUTURE_MS}-{}", p.below(9)));
+        }
+        3 => add.arg(format!("{FUTURE_MS}-*")),
+        4 | 5 => add.arg("NOMKSTREAM").arg("IDMPAUTO").arg(producer).arg("*"),
+        _ => add
+            .arg("NOMKSTREAM")
+            .arg("IDMP")
+            .arg(producer)
+            .arg(message)
+            .arg("*"),
+    };
+    (0..=p.below(2)).fold(add, |add, _| add.arg(p.one_of(&["f", "g"])).arg("v"))
 }
