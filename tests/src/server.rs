@@ -71,7 +71,7 @@ impl Options {
         self
     }
 
-    /// Makes the subject use the encodings of Redis 7.0, which has no listpack sets. Ignored by `redis-server`.
+    /// Makes the server use the encodings of Redis 7.0, which has no listpack sets.
     #[must_use]
     pub fn encodings_of_redis(mut self) -> Options {
         self.encodings_of_redis = true;
@@ -244,7 +244,7 @@ impl Server {
         {
             command.args(["--threads", &threads.to_string()]);
         }
-        if options.encodings_of_redis && !binary.is_redis {
+        if options.encodings_of_redis && binary.has_listpack_sets {
             command.args(["--set-max-listpack-entries", "0"]);
         }
         command.args(&options.arguments);

@@ -52,10 +52,12 @@ fn check(from: &Server, to: &Server, compressed: &str) -> Result<()> {
 fn values_travel_both_ways() -> Result<()> {
     let options = Options::new().directive("enable-debug-command", "yes");
     let subject = Server::start(Role::Subject, &options)?;
-    let oracle = Server::start(Role::Oracle, &options)?;
-    for compressed in ["yes", "no"] {
-        check(&subject, &oracle, compressed)?;
-        check(&oracle, &subject, compressed)?;
+    for role in Role::current_oracles().chain([Role::Oracle]) {
+        let oracle = Server::start(role, &options)?;
+        for compressed in ["yes", "no"] {
+            check(&subject, &oracle, compressed)?;
+            check(&oracle, &subject, compressed)?;
+        }
     }
     Ok(())
 }

@@ -108,3 +108,15 @@ fn redis_accepts_it() -> Result<()> {
 fn what_redis_logs_is_accepted() -> Result<()> {
     replicate(Role::Oracle, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop)
 }
+
+#[test]
+fn current_servers_accept_our_log() -> Result<()> {
+    Role::current_oracles()
+        .try_for_each(|role| replicate(Role::Subject, role, &cases(EVERYWHERE.iter().copied())).map(drop))
+}
+
+#[test]
+fn the_logs_of_current_servers_are_accepted() -> Result<()> {
+    Role::current_oracles()
+        .try_for_each(|role| replicate(role, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop))
+}

@@ -72,12 +72,15 @@ fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()
 
 #[test]
 fn the_page_works_as_it_is_written() -> Result<()> {
+    Role::current_oracles()
+        .chain([Role::Oracle])
+        .try_for_each(follow_page)
+}
+
+fn follow_page(role: Role) -> Result<()> {
     tool("redis-cli", "apt-get install redis-tools")?;
     let servers = Move {
-        redis: Server::start(
-            Role::Oracle,
-            &Options::new().directive("repl-diskless-sync-delay", "0"),
-        )?,
+        redis: Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?,
         holdfast: Server::start(Role::Subject, &Options::new().threads(3))?,
     };
     let mut client = servers.redis.connect()?;

@@ -79,8 +79,17 @@ fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Re
 
 #[test]
 fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
+    convert_and_return(Role::Oracle)
+}
+
+#[test]
+fn clusters_of_current_servers_move_in_and_out() -> Result<()> {
+    Role::current_oracles().try_for_each(convert_and_return)
+}
+
+fn convert_and_return(role: Role) -> Result<()> {
     tool("redis-cli", "apt-get install redis-tools")?;
-    let mut cluster = Cluster::start(Setup::new(Role::Oracle))?;
+    let mut cluster = Cluster::start(Setup::new(role))?;
     let folder = |node| cluster.server(node).map(|server| server.dir().to_owned());
     let dirs = (0..cluster.count()).map(folder).collect::<Result<Vec<_>>>()?;
     fill(&cluster)?;
@@ -120,7 +129,7 @@ fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
 
     on_each(&cluster, &dirs, &page.step("Write nodes.conf for Redis")?)?;
     on_each(&cluster, &dirs, &page.step("Stop Holdfast")?)?;
-    cluster.becomes(Role::Oracle)?;
+    cluster.becomes(role)?;
     for node in 0..cluster.count() {
         cluster.start_again(node)?;
     }

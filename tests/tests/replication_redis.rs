@@ -131,6 +131,16 @@ fn holdfast_behind_redis() -> Result<()> {
 }
 
 #[test]
+fn current_servers_behind_holdfast() -> Result<()> {
+    Role::current_oracles().try_for_each(|role| replicate(Role::Subject, role))
+}
+
+#[test]
+fn holdfast_behind_current_servers() -> Result<()> {
+    Role::current_oracles().try_for_each(|role| replicate(role, Role::Subject))
+}
+
+#[test]
 fn holdfast_behind_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Subject)
 }

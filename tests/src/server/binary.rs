@@ -18,6 +18,13 @@ pub enum Role {
 }
 
 impl Role {
+    /// Returns those of Redis 8.8 and Valkey 9.1 that are installed.
+    pub fn current_oracles() -> impl Iterator<Item = Role> {
+        [Role::Redis8, Role::Valkey9]
+            .into_iter()
+            .filter(|role| role.is_installed())
+    }
+
     /// Returns `true` if the server is installed. Otherwise prints a note, and the caller skips its test.
     pub fn is_installed(self) -> bool {
         Binary::find(self)
@@ -31,6 +38,7 @@ impl Role {
 pub struct Binary {
     pub(super) path: PathBuf,
     pub(super) is_redis: bool,
+    pub(super) has_listpack_sets: bool,
 }
 
 impl Binary {
@@ -74,7 +82,11 @@ fn subject() -> Result<Binary> {
         let is_redis = path
             .file_name()
             .is_some_and(|name| name.to_string_lossy().contains("redis-server"));
-        return Ok(Binary { path, is_redis });
+        return Ok(Binary {
+            path,
+            is_redis,
+            has_listpack_sets: !is_redis,
+        });
     }
     let path = target_dir()?.join("holdfast");
     if !path.is_file() {
@@ -86,6 +98,7 @@ fn subject() -> Result<Binary> {
     Ok(Binary {
         path,
         is_redis: false,
+        has_listpack_sets: true,
     })
 }
 
@@ -104,7 +117,11 @@ fn target_dir() -> Result<PathBuf> {
 
 fn oracle() -> Result<Binary> {
     let path = tool("redis-server", "apt-get install redis-server")?;
-    Ok(Binary { path, is_redis: true })
+    Ok(Binary {
+        path,
+        is_redis: true,
+        has_listpack_sets: false,
+    })
 }
 
 /// Locates a server in the directory named by `HOLDFAST_ORACLES`, which defaults to `target/oracles`.
@@ -119,7 +136,11 @@ fn current_oracle(program: &str) -> Result<Binary> {
         "{} is missing: install it with `tests/oracles/install`",
         path.display()
     );
-    Ok(Binary { path, is_redis: true })
+    Ok(Binary {
+        path,
+        is_redis: true,
+        has_listpack_sets: true,
+    })
 }
 
 /// Returns the path of a program that the tests need.
