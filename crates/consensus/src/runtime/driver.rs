@@ -52,6 +52,8 @@ pub(super) struct Driver {
     pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
     pub next_token: Token,
     pub meetings: Vec<PendingMeet>,
+    /// The caller of the reset that is being processed. It is answered once the new view is published.
+    pub resetting: Option<oneshot::Sender<()>>,
 }
 
 /// Maximum number of pending meet requests.
@@ -116,6 +118,9 @@ impl Driver {
             self.perform(bus, output);
             let is_behind = self.engine.is_behind();
             self.shared.is_behind.store(is_behind, Ordering::Relaxed);
+            if let Some(answer) = self.resetting.take() {
+                let _ = answer.send(());
+            }
         }
     }
 
@@ -141,9 +146,7 @@ impl Driver {
                 ConsensusInput::Meet(address)
             }
             DriverCommand::Reset(node, node_group, answer) => {
-                // It is safe to reply first, because the reset is carried out immediately afterwards, with no await in
-                // between.
-                let _ = answer.send(());
+                self.resetting = Some(answer);
                 ConsensusInput::Reset { node, node_group }
             }
             DriverCommand::Report(report) => ConsensusInput::Report(report),

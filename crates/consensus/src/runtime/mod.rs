@@ -154,6 +154,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         waiting: Default::default(),
         next_token: 0,
         meetings: Vec::new(),
+        resetting: None,
     };
     let bus = bus::Parts {
         listeners: options.listen,
