@@ -251,8 +251,14 @@ impl Driver {
                      allows: this process, its machine or the network stalled"
                 );
             } else {
+                let view = self.shared.view.get();
+                let endpoint = view.state.nodes.get(node).map(|node| &node.endpoint);
+                let address = endpoint.map_or_else(
+                    || "address unknown".to_owned(),
+                    |at| format!("{}:{}", at.ip, if at.port == 0 { at.tls_port } else { at.port }),
+                );
                 tracing::warn!(
-                    "Marking node {node} as failing: no message from it for longer than cluster-failover-time allows"
+                    "Marking node {node} ({address}) as failing: no message from it for longer than cluster-failover-time allows"
                 );
             }
         }
