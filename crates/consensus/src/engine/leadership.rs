@@ -191,10 +191,9 @@ impl Leadership {
         if evidence.is_deaf(timing) {
             return false; // its last lease runs out, and another node can take over
         }
-        // A restarted primary must first apply the whole log, to learn which replicas it added to the in-sync set
-        // before the restart. Otherwise it could acknowledge a write that an in-sync replica has not received.
-        if !evidence.has_data_of(node_group) && !node_group.in_sync.is_empty() && status.applied < state.index
-        {
+        // A restarted primary must first apply the whole log, to learn its in-sync replicas and its migrating slots.
+        // Otherwise it could acknowledge a write that a replica lacks, or create a key in a slot that it has emptied.
+        if !evidence.has_data_of(node_group) && status.applied < state.index {
             return false;
         }
         if !evidence.has_data_of(node_group)
