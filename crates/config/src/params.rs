@@ -194,6 +194,14 @@ table! {
         .ignored(NO_REPLICA_MIGRATION);
     ClusterAnnounceBusPort => Directive::new("cluster-announce-bus-port", PORT, "0",
         "Cluster bus port to advertise; 0 uses the actual port.");
+    ClusterAnnounceClientIpv4 => Directive::new("cluster-announce-client-ipv4", Text, "",
+        "Address to advertise to IPv4 clients; empty uses the address advertised to nodes.").check(ipv4_address);
+    ClusterAnnounceClientIpv6 => Directive::new("cluster-announce-client-ipv6", Text, "",
+        "Address to advertise to IPv6 clients; empty uses the address advertised to nodes.").check(ipv6_address);
+    ClusterAnnounceClientPort => Directive::new("cluster-announce-client-port", PORT, "0",
+        "Port to advertise to clients; 0 uses the port advertised to nodes.");
+    ClusterAnnounceClientTlsPort => Directive::new("cluster-announce-client-tls-port", PORT, "0",
+        "TLS port to advertise to clients; 0 uses the TLS port advertised to nodes.");
     ClusterAnnounceHostname => Directive::new("cluster-announce-hostname", Text, "",
         "Host name to advertise to clients.").check(hostname);
     ClusterAnnounceHumanNodename => Directive::new("cluster-announce-human-nodename", Text, "",

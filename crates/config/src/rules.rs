@@ -50,6 +50,24 @@ pub fn append_dir_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
+/// Validates `cluster-announce-client-ipv4`.
+pub fn ipv4_address(value: &[u8]) -> Result<(), &'static str> {
+    is_empty_or::<std::net::Ipv4Addr>(value)
+        .then_some(())
+        .ok_or("Invalid IPv4 address")
+}
+
+/// Validates `cluster-announce-client-ipv6`.
+pub fn ipv6_address(value: &[u8]) -> Result<(), &'static str> {
+    is_empty_or::<std::net::Ipv6Addr>(value)
+        .then_some(())
+        .ok_or("Invalid IPv6 address")
+}
+
+fn is_empty_or<T: std::str::FromStr>(value: &[u8]) -> bool {
+    value.is_empty() || String::from_utf8_lossy(value).parse::<T>().is_ok()
+}
+
 /// Validates `cluster-announce-hostname`.
 pub fn hostname(value: &[u8]) -> Result<(), &'static str> {
     if value.len() >= 256 {

@@ -87,7 +87,15 @@ pub(crate) fn encode_endpoint(endpoint: &Endpoint) -> proto::Endpoint {
         tls_port: endpoint.tls_port.into(),
         bus_port: endpoint.bus_port.into(),
         hostname: endpoint.hostname.clone(),
+        client_ipv4: text(endpoint.client_ipv4),
+        client_ipv6: text(endpoint.client_ipv6),
+        client_port: endpoint.client_port.into(),
+        client_tls_port: endpoint.client_tls_port.into(),
     }
+}
+
+fn ip_address<T: std::str::FromStr>(text: &str) -> Result<T, Malformed> {
+    text.parse().map_err(|_| Malformed("IP address"))
 }
 
 pub(crate) fn decode_endpoint(message: Option<&proto::Endpoint>) -> Result<Endpoint, Malformed> {
@@ -99,6 +107,10 @@ pub(crate) fn decode_endpoint(message: Option<&proto::Endpoint>) -> Result<Endpo
         tls_port: port(message.tls_port)?,
         bus_port: port(message.bus_port)?,
         hostname: message.hostname.clone(),
+        client_ipv4: optional(&message.client_ipv4, ip_address)?,
+        client_ipv6: optional(&message.client_ipv6, ip_address)?,
+        client_port: port(message.client_port)?,
+        client_tls_port: port(message.client_tls_port)?,
     };
     if endpoint.is_valid() {
         Ok(endpoint)

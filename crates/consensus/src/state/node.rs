@@ -2,6 +2,8 @@
 //!
 //! Must not know: whether the node is alive. The leader tracks liveness and does not replicate it.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 use crate::ids::{NodeGroupId, NodeId, RaftId};
 
 /// A node's addresses. They are updated when the node's `cluster-announce-*` settings change.
@@ -17,6 +19,14 @@ pub struct Endpoint {
     pub bus_port: u16,
     /// cluster-announce-hostname; empty if not set.
     pub hostname: String,
+    /// The address that IPv4 clients see instead of `ip`.
+    pub client_ipv4: Option<Ipv4Addr>,
+    /// The address that IPv6 clients see instead of `ip`.
+    pub client_ipv6: Option<Ipv6Addr>,
+    /// The port that clients see instead of `port`, or 0 if not set.
+    pub client_port: u16,
+    /// The port that clients see instead of `tls_port`, or 0 if not set.
+    pub client_tls_port: u16,
 }
 
 /// Maximum length of an address, in bytes. A DNS host name has at most 253 octets.

@@ -13,11 +13,11 @@ use holdfast_consensus::state::Route;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
+use super::endpoint::ClientNetwork;
 use super::import::Importing;
 use super::route::{ClientMode, Redirect, Routing};
 use super::router::Router;
 use crate::Engine;
-use crate::client::flag;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::session::Session;
 use crate::worker::Worker;
@@ -125,7 +125,7 @@ impl Session {
         ClientMode {
             asking: self.asking,
             readonly: self.readonly,
-            tls: self.client.has_flag(flag::TLS),
+            network: ClientNetwork::of(&self.client),
         }
     }
 }

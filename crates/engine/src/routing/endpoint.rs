@@ -8,6 +8,47 @@ use holdfast_config::{Config, EndpointType, Param};
 use holdfast_consensus::state::{Endpoint, Node};
 use holdfast_resp::Reply;
 
+use crate::client::{Client, flag};
+
+/// The properties of a connection that decide which addresses its client sees.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientNetwork {
+    /// True if the connection uses TLS.
+    pub tls: bool,
+    /// True if the connection uses IPv6.
+    pub ipv6: bool,
+}
+
+impl ClientNetwork {
+    /// Returns the properties of a client's connection.
+    #[inline]
+    pub fn of(client: &Client) -> Self {
+        Self {
+            tls: client.has_flag(flag::TLS),
+            ipv6: client.addr.starts_with('['),
+        }
+    }
+
+    /// Returns a node's addresses as the client sees them, with `cluster-announce-client-*` applied.
+    pub fn endpoint_of(self, node: &Node) -> Endpoint {
+        let mut endpoint = node.endpoint.clone();
+        let ip = match self.ipv6 {
+            true => endpoint.client_ipv6.map(IpAddr::V6),
+            false => endpoint.client_ipv4.map(IpAddr::V4),
+        };
+        if let Some(ip) = ip {
+            endpoint.ip = ip.to_string();
+        }
+        if endpoint.port != 0 && endpoint.client_port != 0 {
+            endpoint.port = endpoint.client_port;
+        }
+        if endpoint.tls_port != 0 && endpoint.client_tls_port != 0 {
+            endpoint.tls_port = endpoint.client_tls_port;
+        }
+        endpoint
+    }
+}
+
 /// Returns this node's addresses from its configuration. The IP is left empty if neither `cluster-announce-ip` nor
 /// `bind` specifies an externally visible one. In that case, a peer discovers the IP when the two nodes meet.
 pub fn own(config: &Config) -> Endpoint {
@@ -30,6 +71,10 @@ pub fn own(config: &Config) -> Endpoint {
             port => port as u16,
         },
         hostname: text(Param::ClusterAnnounceHostname),
+        client_ipv4: text(Param::ClusterAnnounceClientIpv4).parse().ok(),
+        client_ipv6: text(Param::ClusterAnnounceClientIpv6).parse().ok(),
+        client_port: config.int(Param::ClusterAnnounceClientPort) as u16,
+        client_tls_port: config.int(Param::ClusterAnnounceClientTlsPort) as u16,
     }
 }
 
@@ -76,23 +121,20 @@ pub fn host(endpoint: &Endpoint, preferred: EndpointType) -> &str {
 }
 
 /// Returns `host:port` for MOVED and ASK.
-pub fn address(node: &Node, preferred: EndpointType, tls: bool) -> String {
-    format!(
-        "{}:{}",
-        host(&node.endpoint, preferred),
-        port(&node.endpoint, tls)
-    )
+pub fn address(node: &Node, preferred: EndpointType, network: ClientNetwork) -> String {
+    let endpoint = &network.endpoint_of(node);
+    format!("{}:{}", host(endpoint, preferred), port(endpoint, network.tls))
 }
 
 /// Writes one node of a CLUSTER SLOTS reply: preferred endpoint, port, node id and the remaining addresses.
-pub fn show(reply: &mut Reply, node: &Node, preferred: EndpointType, tls: bool) {
-    let endpoint = &node.endpoint;
+pub fn show(reply: &mut Reply, node: &Node, preferred: EndpointType, network: ClientNetwork) {
+    let endpoint = &network.endpoint_of(node);
     reply.array(4);
     match preferred {
         EndpointType::Ip | EndpointType::Hostname => reply.bulk(host(endpoint, preferred).as_bytes()),
         EndpointType::Unknown => reply.null(),
     }
-    reply.int(i64::from(port(endpoint, tls)));
+    reply.int(i64::from(port(endpoint, network.tls)));
     reply.bulk(node.id.as_str().as_bytes());
     let more: Vec<(&str, &str)> = [
         ("ip", &endpoint.ip, EndpointType::Ip),

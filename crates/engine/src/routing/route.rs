@@ -89,8 +89,8 @@ pub struct ClientMode {
     pub asking: bool,
     /// True if the client has sent READONLY.
     pub readonly: bool,
-    /// True if the connection uses TLS.
-    pub tls: bool,
+    /// How the client is connected.
+    pub network: endpoint::ClientNetwork,
 }
 
 /// Rules for serving commands while the cluster is down, and for choosing the address in a redirect.
@@ -215,7 +215,7 @@ impl<'v, 'k> Routing<'v, 'k> {
                 });
             }
         }
-        let address = |node: &Node| endpoint::address(node, rules.endpoint, asker.tls);
+        let address = |node: &Node| endpoint::address(node, rules.endpoint, asker.network);
         if self.migrate && is_open(route) {
             return Ok(());
         }

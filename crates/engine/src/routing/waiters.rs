@@ -44,7 +44,7 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
     }
     let moved = |node| {
         let preferred = endpoint::preferred(&engine.config);
-        let address = endpoint::address(node, preferred, waiter.client.has_flag(flag::TLS));
+        let address = endpoint::address(node, preferred, endpoint::ClientNetwork::of(&waiter.client));
         Some(format!("MOVED {slot} {address}"))
     };
     let only_reads = waiter.client.has_flag(flag::READONLY) && !waiter.entry.is(Flags::WRITE);

@@ -42,7 +42,7 @@ fn newcomer(n: u8, slots: SlotSet) -> Newcomer {
             port: 7000 + u16::from(n),
             tls_port: 8000 + u16::from(n),
             bus_port: 17_000,
-            hostname: String::new(),
+            ..Endpoint::default()
         },
         node_group: NodeGroupId::from_bytes([n; 20]),
         slots,

@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
 use holdfast_consensus::state::View;
-use holdfast_engine::client::flag;
 use holdfast_engine::registry::CommandEntry;
+use holdfast_engine::routing::endpoint::ClientNetwork;
 use holdfast_engine::routing::plane::Pending;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
@@ -38,8 +38,8 @@ pub struct ClusterCall<'a, 'k> {
     pub args: Args<'a>,
     /// The client's database.
     pub db: u32,
-    /// True if the client uses TLS.
-    pub tls: bool,
+    /// How the client is connected.
+    pub network: ClientNetwork,
     /// The locks on all shards, when running inside EXEC or a script.
     pub locked: Option<&'a Locked<'k>>,
     /// The reply buffer.
@@ -146,7 +146,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         entry: call.entry,
         args,
         db: call.session.db,
-        tls: call.session.client.has_flag(flag::TLS),
+        network: ClientNetwork::of(&call.session.client),
         locked: call.locked.as_deref(),
         reply: &mut call.w.reply,
     };
@@ -212,7 +212,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
         call.w.reply.null_array();
         return Ok(Flow::Continue);
     }
-    let (db, tls) = (call.session.db, call.session.client.has_flag(flag::TLS));
+    let (db, network) = (call.session.db, ClientNetwork::of(&call.session.client));
     call.session.discard();
     let proto = call.session.proto;
     call.reply_later(async move {
@@ -227,7 +227,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
             let handler = is_taken
                 .then_some(admin::take_slots as Handler)
                 .or(handler_of(entry));
-            let reply = one_of_queue(&server, (entry, handler, frame), db, tls, proto).await;
+            let reply = one_of_queue(&server, (entry, handler, frame), db, network, proto).await;
             replies.raw(&reply);
         }
         replies.into_inner()
@@ -261,7 +261,7 @@ async fn one_of_queue(
     server: &Arc<Server>,
     (entry, handler, frame): (&'static CommandEntry, Option<Handler>, &OwnedFrame),
     db: u32,
-    tls: bool,
+    network: ClientNetwork,
     proto: Proto,
 ) -> Vec<u8> {
     let mut reply = Reply::new(Vec::new(), proto);
@@ -273,7 +273,7 @@ async fn one_of_queue(
             entry,
             args: Args::new(frame),
             db,
-            tls,
+            network,
             locked: None,
             reply: &mut reply,
         }),

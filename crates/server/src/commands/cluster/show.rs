@@ -141,13 +141,18 @@ pub fn nodes(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// Formats one line of CLUSTER NODES: `id ip:port@bus-port[,hostname] flags primary ping pong epoch link slots...`
 fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupId, SlotSet>) -> String {
-    let Node { id, endpoint: at, .. } = node;
+    let (id, at) = (&node.id, &ask.network.endpoint_of(node));
     let (peer, is_me) = (ask.peer(*id), *id == ask.view.me);
     let node_group = ask.node_group_of(node);
     let primary = node_group
         .map(|node_group| node_group.primary)
         .filter(|primary| primary != id);
-    let mut line = format!("{id} {}:{}@{}", at.ip, endpoint::port(at, ask.tls), at.bus_port);
+    let mut line = format!(
+        "{id} {}:{}@{}",
+        at.ip,
+        endpoint::port(at, ask.network.tls),
+        at.bus_port
+    );
     if !at.hostname.is_empty() {
         let _always = write!(line, ",{}", at.hostname);
     }
@@ -277,7 +282,7 @@ pub fn slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         ask.reply.int(i64::from(first));
         ask.reply.int(i64::from(last));
         for node in members {
-            endpoint::show(ask.reply, node, preferred, ask.tls);
+            endpoint::show(ask.reply, node, preferred, ask.network);
         }
     }
     Ok(ClusterReply::Answered)
@@ -313,7 +318,7 @@ pub fn shards(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 fn shard_node(ask: &mut ClusterCall<'_, '_>, node: &Node, is_primary: bool) {
     let preferred = endpoint::preferred(&ask.server.engine.config);
     let peer = ask.peer(node.id);
-    let at = &node.endpoint;
+    let at = &ask.network.endpoint_of(node);
     let ports = [("port", at.port), ("tls-port", at.tls_port)];
     let ports: Vec<(&str, u16)> = ports.into_iter().filter(|(_, port)| *port != 0).collect();
     let hostname = !at.hostname.is_empty();
