@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{in_sync, react};
-use crate::Cluster;
+use crate::{Cluster, reshard};
 
 /// Interval between failover requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -153,6 +153,10 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
+    let halfway = Instant::now() + until.saturating_duration_since(Instant::now()) / 2;
+    while !reshard::stop_batching(cluster) && Instant::now() < halfway {
+        std::thread::sleep(REQUEST_INTERVAL);
+    }
     let view = cluster.view();
     let node_group = view
         .my_node_group()
@@ -227,6 +231,10 @@ pub fn look(cluster: &Arc<Cluster>) {
     else {
         return;
     };
+    // The new primary would treat reserved marks as open slots, so release them first. The replica will ask again.
+    if !reshard::stop_batching(cluster) && running.is_none() {
+        return;
+    }
     let now = running.get_or_insert_with(|| {
         tracing::warn!("Manual failover requested by replica {}.", request.to);
         cluster.replication.failover.hold_log(true);

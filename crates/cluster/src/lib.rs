@@ -9,7 +9,7 @@
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
 //! wide       cluster-wide users, functions, settings
 //! migration  moves slots with their keys                  strays   removes keys of lost slots
-//! down_reason why this node is not serving
+//! down_reason why this node is not serving                reshard  batches CLUSTER SETSLOT changes
 //! ```
 //!
 //! Command routing and the control plane interface are in [`holdfast_engine::routing`].
@@ -26,6 +26,7 @@ mod group;
 pub mod in_sync;
 pub mod migration;
 pub mod react;
+pub mod reshard;
 pub mod slots;
 pub mod strays;
 
@@ -80,6 +81,10 @@ pub struct Cluster {
     strays: Mutex<strays::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
+    /// Key-by-key slot migrations.
+    reshard: reshard::Resharding,
+    /// Where CLUSTER GETKEYSINSLOT last found keys.
+    pub slot_cursor: slots::SlotCursor,
     /// Nodes that recently left the cluster. The value is the time when the entry expires, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that replies wait for.
@@ -138,6 +143,8 @@ impl Cluster {
             lost: Mutex::default(),
             strays: Mutex::default(),
             migrations: migration::Migrations::default(),
+            reshard: reshard::Resharding::default(),
+            slot_cursor: slots::SlotCursor::default(),
             departed: Mutex::default(),
             in_sync: in_sync::watch::Watch::default(),
             manual_failover,

@@ -26,7 +26,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::slot::key_slot;
 
-use super::{in_sync, migration, strays, wide};
+use super::{in_sync, migration, reshard, strays, wide};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -85,6 +85,7 @@ pub fn to_view(cluster: &Arc<Cluster>) {
     to_role(cluster, before.as_deref(), &view);
     in_sync::watch::refresh(cluster);
     migration::follow(cluster);
+    reshard::note_view(cluster, &view);
 }
 
 /// Starts replicating from the node group's primary, or stops replicating if this node is the primary.

@@ -5,6 +5,7 @@
 
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
+use parking_lot::Mutex;
 
 /// Returns the number of keys in a slot across all databases. The slot's shard must be locked.
 pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
@@ -21,17 +22,44 @@ pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
         .sum()
 }
 
-/// Returns up to `most` keys of a slot in one database. The slot's shard must be locked.
-pub fn keys(keyspace: &Keyspace, locked: &Locked<'_>, db: u32, slot: u16, most: usize) -> Vec<Box<[u8]>> {
-    let shard = locked.look(keyspace.shard_of(slot));
-    shard.dbs[db as usize]
-        .table
-        .iter()
-        .map(|entry| entry.key())
-        .filter(|key| key_slot(key) == slot)
-        .take(most)
-        .map(Box::from)
-        .collect()
+/// Remembers where the last listing of a slot found its first key. A reshard lists a few keys, moves them and asks
+/// again. Resuming there avoids scanning the emptied part of the shard each time.
+#[derive(Debug, Default)]
+pub struct SlotCursor {
+    /// The slot and the scan cursor.
+    position: Mutex<(u16, u64)>,
+}
+
+impl SlotCursor {
+    /// Returns up to `most` keys of a slot in one database. The slot's shard must be locked.
+    pub fn keys(&self, locked: &Locked<'_>, db: u32, slot: u16, most: usize) -> Vec<Box<[u8]>> {
+        let table = &locked.look(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
+        let (last_slot, resume_at) = *self.position.lock();
+        let mut keys = Vec::new();
+        // If too few keys follow the cursor, scan again from the start.
+        for start in [if last_slot == slot { resume_at } else { 0 }, 0] {
+            keys.clear();
+            let (mut cursor, mut first) = (start, 0);
+            while keys.len() < most {
+                if keys.is_empty() {
+                    first = cursor;
+                }
+                cursor = table.scan(cursor, |entry| {
+                    if keys.len() < most && key_slot(entry.key()) == slot {
+                        keys.push(Box::from(entry.key()));
+                    }
+                });
+                if cursor == 0 {
+                    break;
+                }
+            }
+            if keys.len() == most || start == 0 {
+                *self.position.lock() = (slot, if keys.len() == most { first } else { 0 });
+                break;
+            }
+        }
+        keys
+    }
 }
 
 /// Returns the total number of keys, locking one shard at a time.

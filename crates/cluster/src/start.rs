@@ -14,7 +14,7 @@ use holdfast_replication::{ClusterHooks, Replication};
 use tokio::sync::Notify;
 
 use super::failover::{self, FailoverRequest, ManualFailover};
-use super::{ApplySetting, Cluster, convert, form, group, in_sync, react};
+use super::{ApplySetting, Cluster, convert, form, group, in_sync, react, reshard};
 
 /// Maximum interval at which this node reports the status of its data to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -61,6 +61,7 @@ pub fn start(
         })?;
     let cluster = attach(replication, settings, Box::new(plane), manual_failover);
     *cluster.conversion.lock() = conversion.map(Arc::new);
+    cluster.routing.reserved.set_unconfirmed(true);
     form::warn(&cluster);
     follow(&cluster, changed)?;
     Ok(cluster)
@@ -123,6 +124,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
         let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
             return; // cron also applies the view, only later
         };
+        runtime.spawn(reshard::commit_in_background(Arc::clone(&cluster)));
         runtime.block_on(async {
             let manual_failover = &cluster.manual_failover;
             let mut reports =

@@ -26,6 +26,9 @@ pub struct Found {
 
 /// Collects the keys of these slots in one shard.
 fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
+    if !slots.iter().any(|slot| keyspace.shard_of(slot) == shard) {
+        return Found::default();
+    }
     let locked = keyspace.lock_one(shard);
     let mut keys = Vec::new();
     for (db, data) in (0..).zip(&locked.look(shard).dbs) {

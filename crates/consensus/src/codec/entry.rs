@@ -7,7 +7,7 @@ use super::{
 };
 use crate::ids::NodeId;
 use crate::proto::{self, Pair, entry as message, entry::Kind};
-use crate::state::{ClusterEntry, FailoverKind};
+use crate::state::{ClusterEntry, FailoverKind, ReshardBatch, ReshardPair};
 
 fn texts(ids: &[NodeId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
@@ -52,6 +52,14 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
         ClusterEntry::MarkImporting { slot, importer } => Kind::MarkImporting(message::Mark {
             slot: (*slot).into(),
             node: text(*importer),
+        }),
+        ClusterEntry::Reshard(batch) => Kind::Reshard(message::Reshard {
+            own: Some(encode_fence(batch.pair.own)),
+            partner: Some(encode_fence(batch.pair.partner)),
+            is_source: batch.pair.is_source,
+            reserve: encode_slots(&batch.reserve),
+            release: encode_slots(&batch.release),
+            finish: encode_slots(&batch.finish),
         }),
         ClusterEntry::Layout { node_groups } => Kind::Layout(message::Layout {
             node_groups: node_groups
@@ -179,6 +187,16 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                 slot: slot(m.slot)?,
                 importer: optional(&m.node, node_id)?,
             },
+            Kind::Reshard(m) => ClusterEntry::Reshard(ReshardBatch {
+                pair: ReshardPair {
+                    own: decode_fence(m.own.as_ref())?,
+                    partner: decode_fence(m.partner.as_ref())?,
+                    is_source: m.is_source,
+                },
+                reserve: decode_slots(&m.reserve)?,
+                release: decode_slots(&m.release)?,
+                finish: decode_slots(&m.finish)?,
+            }),
             Kind::Layout(m) => ClusterEntry::Layout {
                 node_groups: m
                     .node_groups

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::former::Former;
+use super::migration::ReshardBatch;
 use super::node::Endpoint;
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
@@ -123,6 +124,8 @@ pub enum ClusterEntry {
         /// A primary that does not own the slot.
         importer: Option<NodeId>,
     },
+    /// Applies the CLUSTER SETSLOT changes of many slots at once.
+    Reshard(ReshardBatch),
     /// Atomically sets up a cluster that has no assigned slots: divides all slots among the primaries and attaches
     /// their replicas (`cluster-initial-primaries`).
     Layout {
@@ -265,6 +268,7 @@ impl ClusterEntry {
             | ClusterEntry::MoveSlots { .. }
             | ClusterEntry::MarkMigrating { .. }
             | ClusterEntry::MarkImporting { .. }
+            | ClusterEntry::Reshard(_)
             | ClusterEntry::Layout { .. }
             | ClusterEntry::Former { .. }
             | ClusterEntry::GiveUp { .. }

@@ -3,6 +3,7 @@
 //!
 //! Must not know: how keys are transferred.
 
+use super::Fence;
 use crate::ids::{MigrationId, NodeGroupId};
 use crate::slots::SlotSet;
 
@@ -48,4 +49,48 @@ pub struct OpenSlot {
     pub migrating_to: Option<NodeGroupId>,
     /// The node group marked with SETSLOT IMPORTING. It accepts commands for the slot after ASKING.
     pub importing: Option<NodeGroupId>,
+}
+
+/// The two node groups of a key-by-key migration, as one of them sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReshardPair {
+    /// The proposer's node group.
+    pub own: Fence,
+    /// The other node group.
+    pub partner: Fence,
+    /// True if the slots move from `own` to `partner`.
+    pub is_source: bool,
+}
+
+impl ReshardPair {
+    /// Returns the node group that gives up the slots.
+    pub fn source(&self) -> NodeGroupId {
+        if self.is_source {
+            self.own.node_group
+        } else {
+            self.partner.node_group
+        }
+    }
+
+    /// Returns the node group that receives the slots.
+    pub fn target(&self) -> NodeGroupId {
+        if self.is_source {
+            self.partner.node_group
+        } else {
+            self.own.node_group
+        }
+    }
+}
+
+/// The changes that one side of a reshard commits together (ADR 0037). A slot that fails its condition is skipped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReshardBatch {
+    /// The node groups. If the partner has failed over, only `release` is applied.
+    pub pair: ReshardPair,
+    /// Slots that get the proposer's mark. A MIGRATING mark requires the target's IMPORTING mark.
+    pub reserve: SlotSet,
+    /// Slots that lose the proposer's mark. An IMPORTING mark stays while the matching MIGRATING mark exists.
+    pub release: SlotSet,
+    /// Slots that the target now owns. They must have both marks.
+    pub finish: SlotSet,
 }

@@ -32,7 +32,9 @@ use bytes::Bytes;
 
 pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
 pub use former::{Former, FormerCluster};
-pub use migration::{MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS};
+pub use migration::{
+    MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
+};
 pub use node::{Endpoint, MAX_ADDRESS, Node};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};

@@ -30,6 +30,14 @@ pub struct NodeGroup {
 }
 
 impl NodeGroup {
+    /// Returns the fence for the node group's current epoch.
+    pub fn fence(&self) -> super::Fence {
+        super::Fence {
+            node_group: self.id,
+            epoch: self.epoch,
+        }
+    }
+
     /// Iterates over the primary and then the replicas.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         std::iter::once(self.primary).chain(self.replicas.iter().copied())

@@ -142,7 +142,7 @@ pub enum Rejected {
     /// The proposal was already applied.
     #[error("The proposal was applied before")]
     Duplicate,
-    /// A change to the in-sync set arrived out of order: a newer proposal from the same node was already applied.
+    /// An order-sensitive entry arrived out of order: a newer proposal from the same node was already applied.
     #[error("A later proposal of the same node was applied first")]
     Overtaken,
 }

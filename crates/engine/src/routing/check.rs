@@ -72,7 +72,10 @@ pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
         return false;
     };
     let view = router.reader.view();
-    let is_marked = || matches!(view.route(slot), Route::Elsewhere { importing: true, .. });
+    let is_marked = || {
+        matches!(view.route(slot), Route::Elsewhere { importing: true, .. })
+            && !cluster.reserved.contains(view, slot)
+    };
     let migrates = || cluster.coming().is_some_and(|coming| coming.contains(slot));
     view.is_primary() && (is_marked() || migrates())
 }
@@ -290,13 +293,25 @@ fn decide<'f>(
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
-            routing.add(key, hash.slot, || look.exists(key, hash))?;
+            // No key has left a slot whose MIGRATING mark is only reserved.
+            let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(&view, hash.slot);
+            routing.add(key, hash.slot, || is_reserved() || look.exists(key, hash))?;
         }
     }
     *open = routing.depends_on_keys();
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;
     if let Err(redirect) = routing.decide(session.asker(), &rules) {
+        if matches!(redirect, Redirect::Ask(..) | Redirect::Unstable)
+            && !rules.down
+            && by != RoutedFor::Script
+        {
+            // The mark may be a reserved one that is being released. A key created on the target would then be lost.
+            let is_source = routing.slot().is_some_and(|slot| view.group_owns(slot));
+            if is_source && (cluster.reserved.is_unconfirmed() || !reader.is_current()) {
+                return Err(Redirect::Wait);
+            }
+        }
         if matches!(redirect, Redirect::Ask(..)) {
             // ASK reveals that the key has left. Until the replicas have its deletion, a failover would restore the key.
             w.saw(engine.log.changed_to());

@@ -6,6 +6,7 @@ pub mod check;
 pub mod endpoint;
 pub mod import;
 pub mod plane;
+pub mod reserved;
 pub mod route;
 pub mod router;
 pub mod slot_pause;
@@ -21,6 +22,7 @@ use holdfast_consensus::{SLOTS, SlotSet, engine};
 use parking_lot::RwLock;
 
 use plane::ControlPlane;
+use reserved::ReservedMarks;
 use route::RoutingRules;
 use slot_pause::SlotPause;
 
@@ -42,6 +44,8 @@ pub struct SlotRouting {
     pub passed_over: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
+    /// The SETSLOT marks that are committed but not in use yet.
+    pub reserved: ReservedMarks,
     /// Slots migrating to this node group.
     coming: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
@@ -60,6 +64,7 @@ impl SlotRouting {
             down_since_ms: AtomicI64::new(0),
             passed_over: AtomicBool::new(false),
             slot_pause: Arc::default(),
+            reserved: ReservedMarks::default(),
             coming: RwLock::default(),
             has_coming: AtomicBool::new(false),
             sealed: AtomicBool::new(false),

@@ -222,7 +222,7 @@ impl<'v, 'k> Routing<'v, 'k> {
         match route {
             Route::Mine {
                 migrating_to: Some(target),
-            } if self.missing => {
+            } if self.missing && self.view.is_primary() => {
                 if self.present {
                     return Err(Redirect::Unstable);
                 }
@@ -245,9 +245,9 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 Ok(())
             }
-            // This node is a replica of the owner.
+            // This node is a replica of the owner. Only the primary knows whether a missing key has migrated.
             Route::Mine { .. } => {
-                if self.pubsub || (asker.readonly && !self.writes) {
+                if self.pubsub || (asker.readonly && !self.writes && !self.missing) {
                     return Ok(());
                 }
                 match self

@@ -9,6 +9,7 @@ mod layout;
 mod members;
 mod migrations;
 mod node_groups;
+mod reshard;
 mod slots;
 
 use super::{Applied, ClusterChange, ClusterEntry, ClusterState, Fence, Node, NodeGroup, Rejected};
@@ -36,6 +37,7 @@ impl ClusterState {
             ClusterEntry::MoveSlots { to, slots, fences } => self.move_slots(*to, slots, fences),
             ClusterEntry::MarkMigrating { slot, to } => self.mark_migrating(*slot, *to),
             ClusterEntry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
+            ClusterEntry::Reshard(batch) => self.reshard(batch),
             ClusterEntry::Layout { node_groups } => self.lay_out(node_groups),
             ClusterEntry::Former { node, former, others } => self.tell_former(*node, former, others),
             ClusterEntry::GiveUp { node } => self.give_up(*node),
@@ -79,8 +81,9 @@ impl ClusterState {
             return Err(Rejected::Duplicate);
         }
         // Reject changes to the in-sync set that arrive out of order. A delayed entry could otherwise add a removed
-        // replica back to the set, although the primary no longer waits for that replica.
-        if number < window.last && matches!(entry, ClusterEntry::InSync { .. }) {
+        // replica back to the set, although the primary no longer waits for that replica. Likewise, a delayed
+        // reshard batch could release a mark that is now in use.
+        if number < window.last && matches!(entry, ClusterEntry::InSync { .. } | ClusterEntry::Reshard(_)) {
             return Err(Rejected::Overtaken);
         }
         let result = self.apply(index, entry);

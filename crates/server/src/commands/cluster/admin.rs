@@ -1,12 +1,11 @@
 //! The CLUSTER subcommands that change the cluster. Each subcommand first checks the request against this node's view,
 //! so that it returns the same errors as Redis. The control plane makes the final decision.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{Cluster, failover, react, slots};
+use holdfast_cluster::{Cluster, failover, react};
 use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_consensus::{NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
@@ -17,10 +16,10 @@ use super::job::{ClusterCall, ClusterReply};
 /// Timeout for flushing a former replica's data.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
-type Outcome = Result<ClusterReply, ServerError>;
+pub(super) type Outcome = Result<ClusterReply, ServerError>;
 
 /// Proposes the entries one at a time and replies OK once all are committed.
-fn propose(ask: &ClusterCall<'_, '_>, entries: Vec<ClusterEntry>) -> ClusterReply {
+pub(super) fn propose(ask: &ClusterCall<'_, '_>, entries: Vec<ClusterEntry>) -> ClusterReply {
     let Some(first) = entries.first() else {
         return later_ok();
     };
@@ -36,7 +35,7 @@ fn propose(ask: &ClusterCall<'_, '_>, entries: Vec<ClusterEntry>) -> ClusterRepl
 }
 
 /// Proposes the entry and returns OK once it is committed.
-async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<String, PlaneError> {
+pub(super) async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<String, PlaneError> {
     cluster.plane().propose(entry).await?;
 
     Ok("OK".to_owned())
@@ -54,11 +53,11 @@ fn ok_after(pending: Pending<()>) -> ClusterReply {
     }))
 }
 
-fn error(text: impl std::fmt::Display) -> ServerError {
+pub(super) fn error(text: impl std::fmt::Display) -> ServerError {
     ServerError(format!("ERR {text}"))
 }
 
-fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
+pub(super) fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(word)
 }
 
@@ -74,11 +73,7 @@ impl ClusterCall<'_, '_> {
             .ok_or_else(|| error(format_args!("Unknown node {}", text(name))))
     }
 
-    fn slot(&self, at: usize) -> Result<u16, ServerError> {
-        slot(self.args.get(at))
-    }
-
-    fn owns(&self, slot: u16) -> bool {
+    pub(super) fn owns(&self, slot: u16) -> bool {
         matches!(self.view.route(slot), Route::Mine { .. })
     }
 
@@ -93,7 +88,7 @@ impl ClusterCall<'_, '_> {
     }
 }
 
-fn slot(word: &[u8]) -> Result<u16, ServerError> {
+pub(super) fn slot(word: &[u8]) -> Result<u16, ServerError> {
     holdfast_resp::parse_i64(word)
         .and_then(|slot| u16::try_from(slot).ok())
         .filter(|slot| *slot < SLOTS)
@@ -233,124 +228,6 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         ask,
         vec![ClusterEntry::RemoveSlots { slots: mine, node }],
     ))
-}
-
-/// CLUSTER SETSLOT slot MIGRATING|IMPORTING|NODE node-id, or STABLE
-pub fn set_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
-    if ask.view.my_node_group().is_some() && !ask.view.is_primary() {
-        return Err(error("Please use SETSLOT only with masters."));
-    }
-    let slot = ask.slot(2)?;
-    let (action, name) = (ask.args.get(3).to_ascii_lowercase(), ask.args.opt(4));
-    let only = ask.args.len() == 5;
-    match (&action[..], name) {
-        (b"migrating", Some(name)) if only => migrating(ask, slot, name),
-        (b"importing", Some(name)) if only => importing(ask, slot, name),
-        (b"stable", None) => Ok(stable(ask, slot)),
-        (b"node", Some(name)) if only => give(ask, slot, name),
-        _ => Err(error(
-            "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP",
-        )),
-    }
-}
-
-/// Looks up the other node of a slot migration, which is either the source or the target. That node must be a primary.
-fn partner(ask: &ClusterCall<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
-    let node = ask
-        .node(name)
-        .ok_or_else(|| error(format_args!("I don't know about node {}", text(name))))?;
-    primary(ask, node.id)
-}
-
-fn primary(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<NodeId, ServerError> {
-    if ask.view.state.is_primary(node) {
-        Ok(node)
-    } else {
-        Err(error("Target node is not a master"))
-    }
-}
-
-fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
-    if !ask.owns(slot) {
-        return Err(error(format_args!("I'm not the owner of hash slot {slot}")));
-    }
-    let to = Some(partner(ask, name)?);
-    Ok(propose(ask, vec![ClusterEntry::MarkMigrating { slot, to }]))
-}
-
-fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
-    if ask.owns(slot) {
-        return Err(error(format_args!("I'm already the owner of hash slot {slot}")));
-    }
-    partner(ask, name)?;
-    let importer = Some(ask.view.me);
-    // Apply the latest view first. If this node has just lost the slot, the loss must be recorded before `clear_lost`
-    // can remove the old keys.
-    react::to_view(ask.cluster);
-    let cluster = Arc::clone(ask.cluster);
-    Ok(ClusterReply::Later(Box::pin(async move {
-        react::clear_lost(&cluster, slot).await;
-        agree(&cluster, ClusterEntry::MarkImporting { slot, importer }).await
-    })))
-}
-
-fn stable(ask: &ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
-    let Some(marks) = ask.view.state.open_slots.get(&slot).copied() else {
-        return later_ok();
-    };
-    let mut entries = Vec::new();
-    if marks.migrating_to.is_some() && ask.owns(slot) {
-        entries.push(ClusterEntry::MarkMigrating { slot, to: None });
-    }
-    let mine = ask.view.my_node_group().map(|node_group| node_group.id);
-    if marks.importing.is_some() && marks.importing == mine {
-        entries.push(ClusterEntry::MarkImporting { slot, importer: None });
-    }
-    propose(ask, entries)
-}
-
-fn give(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
-    let to = ask.known_node(name)?.id;
-    primary(ask, to)?;
-    let moved = SlotSet::from_iter([slot]);
-    let mut hold = None;
-    if ask.owns(slot) && to != ask.view.me {
-        let keyspace = &ask.server.engine.keyspace;
-        // Pause writes before counting the keys. A key written after the count would be lost when the slot changes
-        // owner.
-        hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
-        let locked = keyspace.lock_one(keyspace.shard_of(slot));
-        if slots::count(keyspace, &locked, slot) > 0 {
-            return Err(error(format_args!(
-                "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
-            )));
-        }
-    }
-    let state = &ask.view.state;
-    let owner = state.owner(slot).map(|node_group| node_group.primary);
-    if owner == Some(to) && !state.open_slots.contains_key(&slot) {
-        return Ok(later_ok()); // redis-cli sends this to every node, but the first call applied it everywhere
-    }
-    let node_groups = [state.owner(slot), state.node_group_of(to)];
-    let fences: BTreeSet<_> = node_groups
-        .into_iter()
-        .flatten()
-        .map(|node_group| (node_group.id, node_group.epoch))
-        .collect();
-    let fences = fences
-        .into_iter()
-        .map(|(node_group, epoch)| Fence { node_group, epoch });
-    let entry = ClusterEntry::MoveSlots {
-        to,
-        slots: moved,
-        fences: fences.collect(),
-    };
-    let cluster = Arc::clone(ask.cluster);
-    Ok(ClusterReply::Later(Box::pin(async move {
-        let answer = agree(&cluster, entry).await;
-        drop(hold);
-        answer
-    })))
 }
 
 /// CLUSTER BUMPEPOCH: never bumps the epoch, because only the Raft group assigns epochs.

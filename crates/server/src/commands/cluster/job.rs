@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use holdfast_cluster::reshard::ReshardWait;
 use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
 use holdfast_consensus::state::View;
@@ -20,7 +21,7 @@ use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::super::{Call, ServerError, ServerResult};
-use super::{admin, keys, migration, show};
+use super::{admin, keys, migration, setslot, show};
 use crate::commands::agreed::follow;
 use crate::server::Server;
 
@@ -90,7 +91,7 @@ const ADMINISTRATIVE: &[(&str, Handler)] = &[
     ("reset", admin::reset),
     ("saveconfig", admin::save_config),
     ("set-config-epoch", admin::set_config_epoch),
-    ("setslot", admin::set_slot),
+    ("setslot", setslot::set_slot),
 ];
 
 /// Read-only subcommands.
@@ -139,6 +140,19 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR a change of the cluster must stand alone or in a transaction of nothing but CLUSTER subcommands",
         ));
     }
+    let may_wait = call.locked.is_none() && tokio::runtime::Handle::try_current().is_ok();
+    if may_wait && reshard_wait(cluster, call.entry, args).is_some() {
+        let (entry, frame, db, proto) = (
+            call.entry,
+            args.frame().to_owned(),
+            call.session.db,
+            call.session.proto,
+        );
+        let network = ClientNetwork::of(&call.session.client);
+        return call.reply_later(async move {
+            one_of_queue(&server, (entry, Some(handler), &frame), db, network, proto).await
+        });
+    }
     let mut ask = ClusterCall {
         server: &server,
         cluster,
@@ -167,6 +181,18 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         reply.into_inner()
     })
+}
+
+/// Returns the changes of a reshard that must be committed before the subcommand runs.
+fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
+    match entry.short_name() {
+        "nodes" | "shards" | "slots" => ReshardWait::for_owners(cluster),
+        "setslot" if !args.get(3).eq_ignore_ascii_case(b"stable") => {
+            ReshardWait::for_owner(cluster, admin::slot(args.get(2)).ok()?)
+        }
+        _ if is_administrative(entry) => ReshardWait::for_everything(cluster),
+        _ => None,
+    }
 }
 
 /// Completes the job without waiting, for tests that have no runtime.
@@ -264,6 +290,13 @@ async fn one_of_queue(
     network: ClientNetwork,
     proto: Proto,
 ) -> Vec<u8> {
+    if let Some(cluster) = server.cluster.get()
+        && let Some(wait) = frame
+            .frame()
+            .and_then(|frame| reshard_wait(cluster, entry, Args::new(frame)))
+    {
+        wait.finish(cluster).await;
+    }
     let mut reply = Reply::new(Vec::new(), proto);
     let then = match (server.cluster.get(), handler, frame.frame()) {
         (Some(cluster), Some(handler), Some(frame)) => handler(&mut ClusterCall {

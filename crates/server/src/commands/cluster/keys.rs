@@ -41,10 +41,10 @@ pub fn get_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     };
     let keyspace = &ask.server.engine.keyspace;
     let keys = match ask.locked {
-        Some(locked) => slots::keys(keyspace, locked, ask.db, slot, most),
+        Some(locked) => ask.cluster.slot_cursor.keys(locked, ask.db, slot, most),
         None => {
             let locked = keyspace.lock_one(keyspace.shard_of(slot));
-            slots::keys(keyspace, &locked, ask.db, slot, most)
+            ask.cluster.slot_cursor.keys(&locked, ask.db, slot, most)
         }
     };
     ask.reply.array(keys.len());

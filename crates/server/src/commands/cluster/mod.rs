@@ -4,7 +4,7 @@
 //! ```text
 //! nodes, slots   declarations                 show    cluster inspection
 //! job            how subcommands run          admin   cluster changes        keys   key lookups and statistics
-//! migration      atomic slot migration
+//! migration      atomic slot migration        setslot key-by-key slot migration
 //! ```
 
 mod admin;
@@ -12,6 +12,7 @@ mod job;
 mod keys;
 pub mod migration;
 pub mod nodes;
+mod setslot;
 mod show;
 pub mod slots;
 

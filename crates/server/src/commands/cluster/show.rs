@@ -214,6 +214,9 @@ fn marks(ask: &ClusterCall<'_, '_>, me: &Node) -> Vec<String> {
     };
     let mut marks = Vec::new();
     for (slot, open) in &state.open_slots {
+        if ask.cluster.routing.reserved.contains(&ask.view, *slot) {
+            continue;
+        }
         let owner = state.owner(*slot).map(|node_group| node_group.id);
         if owner == Some(me.node_group)
             && let Some(target) = open.migrating_to.and_then(primary)
@@ -438,7 +441,7 @@ const HELP: &[(&str, &str)] = &[
         "Accepted; epochs are given by the cluster.",
     ),
     (
-        "SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>)",
+        "SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>) [TIMEOUT <ms>]",
         "Sets the owner or migration state of a hash slot.",
     ),
     ("SHARDS", "The shards with their nodes and hash slots."),

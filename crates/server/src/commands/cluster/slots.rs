@@ -170,6 +170,7 @@ const CLUSTER_SETSLOT: ServerCommand = ServerCommand {
                     Arg::word("stable", "STABLE"),
                 ],
             ),
+            Arg::integer("timeout").token("TIMEOUT").opt().since("8.0.0"),
         ],
         ..Spec::DEFAULT
     },

@@ -1,0 +1,216 @@
+//! Proposes the batches of a run. Every proposal is made with `committing` locked.
+//!
+//! Must not know: commands.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::{ClusterEntry, Fence, Rejected, ReshardBatch, ReshardPair, View};
+use holdfast_engine::routing::plane::PlaneError;
+
+use super::run::ReshardRun;
+use super::{is_current, wait};
+use crate::Cluster;
+
+/// Interval at which the background task checks for due batches during a run.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Delay after a failed proposal.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the target waits for the source to release its marks. After that, the slots are shown as open.
+const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Commits deferred changes of owners, and releases the marks that a run has not used. Never returns.
+pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
+    loop {
+        while !has_work(&cluster) && !must_confirm(&cluster, &cluster.view()) {
+            cluster.reshard.has_work.notified().await;
+        }
+        let delay = match commit_due(&cluster).await {
+            Ok(()) => CHECK_INTERVAL,
+            Err(error) => {
+                tracing::debug!("Failed to commit CLUSTER SETSLOT changes: {error}");
+                RETRY_INTERVAL
+            }
+        };
+        tokio::time::sleep(delay).await;
+    }
+}
+
+/// Returns `true` if this node has reserved marks or deferred changes.
+pub(super) fn has_work(cluster: &Cluster) -> bool {
+    let run = cluster.reshard.run.lock();
+    run.as_ref().is_some_and(|run| {
+        !run.finished.is_empty()
+            || cluster
+                .routing
+                .reserved
+                .update(run.pair.own, |reserved| !reserved.is_empty())
+    })
+}
+
+/// Returns `true` if this node must commit an entry before it may send ASK redirections.
+pub(super) fn must_confirm(cluster: &Cluster, view: &View) -> bool {
+    let mut open = view.state.open_slots.iter();
+    cluster.routing.reserved.is_unconfirmed()
+        && view.is_primary()
+        && open.any(|(slot, marks)| marks.migrating_to.is_some() && view.group_owns(*slot))
+}
+
+async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
+    let _committing = cluster.reshard.committing.lock().await;
+    if must_confirm(cluster, &cluster.view()) {
+        // Once any entry of this process is applied, the cluster rejects the proposals of earlier processes.
+        cluster.plane().propose(ClusterEntry::Barrier).await?;
+        cluster.routing.reserved.set_unconfirmed(false);
+    }
+    let is_stopped = wait::is_stopped(cluster);
+    commit_run(cluster, |run| is_stopped || run.is_idle()).await
+}
+
+/// Ends the current run and commits its remaining changes.
+pub(super) async fn end_run(cluster: &Cluster) -> Result<(), PlaneError> {
+    commit_run(cluster, |_| true).await
+}
+
+async fn commit_run(cluster: &Cluster, must_end: impl Fn(&ReshardRun) -> bool) -> Result<(), PlaneError> {
+    let batch = cluster.reshard.run.lock().as_mut().and_then(|run| {
+        if must_end(run) {
+            run.end();
+        }
+        due_batch(cluster, run)
+    });
+    match batch {
+        Some(batch) => commit(cluster, &batch).await,
+        None => Ok(()),
+    }
+}
+
+/// Returns the changes of a run that should be proposed now.
+fn due_batch(cluster: &Cluster, run: &mut ReshardRun) -> Option<ReshardBatch> {
+    let (view, pair) = (cluster.view(), run.pair);
+    let finish: SlotSet = run
+        .finished
+        .iter()
+        .filter(|slot| !view.state.is_owner(pair.target(), *slot))
+        .collect();
+    if finish != run.finished && run.finish_at > Instant::now() {
+        run.delay_finish(); // the partner is committing the same slots
+    }
+    run.finished.clone_from(&finish);
+    let release: SlotSet = cluster.routing.reserved.update(pair.own, |reserved| {
+        let is_releasable = |slot: &u16| !view.state.is_moving_to(pair.own.node_group, *slot);
+        if !is_current(&view, pair) {
+            *reserved = SlotSet::new();
+        } else if run.active_at.elapsed() >= SOURCE_RELEASE_TIMEOUT {
+            *reserved = reserved.iter().filter(is_releasable).collect();
+        }
+        reserved
+            .iter()
+            .filter(|slot| !run.ready.contains(*slot))
+            .filter(is_releasable)
+            .collect()
+    });
+    let is_due = !release.is_empty() || (!finish.is_empty() && run.finish_at <= Instant::now());
+    is_due.then(|| ReshardBatch {
+        pair,
+        reserve: SlotSet::new(),
+        release,
+        finish,
+    })
+}
+
+/// Commits the mark of `slot`, reserves the marks of `next`, and commits the deferred changes.
+pub(super) async fn reserve(
+    cluster: &Cluster,
+    pair: ReshardPair,
+    slot: u16,
+    next: &SlotSet,
+) -> Result<(), PlaneError> {
+    let finish = cluster.reshard.run.lock().as_mut().map(|run| {
+        // No reserved mark may be put to use until the batch is committed, because `ready` is replaced then.
+        run.ready = SlotSet::new();
+        run.finished.clone()
+    });
+    let ready = cluster.routing.reserved.update(pair.own, |reserved| {
+        // Skip marks that are in use. The view is read under the lock, so no client was routed by a newer one.
+        let view = cluster.view();
+        let is_unused = |slot: &u16| {
+            let marks = view.state.marks(*slot);
+            reserved.contains(*slot)
+                || (marks.migrating_to.is_none() && (pair.is_source || marks.importing.is_none()))
+        };
+        let ready: SlotSet = next.iter().filter(is_unused).collect();
+        reserved.extend_from(&ready);
+        ready
+    });
+    cluster.reshard.has_work.notify_one();
+    let reserve = ready.iter().chain([slot]).collect();
+    commit(
+        cluster,
+        &ReshardBatch {
+            pair,
+            reserve,
+            release: SlotSet::new(),
+            finish: finish.unwrap_or_default(),
+        },
+    )
+    .await?;
+    if let Some(run) = &mut *cluster.reshard.run.lock() {
+        run.ready = ready;
+    }
+    Ok(())
+}
+
+/// Commits a batch. Fails if one of its finished slots did not change its owner.
+async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneError> {
+    let result = loop {
+        match cluster
+            .plane()
+            .propose(ClusterEntry::Reshard(batch.clone()))
+            .await
+        {
+            Err(PlaneError::Rejected(Rejected::Overtaken)) => {}
+            result @ (Ok(_) | Err(PlaneError::Rejected(_))) => break result,
+            Err(error) => return Err(error), // the background task retries
+        }
+    };
+    if let Some(run) = &mut *cluster.reshard.run.lock() {
+        batch.finish.iter().for_each(|slot| run.finished.remove(slot));
+        run.delay_finish();
+    }
+    let view = cluster.view();
+    if result.is_ok() {
+        let own = batch.pair.own;
+        let is_released = |slot: &u16| view.state.marks(*slot).importing != Some(own.node_group);
+        batch
+            .release
+            .iter()
+            .filter(is_released)
+            .for_each(|slot| end_reservation(cluster, own, slot));
+    }
+    let left: SlotSet = batch
+        .finish
+        .iter()
+        .filter(|slot| view.state.is_owner(batch.pair.source(), *slot))
+        .collect();
+    if left.is_empty() {
+        return result.map(drop);
+    }
+    let text = format!(
+        "The slot ranges {left:?} did not change their owner, because a failover or another command interrupted \
+         CLUSTER SETSLOT NODE. Run `redis-cli --cluster fix`"
+    );
+    tracing::warn!("{text}");
+    Err(PlaneError::Failed(text))
+}
+
+/// Stops ignoring the slot's mark. Waits for any command that is using the slot.
+pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
+    let keyspace = &cluster.engine.keyspace;
+    let _shard = keyspace.lock_one(keyspace.shard_of(slot));
+    cluster
+        .routing
+        .reserved
+        .update(own, |reserved| reserved.remove(slot));
+}

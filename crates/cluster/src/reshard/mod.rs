@@ -1,0 +1,226 @@
+//! Batches the Raft commits of `redis-cli --cluster reshard`, which moves one slot after another (ADR 0037).
+//!
+//! During a *run* of consecutive slots, the source and the target reserve the marks of the next slots in one entry.
+//! SETSLOT IMPORTING and MIGRATING then only put a committed mark to use. SETSLOT NODE is committed after its reply.
+//! Until then, the marks redirect every client to the target.
+//!
+//! ```text
+//! mod       the SETSLOT actions        run       the state of a run
+//! commit    proposes the batches       wait      delays commands that depend on a batch
+//! ```
+//!
+//! The lock order is: `committing`, a shard, `run`, the reserved marks.
+//!
+//! Must not know: how keys are moved.
+
+mod commit;
+mod run;
+mod wait;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use holdfast_consensus::state::{ClusterEntry, NodeGroup, ReshardPair, View};
+use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
+use holdfast_engine::routing::plane::PlaneError;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::{Cluster, react};
+use run::ReshardRun;
+
+pub(crate) use commit::commit_in_background;
+pub use wait::ReshardWait;
+pub(crate) use wait::stop_batching;
+
+/// This node's part in key-by-key slot migrations.
+#[derive(Debug, Default)]
+pub(crate) struct Resharding {
+    /// The latest run. It is replaced only while `committing` is locked.
+    run: Mutex<Option<ReshardRun>>,
+    /// Locked while this node commits marks, so that they are committed in order.
+    committing: tokio::sync::Mutex<()>,
+    /// The slots whose SETSLOT NODE was answered before its commit, with the new owner and the time of the reply.
+    expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
+    /// When a caller last asked to stop batching.
+    stopped_at: Mutex<Option<Instant>>,
+    /// Wakes the background task.
+    has_work: Notify,
+}
+
+/// A mark that CLUSTER SETSLOT sets on this node.
+#[derive(Clone, Copy, Debug)]
+pub enum SlotMark {
+    /// The slot is moving to this node.
+    Importing,
+    /// The slot is moving to the given primary.
+    MigratingTo(NodeId),
+}
+
+impl SlotMark {
+    fn pair(self, view: &View, slot: u16) -> Option<ReshardPair> {
+        let (partner, is_source) = match self {
+            Self::Importing => (view.state.owner(slot)?, false),
+            Self::MigratingTo(node) => (view.state.node_group_of(node)?, true),
+        };
+        let own = view.my_node_group().filter(|_| view.is_primary())?.fence();
+        Some(ReshardPair {
+            own,
+            partner: partner.fence(),
+            is_source,
+        })
+    }
+
+    fn entry(self, view: &View, slot: u16) -> ClusterEntry {
+        match self {
+            Self::Importing => ClusterEntry::MarkImporting {
+                slot,
+                importer: Some(view.me),
+            },
+            Self::MigratingTo(node) => ClusterEntry::MarkMigrating { slot, to: Some(node) },
+        }
+    }
+}
+
+/// Puts a reserved mark to use. Returns `false` if the caller must use [`commit_mark`] instead.
+pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
+    // Lock the shard, because the routing of a slot must not change while a script uses it.
+    let keyspace = &cluster.engine.keyspace;
+    let _shard = keyspace.lock_one(keyspace.shard_of(slot));
+    let view = cluster.view();
+    let mut run = cluster.reshard.run.lock();
+    let Some(run) = run
+        .as_mut()
+        .filter(|run| Some(run.pair) == mark.pair(&view, slot))
+    else {
+        return false;
+    };
+    if !run.ready.contains(slot) || !is_marked(&view, run.pair, slot) || !cluster.plane().lease_holds() {
+        return false;
+    }
+    run.advance(slot);
+    cluster
+        .routing
+        .reserved
+        .update(run.pair.own, |reserved| reserved.remove(slot));
+    true
+}
+
+/// Commits a mark. During a run, the same entry reserves the marks of the next slots.
+///
+/// # Errors
+/// Fails if the cluster rejects the mark or cannot commit it.
+pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> Result<(), PlaneError> {
+    let _committing = cluster.reshard.committing.lock().await;
+    let view = cluster.view();
+    if matches!(mark, SlotMark::Importing) {
+        // Apply the view first. If this node has just lost a slot, the loss must be recorded before its old keys can
+        // be removed.
+        react::to_view(cluster);
+        react::clear_lost(cluster, slot).await;
+    }
+    let pair = mark.pair(&view, slot);
+    let is_committed = match pair {
+        Some(pair) => extend_run(cluster, &view, pair, slot).await?,
+        None => false,
+    };
+    if !is_committed {
+        cluster.plane().propose(mark.entry(&view, slot)).await?;
+    }
+    cluster.routing.reserved.set_unconfirmed(false);
+    if let Some(pair) = pair {
+        commit::end_reservation(cluster, pair.own, slot);
+    }
+    if let Some(run) = &mut *cluster.reshard.run.lock() {
+        run.active_at = Instant::now();
+    }
+    Ok(())
+}
+
+/// Adds a slot to the current run or starts a new run. Returns `true` if a batch has committed the slot's mark.
+async fn extend_run(
+    cluster: &Cluster,
+    view: &View,
+    pair: ReshardPair,
+    slot: u16,
+) -> Result<bool, PlaneError> {
+    let continues = |run: &&mut ReshardRun| run.pair == pair && run.continues_with(view, slot);
+    let lookahead = cluster.reshard.run.lock().as_mut().filter(continues).map(|run| {
+        run.advance(slot);
+        run.lookahead()
+    });
+    let Some(lookahead) = lookahead else {
+        commit::end_run(cluster).await?;
+        *cluster.reshard.run.lock() = Some(ReshardRun::new(pair, slot));
+        return Ok(false);
+    };
+    if lookahead == 0 || wait::is_stopped(cluster) {
+        return Ok(false);
+    }
+    let mut next: SlotSet = run::slots_after(view, pair, slot).take(lookahead).collect();
+    // A slot with leftover keys must not be imported before those keys are removed.
+    cluster.lost.lock().iter().for_each(|slot| next.remove(slot));
+    commit::reserve(cluster, pair, slot, &next).await?;
+    Ok(is_marked(&cluster.view(), pair, slot))
+}
+
+/// Accepts SETSLOT NODE without waiting for its commit. Returns `false` if the caller must commit the change.
+///
+/// A node that is neither the source nor the target commits nothing, because those two receive the same command.
+pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -> bool {
+    let (Some(own), Some(source), Some(target)) = (
+        view.my_node_group(),
+        view.state.owner(slot),
+        view.state.node_group_of(to),
+    ) else {
+        return false;
+    };
+    if !view.state.is_moving_to(target.id, slot) || !cluster.plane().lease_holds() {
+        return false;
+    }
+    if own.id == source.id || own.id == target.id {
+        let mark = if own.id == source.id {
+            SlotMark::MigratingTo(to)
+        } else {
+            SlotMark::Importing
+        };
+        if wait::is_stopped(cluster) || cluster.routing.reserved.contains(view, slot) {
+            return false;
+        }
+        let finish = |run: &mut ReshardRun| Some(run.pair) == mark.pair(view, slot) && run.finish(slot);
+        if !cluster.reshard.run.lock().as_mut().is_some_and(finish) {
+            return false;
+        }
+        cluster.reshard.has_work.notify_one();
+    }
+    cluster
+        .reshard
+        .expected
+        .lock()
+        .insert(slot, (target.id, Instant::now()));
+    true
+}
+
+/// Reacts to a new view.
+pub(crate) fn note_view(cluster: &Cluster, view: &View) {
+    if commit::must_confirm(cluster, view) {
+        cluster.reshard.has_work.notify_one();
+    }
+}
+
+/// Returns `true` if the slot has this node's mark for the pair's migration.
+fn is_marked(view: &View, pair: ReshardPair, slot: u16) -> bool {
+    let marks = view.state.marks(slot);
+    let mark = if pair.is_source {
+        marks.migrating_to
+    } else {
+        marks.importing
+    };
+    mark == Some(pair.target()) && view.state.is_owner(pair.source(), slot)
+}
+
+/// Returns `true` if this node's group has not failed over since `pair` was created.
+fn is_current(view: &View, pair: ReshardPair) -> bool {
+    view.my_node_group().map(NodeGroup::fence) == Some(pair.own)
+}

@@ -1,0 +1,102 @@
+//! Delays the commands that would notice a deferred change or a reserved mark.
+//!
+//! Must not know: what those commands do.
+
+use std::time::{Duration, Instant};
+
+use holdfast_consensus::SlotSet;
+
+use super::commit;
+use super::run::IDLE_TIMEOUT;
+use crate::Cluster;
+
+/// Maximum time that a command waits. It then runs with the committed state.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Polling interval of a waiting command.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The changes that must be committed before a command runs.
+#[derive(Debug)]
+pub struct ReshardWait {
+    /// The slots whose marks must be gone.
+    slots: SlotSet,
+    stops_batching: bool,
+}
+
+impl ReshardWait {
+    /// Waits for the deferred changes of all owners. Returns `None` if there are none.
+    pub fn for_owners(cluster: &Cluster) -> Option<Self> {
+        let slots = expected(cluster);
+        (!slots.is_empty()).then_some(Self {
+            slots,
+            stops_batching: false,
+        })
+    }
+
+    /// Waits for the deferred change of one slot's owner. Returns `None` if there is none.
+    pub fn for_owner(cluster: &Cluster, slot: u16) -> Option<Self> {
+        let is_listed = cluster.reshard.expected.lock().contains_key(&slot);
+        is_listed
+            .then(|| Self::for_owners(cluster))?
+            .filter(|wait| wait.slots.contains(slot))
+    }
+
+    /// Waits for all deferred changes and for the release of all reserved marks. Returns `None` if there are none.
+    pub fn for_everything(cluster: &Cluster) -> Option<Self> {
+        let (view, mut slots) = (cluster.view(), expected(cluster));
+        let open = view.state.open_slots.keys().copied();
+        open.filter(|slot| cluster.routing.reserved.contains(&view, *slot))
+            .for_each(|slot| slots.insert(slot));
+        (!slots.is_empty()).then_some(Self {
+            slots,
+            stops_batching: true,
+        })
+    }
+
+    /// Completes once the view shows the changes, or after a timeout.
+    pub async fn finish(self, cluster: &Cluster) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while Instant::now() < deadline && cluster.plane().lease_holds() {
+            let has_work = self.stops_batching && !stop_batching(cluster);
+            if !has_work
+                && !cluster
+                    .view()
+                    .state
+                    .open_slots
+                    .keys()
+                    .any(|slot| self.slots.contains(*slot))
+            {
+                return;
+            }
+            if let Some(run) = &mut *cluster.reshard.run.lock() {
+                run.finish_at = Instant::now();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the slots whose new owner was recently acknowledged but is not in the view yet.
+fn expected(cluster: &Cluster) -> SlotSet {
+    let view = cluster.view();
+    let mut expected = cluster.reshard.expected.lock();
+    expected
+        .retain(|slot, (target, at)| view.state.is_moving_to(*target, *slot) && at.elapsed() < WAIT_TIMEOUT);
+    expected.keys().copied().collect()
+}
+
+/// Ends the current run, and briefly prevents a new one. Call it until it returns `true`, which means that this node
+/// has no reserved marks and no deferred changes.
+pub(crate) fn stop_batching(cluster: &Cluster) -> bool {
+    *cluster.reshard.stopped_at.lock() = Some(Instant::now());
+    !commit::has_work(cluster)
+}
+
+/// Returns `true` if [`stop_batching`] was called a moment ago.
+pub(super) fn is_stopped(cluster: &Cluster) -> bool {
+    cluster
+        .reshard
+        .stopped_at
+        .lock()
+        .is_some_and(|at| at.elapsed() < IDLE_TIMEOUT)
+}

@@ -1,0 +1,172 @@
+//! CLUSTER SETSLOT, which moves a slot key by key.
+//!
+//! Must not know: how the commits of a reshard are batched.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::reshard::{self, SlotMark};
+use holdfast_cluster::slots;
+use holdfast_consensus::state::{ClusterEntry, Fence};
+use holdfast_consensus::{NodeId, SlotSet};
+use holdfast_engine::routing::plane::PlaneError;
+
+use super::super::ServerError;
+use super::admin::{Outcome, agree, error, propose, slot, text};
+use super::job::{ClusterCall, ClusterReply};
+
+/// CLUSTER SETSLOT slot (MIGRATING node-id|IMPORTING node-id|NODE node-id|STABLE) [TIMEOUT ms]
+pub fn set_slot(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    if ask.view.my_node_group().is_some() && !ask.view.is_primary() {
+        return Err(error("Please use SETSLOT only with masters."));
+    }
+    let slot = slot(ask.args.get(2))?;
+    let words: Vec<&[u8]> = ask.args.from(4).collect();
+    let (words, timeout_ms) = match &words[..] {
+        [.., last] if last.eq_ignore_ascii_case(b"timeout") => return Err(error("Missing timeout value")),
+        [words @ .., name, value] if name.eq_ignore_ascii_case(b"timeout") => (words, timeout_ms(value)?),
+        words => (words, 0),
+    };
+    let reply = match (&ask.args.get(3).to_ascii_lowercase()[..], words) {
+        (b"migrating", [name]) => migrating(ask, slot, name),
+        (b"importing", [name]) => importing(ask, slot, name),
+        (b"stable", []) => Ok(stable(ask, slot)),
+        (b"node", [name]) => give(ask, slot, name),
+        _ => Err(error(
+            "Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP",
+        )),
+    }?;
+    Ok(with_timeout(reply, timeout_ms))
+}
+
+fn timeout_ms(word: &[u8]) -> Result<u64, ServerError> {
+    let ms =
+        holdfast_resp::parse_i64(word).ok_or_else(|| error("timeout is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| error("timeout is negative"))
+}
+
+/// Limits how long the client waits for the commit, unless `timeout_ms` is 0. The commit itself is not cancelled.
+fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
+    match (reply, tokio::runtime::Handle::try_current()) {
+        (ClusterReply::Later(commit), Ok(runtime)) if timeout_ms > 0 => {
+            ClusterReply::Later(Box::pin(async move {
+                match tokio::time::timeout(Duration::from_millis(timeout_ms), runtime.spawn(commit)).await {
+                    Ok(Ok(result)) => result,
+                    Ok(Err(_)) | Err(_) => Err(PlaneError::Unknown("the timeout has expired".to_owned())),
+                }
+            }))
+        }
+        (reply, _) => reply,
+    }
+}
+
+fn ok(ask: &mut ClusterCall<'_, '_>) -> ClusterReply {
+    ask.reply.ok();
+    ClusterReply::Answered
+}
+
+/// Looks up the other node of a slot migration, which is either the source or the target. That node must be a primary.
+fn partner(ask: &ClusterCall<'_, '_>, name: &[u8]) -> Result<NodeId, ServerError> {
+    let node = ask
+        .node(name)
+        .ok_or_else(|| error(format_args!("I don't know about node {}", text(name))))?;
+    primary(ask, node.id)
+}
+
+fn primary(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<NodeId, ServerError> {
+    if ask.view.state.is_primary(node) {
+        Ok(node)
+    } else {
+        Err(error("Target node is not a master"))
+    }
+}
+
+fn migrating(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+    if !ask.owns(slot) {
+        return Err(error(format_args!("I'm not the owner of hash slot {slot}")));
+    }
+    let to = partner(ask, name)?;
+    Ok(set_mark(ask, slot, SlotMark::MigratingTo(to)))
+}
+
+fn importing(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+    if ask.owns(slot) {
+        return Err(error(format_args!("I'm already the owner of hash slot {slot}")));
+    }
+    partner(ask, name)?;
+    Ok(set_mark(ask, slot, SlotMark::Importing))
+}
+
+fn set_mark(ask: &mut ClusterCall<'_, '_>, slot: u16, mark: SlotMark) -> ClusterReply {
+    if reshard::use_reserved_mark(ask.cluster, slot, mark) {
+        return ok(ask);
+    }
+    let cluster = Arc::clone(ask.cluster);
+    ClusterReply::Later(Box::pin(async move {
+        reshard::commit_mark(&cluster, slot, mark).await?;
+        Ok("OK".to_owned())
+    }))
+}
+
+fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
+    let Some(marks) = ask.view.state.open_slots.get(&slot).copied() else {
+        return ok(ask);
+    };
+    let mut entries = Vec::new();
+    if marks.migrating_to.is_some() && ask.owns(slot) {
+        entries.push(ClusterEntry::MarkMigrating { slot, to: None });
+    }
+    let mine = ask.view.my_node_group().map(|node_group| node_group.id);
+    if marks.importing.is_some() && marks.importing == mine {
+        entries.push(ClusterEntry::MarkImporting { slot, importer: None });
+    }
+    propose(ask, entries)
+}
+
+fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+    let to = ask.known_node(name)?.id;
+    primary(ask, to)?;
+    let moved = SlotSet::from_iter([slot]);
+    let mut hold = None;
+    if ask.owns(slot) && to != ask.view.me {
+        let keyspace = &ask.server.engine.keyspace;
+        // Pause writes before counting the keys. A key written after the count would be lost when the slot changes
+        // owner.
+        hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
+        let locked = keyspace.lock_one(keyspace.shard_of(slot));
+        if slots::count(keyspace, &locked, slot) > 0 {
+            return Err(error(format_args!(
+                "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
+            )));
+        }
+    }
+    if reshard::defer_assignment(ask.cluster, &ask.view, slot, to) {
+        return Ok(ok(ask));
+    }
+    let state = &ask.view.state;
+    let owner = state.owner(slot).map(|node_group| node_group.primary);
+    if owner == Some(to) && !state.open_slots.contains_key(&slot) {
+        return Ok(ok(ask)); // redis-cli sends this to every node, but the first call applied it everywhere
+    }
+    let node_groups = [state.owner(slot), state.node_group_of(to)];
+    let fences: BTreeSet<_> = node_groups
+        .into_iter()
+        .flatten()
+        .map(|node_group| (node_group.id, node_group.epoch))
+        .collect();
+    let fences = fences
+        .into_iter()
+        .map(|(node_group, epoch)| Fence { node_group, epoch });
+    let entry = ClusterEntry::MoveSlots {
+        to,
+        slots: moved,
+        fences: fences.collect(),
+    };
+    let cluster = Arc::clone(ask.cluster);
+    Ok(ClusterReply::Later(Box::pin(async move {
+        let answer = agree(&cluster, entry).await;
+        drop(hold);
+        answer
+    })))
+}
