@@ -58,7 +58,12 @@ pub fn to_view(cluster: &Arc<Cluster>) {
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        if was_replica && before.state.cluster != view.state.cluster && view.is_primary() {
+        // A node that skipped views may have joined another node group and been promoted there. It then has slots.
+        let is_detached = before
+            .my_node_group()
+            .zip(view.my_node_group())
+            .is_some_and(|(old, new)| old.id != new.id && !view.state.has_slots(new.id));
+        if was_replica && (is_detached || before.state.cluster != view.state.cluster) && view.is_primary() {
             cluster.to_empty.store(true, Ordering::Release);
         }
     }
@@ -271,7 +276,7 @@ fn to_waiters_if_down(cluster: &Cluster) {
     }
 }
 
-/// Flushes all data after this replica has left its cluster. The data belongs to the former node group, and would
+/// Flushes all data after this replica has left its node group. The data belongs to that group, and would
 /// prevent this node from joining a cluster again.
 fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let Some(entry) = Registry::get().find(b"flushall") else {
@@ -300,7 +305,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     cluster.to_empty.store(false, Ordering::Release);
     drop(all);
     execute::react(w);
-    tracing::info!("This node left its cluster and discarded the cluster's data");
+    tracing::info!("This node left its node group and discarded the group's data");
 }
 
 /// Removes a batch of keys from slots that this node group no longer owns. Clients cannot reach these keys, but the

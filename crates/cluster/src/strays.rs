@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_consensus::SlotSet;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, execute};
-use holdfast_storage::keyspace::Keyspace;
+use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
 
 /// Number of keys removed per lock acquisition.
@@ -124,6 +124,20 @@ pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() 
                 w.end_batch();
             });
             tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Removes all keys of a slot from every database (CLUSTER FLUSHSLOT). The slot's shard must be locked.
+pub fn flush_slot(w: &mut Worker, locked: &mut Locked<'_>, slot: u16) {
+    let shard = locked.keyspace().shard_of(slot);
+    for db in 0..locked.look(shard).dbs.len() {
+        let all = locked.look(shard).dbs[db].table.iter().map(|entry| entry.key());
+        let keys: Vec<Box<[u8]>> = all.filter(|key| key_slot(key) == slot).map(Box::from).collect();
+        for batch in keys.chunks(BATCH_KEYS) {
+            let batch: Vec<&[u8]> = batch.iter().map(|key| &**key).collect();
+            w.collect_changed_keys();
+            execute::delete_keys(w, db as u32, &batch, locked);
         }
     }
 }

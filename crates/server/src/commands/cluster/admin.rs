@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Cluster, failover, react};
 use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
-use holdfast_consensus::{NodeId, SLOTS, SlotSet};
+use holdfast_consensus::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 
 use super::super::{ServerError, wrong_subcommand};
@@ -373,8 +373,15 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
     }))
 }
 
-/// CLUSTER REPLICATE node-id
+/// CLUSTER REPLICATE (node-id|NO ONE)
 pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
+    let mut rest = ask.args.cursor(2);
+    if rest.left() == 2 && rest.accept("NO") && rest.accept("ONE") {
+        return Ok(detach(ask));
+    }
+    if ask.args.len() > 3 {
+        return Err(wrong_subcommand(ask.entry, ask.args));
+    }
     let me = ask.view.me;
     let primary = ask.known_node(ask.args.get(2))?.id;
     if primary == me {
@@ -391,6 +398,20 @@ pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         ));
     }
     Ok(propose(ask, vec![ClusterEntry::SetReplica { node: me, primary }]))
+}
+
+/// Turns a replica into a primary without slots or keys.
+fn detach(ask: &ClusterCall<'_, '_>) -> ClusterReply {
+    if ask.view.is_primary() {
+        return later_ok();
+    }
+    let (node, node_group) = (ask.view.me, NodeGroupId::from_bytes(rand::random()));
+    let cluster = Arc::clone(ask.cluster);
+    ClusterReply::Later(Box::pin(async move {
+        let reply = agree(&cluster, ClusterEntry::Detach { node, node_group }).await?;
+        data_left_behind(&cluster).await?;
+        Ok(reply)
+    }))
 }
 
 /// CLUSTER FAILOVER [FORCE|TAKEOVER]
@@ -473,7 +494,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Waits for the pending flush, if any. A replica flushes its data after it has left its cluster.
+/// Waits for the pending flush, if any. A replica flushes its data after it has left its node group.
 async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
     let followed = holdfast_threads::blocking(move || react::to_view(&following)).await;
@@ -482,7 +503,7 @@ async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     while cluster.is_emptying() {
         if Instant::now() >= deadline {
             return Err(PlaneError::Failed(
-                "the node has left the cluster, but still has its data".into(),
+                "the node has left its node group, but still has its data".into(),
             ));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

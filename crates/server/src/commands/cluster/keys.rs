@@ -1,11 +1,15 @@
-//! The subcommands for keys and per-slot statistics: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS.
+//! The subcommands for keys and per-slot statistics: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, FLUSHSLOT, SLOT-STATS.
 
-use holdfast_cluster::slots;
+use holdfast_cluster::{slots, strays};
+use holdfast_commands::args::Args;
 use holdfast_config::Param;
 use holdfast_consensus::SLOTS;
 use holdfast_consensus::state::Route;
+use holdfast_engine::READONLY;
+use holdfast_engine::routing::route::Redirect;
+use holdfast_engine::session::Flow;
 
-use super::super::ServerError;
+use super::super::{Call, ServerError, ServerResult, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};
 
 type Outcome = Result<ClusterReply, ServerError>;
@@ -54,6 +58,35 @@ pub fn get_keys(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ClusterReply::Answered)
 }
 
+/// CLUSTER FLUSHSLOT slot [ASYNC|SYNC]
+pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    let cluster = call.server.cluster.get().cloned().ok_or_else(super::off)?;
+    if args.len() > 4 {
+        return Err(wrong_subcommand(call.entry, args));
+    }
+    let slot = super::admin::slot(args.get(2))?;
+    let mut rest = args.cursor(3);
+    if rest.left() > 0 && !rest.accept("ASYNC") && !rest.accept("SYNC") {
+        return Err(ServerError::new("ERR syntax error"));
+    }
+    let (routing, may_wait) = (&cluster.routing, call.locked.is_none());
+    call.with_all(|locked, w| {
+        if w.engine.is_read_only() {
+            return Err(ServerError::new(READONLY));
+        }
+        if routing.coming().is_some_and(|coming| coming.contains(slot)) {
+            return Err(ServerError(format!("ERR Slot {slot} is being imported")));
+        }
+        if routing.is_sealed() || routing.slot_pause.holds(slot) {
+            let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
+            return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
+        }
+        strays::flush_slot(w, locked, slot);
+        w.reply.ok();
+        Ok(Flow::Continue)
+    })
+}
+
 /// A SLOT-STATS metric.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Metric {
@@ -78,17 +111,14 @@ type Figures = (u16, [u64; 4]);
 pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let counted = ask.server.engine.config.flag(Param::ClusterSlotStatsEnabled);
     let mut rest = ask.args.cursor(2);
-    let chosen = if rest.accept("SLOTSRANGE") {
+    let chosen = if rest.left() == 3 && rest.accept("SLOTSRANGE") {
         let invalid = || ServerError::new("ERR Invalid or out of range slot");
         let first = slot(rest.int().map_err(|_| invalid())?).ok_or_else(invalid)?;
         let last = slot(rest.int().map_err(|_| invalid())?).ok_or_else(invalid)?;
         if first > last {
             return Err(ServerError(format!(
-                "ERR start slot number {first} is greater than end slot number {last}"
+                "ERR Start slot number {first} is greater than end slot number {last}"
             )));
-        }
-        if rest.left() > 0 {
-            return Err(ServerError::new("ERR syntax error"));
         }
         figures(ask, first..=last)
     } else if rest.accept("ORDERBY") {
@@ -97,25 +127,7 @@ pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         let metric = metric
             .filter(|metric| *metric == 0 || counted)
             .ok_or_else(|| ServerError::new("ERR Unrecognized sort metric for ORDERBY."))?;
-        let (mut limit, mut ascending) = (usize::from(SLOTS), false);
-        while rest.left() > 0 {
-            if rest.accept("ASC") {
-                ascending = true;
-            } else if rest.accept("DESC") {
-                ascending = false;
-            } else if rest.left() >= 2 && rest.accept("LIMIT") {
-                limit = match usize::try_from(rest.int()?) {
-                    Ok(limit @ 1..=16384) => limit,
-                    Ok(_) | Err(_) => {
-                        return Err(ServerError::new(
-                            "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
-                        ));
-                    }
-                };
-            } else {
-                return Err(ServerError::new("ERR syntax error"));
-            }
-        }
+        let (limit, ascending) = order_options(ask.args)?;
         let mut all = figures(ask, 0..=SLOTS - 1);
         // The sort is stable, so ties stay in slot order.
         all.sort_by(|(_, a), (_, b)| {
@@ -125,7 +137,7 @@ pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         all.truncate(limit);
         all
     } else {
-        return Err(ServerError::new("ERR syntax error"));
+        return Err(wrong_subcommand(ask.entry, ask.args));
     };
     let shown = if counted { METRICS.len() } else { 1 };
     ask.reply.array(chosen.len());
@@ -139,6 +151,33 @@ pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         }
     }
     Ok(ClusterReply::Answered)
+}
+
+/// Parses the options of SLOT-STATS ORDERBY. Returns the limit, and `true` for ascending order.
+fn order_options(args: Args<'_>) -> Result<(usize, bool), ServerError> {
+    let (mut rest, mut limit, mut ascending) = (args.cursor(4), None, None);
+    while rest.left() > 0 {
+        let is_repeated = if rest.accept("ASC") {
+            ascending.replace(true).is_some()
+        } else if rest.accept("DESC") {
+            ascending.replace(false).is_some()
+        } else if rest.left() >= 2 && rest.accept("LIMIT") {
+            let Ok(count @ 1..=16384) = rest.int() else {
+                return Err(ServerError::new(
+                    "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
+                ));
+            };
+            limit.replace(count as usize).is_some()
+        } else {
+            return Err(ServerError::new("ERR syntax error"));
+        };
+        if is_repeated {
+            return Err(ServerError::new(
+                "ERR Multiple filters of the same type are disallowed.",
+            ));
+        }
+    }
+    Ok((limit.unwrap_or(usize::from(SLOTS)), ascending.unwrap_or(false)))
 }
 
 /// Returns the metrics of the slots in `range` that this node group owns.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_consensus::state::{ClusterEntry, Fence, Migration, MigrationPhase, NodeGroup};
+use holdfast_consensus::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
 use holdfast_consensus::{MigrationId, NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
@@ -152,13 +152,6 @@ fn add_range(slots: &mut SlotSet, first: &[u8], last: &[u8]) -> Result<(), Serve
     Ok(())
 }
 
-fn fence(node_group: &NodeGroup) -> Fence {
-    Fence {
-        node_group: node_group.id,
-        epoch: node_group.epoch,
-    }
-}
-
 fn new_id() -> MigrationId {
     MigrationId::from_bytes(rand::rng().random())
 }
@@ -196,6 +189,8 @@ pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let (mut entries, mut all) = (Vec::new(), SlotSet::new());
     while words.peek().is_some() {
         let is = |word: Option<&[u8]>, token: &str| {
+            // valkey-cli 9.1 sends SLOTSRANGE with a trailing NUL byte.
+            let word = word.map(|word| word.strip_suffix(b"\0").unwrap_or(word));
             word.is_some_and(|word| word.eq_ignore_ascii_case(token.as_bytes()))
         };
         let mut slots = SlotSet::new();
@@ -224,8 +219,8 @@ pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         may_travel(ask, &slots, from)?;
         entries.push(ClusterEntry::MigrationBegin {
             id: new_id(),
-            from: fence(from),
-            to: fence(to),
+            from: from.fence(),
+            to: to.fence(),
             slots,
         });
     }
@@ -304,10 +299,13 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
 pub fn cancel_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     as_primary(ask)?;
     let running = ask.view.state.migrations.values();
-    let ids = running
+    let ids: Vec<_> = running
         .filter(|m| goes_from_here(&ask.view, m))
         .map(|m| m.id)
         .collect();
+    if ids.is_empty() {
+        return Err(error("No migrations ongoing"));
+    }
     let server = Arc::clone(ask.server);
     Ok(ClusterReply::Later(Box::pin(async move {
         cancel_all(&server, ids).await?;
@@ -358,8 +356,8 @@ fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let id = new_id();
     let entry = ClusterEntry::MigrationBegin {
         id,
-        from: fence(from),
-        to: fence(to),
+        from: from.fence(),
+        to: to.fence(),
         slots,
     };
     let server = Arc::clone(ask.server);

@@ -187,11 +187,11 @@ const CLUSTER_REPLICAS: ServerCommand = ServerCommand {
 const CLUSTER_REPLICATE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|replicate",
-        arity: 3,
+        arity: -3,
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "3.0.0",
-        summary: "Makes this node a replica of another.",
+        summary: "Makes this node a replica of another, or an empty primary with NO ONE.",
         complexity: "O(1)",
         args: &[Arg::string("node-id")],
         ..Spec::DEFAULT

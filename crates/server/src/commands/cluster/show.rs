@@ -404,6 +404,10 @@ const HELP: &[(&str, &str)] = &[
         "FAILOVER [FORCE|TAKEOVER]",
         "Makes this replica the primary of its shard.",
     ),
+    (
+        "FLUSHSLOT <slot> [ASYNC|SYNC]",
+        "Deletes the keys of a hash slot here.",
+    ),
     ("FLUSHSLOTS", "Takes all hash slots from this node."),
     ("FORGET <node-id>", "Makes a node leave the cluster."),
     ("GETKEYSINSLOT <slot> <count>", "Lists keys of a hash slot here."),
@@ -433,7 +437,10 @@ const HELP: &[(&str, &str)] = &[
         "The nodes: id, address, flags, primary, ping, pong, epoch, link, hash slots.",
     ),
     ("REPLICAS <node-id>", "The replicas of a primary."),
-    ("REPLICATE <node-id>", "Makes this node a replica."),
+    (
+        "REPLICATE (<node-id>|NO ONE)",
+        "Makes this node a replica, or an empty primary.",
+    ),
     ("RESET [HARD|SOFT]", "Makes this node forget its cluster."),
     ("SAVECONFIG", "Writes the state to the disk."),
     (

@@ -4,7 +4,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
 use super::RUN;
-use crate::commands::ServerCommand;
+use crate::commands::{Action, ServerCommand};
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -13,6 +13,7 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_COUNTKEYSINSLOT,
     &CLUSTER_DELSLOTS,
     &CLUSTER_DELSLOTSRANGE,
+    &CLUSTER_FLUSHSLOT,
     &CLUSTER_FLUSHSLOTS,
     &CLUSTER_GETKEYSINSLOT,
     &CLUSTER_KEYSLOT,
@@ -103,6 +104,29 @@ const CLUSTER_DELSLOTSRANGE: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     run: RUN,
+};
+
+const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "cluster|flushslot",
+        arity: -3,
+        flags: flags!(Flags: WRITE, ADMIN, NO_ASYNC_LOADING, ALL_SHARDS),
+        acl: flags!(Acl: KEYSPACE),
+        group: CommandGroup::Cluster,
+        since: "9.0.0",
+        summary: "Deletes this node's keys in a hash slot.",
+        complexity: "O(N) in the number of keys of the slot's keyspace shard",
+        args: &[
+            Arg::integer("slot"),
+            Arg::one_of(
+                "flush-type",
+                &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")],
+            )
+            .opt(),
+        ],
+        ..Spec::DEFAULT
+    },
+    run: Action::Server(super::keys::flush_slot),
 };
 
 const CLUSTER_FLUSHSLOTS: ServerCommand = ServerCommand {
