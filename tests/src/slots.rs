@@ -2,6 +2,7 @@
 //! redirects, writers that verify each key, and a relay that can disconnect a node.
 
 pub mod relay;
+pub mod reshard;
 pub mod torture;
 pub mod writers;
 

@@ -13,6 +13,7 @@ use holdfast_replication::ConfiguredRole;
 use super::*;
 
 mod leaving;
+mod reserved;
 
 /// `a` and `{a}x` are in slot 15495, `b` in 3300.
 const A: u16 = 15_495;

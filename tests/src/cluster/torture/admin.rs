@@ -12,6 +12,8 @@ use crate::wait::{look_for, wait_for};
 
 /// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of slots that a key-by-key migration moves before the slot in use.
+const PRECEDING_SLOTS: u16 = 4;
 
 impl Machines {
     pub fn planned_failover(&mut self, replica: usize) -> bool {
@@ -31,12 +33,25 @@ impl Machines {
         start().is_ok()
     }
 
-    /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`.
+    /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`. The preceding slots move
+    /// first, so that the nodes batch their commits.
     pub fn migrate_keys(&self, slot: u16) -> Result<bool> {
         self.on_all("CLUSTER CANCELSLOTMIGRATIONS");
         let Ok(shard) = self.owner(slot) else {
             return Ok(false);
         };
+        let slots = slot.saturating_sub(PRECEDING_SLOTS)..slot;
+        let preceding: Vec<u16> = slots
+            .filter(|slot| self.owner(*slot).ok() == Some(shard))
+            .collect();
+        for slot in preceding {
+            self.move_keys(shard, slot)?;
+        }
+        self.move_keys(shard, slot)?;
+        Ok(true)
+    }
+
+    fn move_keys(&self, shard: usize, slot: u16) -> Result<()> {
         retry("the keys move", || {
             let (source, target) = self.primaries(shard)?;
             let (from, to) = (self.cluster.id(source), self.cluster.id(target));
@@ -67,7 +82,7 @@ impl Machines {
             self.command(target, &assign)?;
             self.command(source, &assign)
         })?;
-        Ok(true)
+        Ok(())
     }
 
     /// Kills a node and replaces it with an empty node. The replacement requires another node of the same group to be

@@ -1,0 +1,63 @@
+//! Routing of slots whose MIGRATING mark is reserved.
+
+use holdfast_consensus::state::FailoverKind;
+
+use super::*;
+
+/// The slot of the key `a`.
+const SLOT: u16 = 15_495;
+
+fn node_with_reserved_mark() -> Node {
+    let mut node = Node::new();
+    let cluster = node.desk.cluster();
+    let own = cluster.view().my_node_group().unwrap().fence();
+    cluster
+        .routing
+        .reserved
+        .update(own, |reserved| reserved.insert(SLOT));
+    node.agree(Change::MarkMigrating {
+        slot: SLOT,
+        to: Some(node.other),
+    });
+    node
+}
+
+fn fail_over(node: &mut Node, to: NodeId) {
+    let fence = node.desk.cluster().view().my_node_group().unwrap().fence();
+    node.agree(Change::Failover {
+        fence,
+        to,
+        kind: FailoverKind::Forced,
+        life: 0,
+    });
+}
+
+#[test]
+fn a_reserved_mark_is_ignored_until_the_operator_sets_it() {
+    let mut node = node_with_reserved_mark();
+    let mut s = node.desk.session();
+    assert!(!node.desk.run(&mut s, "CLUSTER NODES").contains("->-"));
+    let mark = format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", node.other);
+    node.check(
+        &mut s,
+        &[("SET {a}1 1", "+OK "), (&mark, "+OK "), ("SET a 1", ASK_A)],
+    );
+    // After a restart, the redirection waits.
+    node.desk.cluster().routing.reserved.set_unconfirmed(true);
+    node.check(&mut s, &[("GET {a}1", "$1 1 "), ("SET a 1", "")]);
+}
+
+#[test]
+fn a_failover_puts_reserved_marks_into_effect() {
+    let mut node = node_with_reserved_mark();
+    let mut s = node.desk.session();
+    node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
+    node.agree(Change::SetReplica {
+        node: name(3),
+        primary: node.me,
+    });
+    fail_over(&mut node, name(3));
+    node.check(&mut s, &[("SET a 1", "-MOVED 15495 10.0.0.3:7003 ")]);
+    fail_over(&mut node, name(1));
+    node.check(&mut s, &[("SET a 1", ASK_A)]);
+}

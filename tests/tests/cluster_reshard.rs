@@ -1,0 +1,265 @@
+//! Failures during a reshard with batched commits (ADR 0037), and the cluster operations of Valkey.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{ask_redis_cli, redis_cli, tags};
+use holdfast_tests::reply::Reply;
+use holdfast_tests::server::{Binary, Role};
+use holdfast_tests::slots::{Nodes, reshard};
+use holdfast_tests::wait::wait_until;
+
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+const REPLICA: usize = 2;
+
+/// Starts a source, a target, and a replica of the source.
+fn start() -> Result<Nodes> {
+    let directives = [
+        ("appendonly", "yes"),
+        ("repl-diskless-sync-delay", "0"),
+        ("cluster-failover-time", "3000"),
+    ];
+    let nodes = Nodes::start(3, &directives)?;
+    nodes.replicate(REPLICA, SOURCE)?;
+    let mut source = nodes.nodes[SOURCE].connect()?;
+    wait_until("the replica is in sync and votes", || {
+        let info = source.text(&["CLUSTER", "INFO"])?;
+        Ok(info.contains("in_sync_replicas:1") && info.contains("raft_voters:3"))
+    })?;
+    Ok(nodes)
+}
+
+fn ok(client: &mut Client, line: &str) -> Result<()> {
+    let reply = client.command(line)?;
+    ensure!(reply == Reply::ok(), "{line}: {reply:?}");
+    Ok(())
+}
+
+fn key(slot: usize, name: &str) -> String {
+    format!("{{{}}}{name}", tags()[slot])
+}
+
+/// Runs a command. Returns `true` if the node answered it without a commit.
+fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
+    let index = |client: &mut Client| {
+        let info = client.text(&["CLUSTER", "INFO"])?;
+        let line = info.lines().find(|line| line.starts_with("cluster_raft_applied"));
+        line.map(str::to_owned).context("no index")
+    };
+    let before = index(client)?;
+    ok(client, line)?;
+    Ok(index(client)? == before)
+}
+
+/// Moves slots like redis-cli until one needs no commit at all. Returns that slot and the keys that were written.
+fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
+    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    let (mut source, mut target) = (from.connect()?, to.connect()?);
+    let mut keys = Vec::new();
+    for slot in 0..2000 {
+        // This slot and the next one may be reserved. They must still accept new keys.
+        keys.extend([key(slot, "late"), key(slot + 1, "early")]);
+        for key in &keys[keys.len() - 2..] {
+            ok(&mut source, &format!("SET {key} 1"))?;
+        }
+        let set = |action: &str, id: &str| format!("CLUSTER SETSLOT {slot} {action} {id}");
+        let mut is_batched = skips_commit(&mut target, &set("IMPORTING", &from.id))?;
+        is_batched &= skips_commit(&mut source, &set("MIGRATING", &to.id))?;
+        let (port, early, late) = (to.address.port(), key(slot, "early"), key(slot, "late"));
+        ok(
+            &mut source,
+            &format!("MIGRATE 127.0.0.1 {port} \"\" 0 60000 KEYS {early} {late}"),
+        )?;
+        let created = source.command(&format!("SET {} 1", key(slot, "new")))?;
+        ensure!(
+            matches!(&created, Reply::Error(text) if text.starts_with(b"ASK")),
+            "{created:?}"
+        );
+        is_batched &= skips_commit(&mut target, &set("NODE", &to.id))?;
+        ok(&mut source, &set("NODE", &to.id))?;
+        if is_batched {
+            return Ok((slot, keys));
+        }
+    }
+    bail!("every slot needed a commit")
+}
+
+/// Sends a command, follows ASK and MOVED, and retries other errors.
+fn routed(nodes: &Nodes, line: &str) -> Result<Reply> {
+    let mut client = nodes.nodes[REPLICA].connect()?;
+    holdfast_tests::wait::wait_for(line, || {
+        let reply = client.command(line)?;
+        let Reply::Error(error) = &reply else {
+            return Ok(Some(reply));
+        };
+        let error = String::from_utf8_lossy(error);
+        if let [kind @ ("ASK" | "MOVED"), _, address] = error.split(' ').collect::<Vec<_>>()[..]
+            && let Ok(next) = Client::connect(address.parse()?)
+        {
+            client = next;
+            if kind == "ASK" {
+                ok(&mut client, "ASKING")?;
+            }
+        }
+        Ok(None)
+    })
+}
+
+fn ensure_readable(nodes: &Nodes, keys: &[String]) -> Result<()> {
+    for key in keys {
+        ensure!(
+            routed(nodes, &format!("GET {key}"))?.text() == Some("1"),
+            "{key} is lost"
+        );
+    }
+    Ok(())
+}
+
+/// Interrupts a reshard, writes to a finished and to a reserved slot, and repairs the cluster.
+fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
+    let mut nodes = start()?;
+    let (slot, mut keys) = move_until_batched(&nodes)?;
+    fault(&mut nodes)?;
+    for key in [key(slot, "after"), key(slot + 1, "after")] {
+        routed(&nodes, &format!("SET {key} 1"))?;
+        keys.push(key);
+    }
+    ensure_readable(&nodes, &keys)?;
+    let address = nodes.nodes[TARGET].address.to_string();
+    wait_until("no slot is open", || {
+        ask_redis_cli(&["--cluster", "fix", &address])?;
+        Ok(ask_redis_cli(&["--cluster", "check", &address])?.1)
+    })?;
+    ensure_readable(&nodes, &keys)
+}
+
+#[test]
+fn no_write_is_lost_if_the_source_fails_over() -> Result<()> {
+    survives(|nodes| {
+        nodes.nodes[SOURCE].kill();
+        routed(nodes, &format!("GET {}", key(16_000, "")))?;
+        nodes.nodes[SOURCE].restart()
+    })
+}
+
+#[test]
+fn no_write_is_lost_if_all_nodes_restart() -> Result<()> {
+    survives(|nodes| {
+        nodes.nodes.iter_mut().for_each(|node| node.kill());
+        nodes.nodes.iter_mut().try_for_each(|node| node.restart())
+    })
+}
+
+#[test]
+fn a_planned_failover_leaves_no_slot_open() -> Result<()> {
+    let nodes = start()?;
+    let (_, keys) = move_until_batched(&nodes)?;
+    ok(&mut nodes.nodes[REPLICA].connect()?, "CLUSTER FAILOVER")?;
+    nodes.wait_for_all("no slot is open", |client| {
+        Ok(!client.text(&["CLUSTER", "NODES"])?.contains('['))
+    })?;
+    ensure_readable(&nodes, &keys)
+}
+
+#[test]
+fn later_commands_see_the_new_owner_and_no_reserved_mark() -> Result<()> {
+    let nodes = start()?;
+    let (slot, _) = move_until_batched(&nodes)?;
+    let mut source = nodes.nodes[SOURCE].connect()?;
+    let shown = source.text(&["CLUSTER", "NODES"])?;
+    ensure!(
+        shown.contains(&format!(" 0-{slot}\n")) && !shown.contains('['),
+        "{shown}"
+    );
+    let (next, target) = (slot + 1, &nodes.nodes[TARGET].id);
+    ok(
+        &mut source,
+        &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {next} {next} NODE {target}"),
+    )
+}
+
+#[test]
+fn redis_cli_moves_every_key_and_finds_the_cluster_consistent() -> Result<()> {
+    reshard::measure(Role::Subject, 40, 25).map(drop)
+}
+
+#[test]
+fn valkey_cli_reshards_and_rebalances_with_atomic_migration() -> Result<()> {
+    if !Role::Valkey9.is_installed() {
+        return Ok(());
+    }
+    let nodes = Nodes::start(2, &[])?;
+    let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
+    for slot in [5, 5000] {
+        ok(&mut from.connect()?, &format!("SET {} 1", key(slot, "")))?;
+    }
+    let cli = Binary::find(Role::Valkey9)?.path().with_file_name("valkey-cli");
+    let reshard = format!(
+        "reshard {} --cluster-from {} --cluster-to {} --cluster-slots 10",
+        from.address, from.id, to.id
+    );
+    for (line, keys) in [(reshard, 1), (format!("rebalance {}", from.address), 2)] {
+        let line = format!("--cluster {line} --cluster-yes --cluster-use-atomic-slot-migration");
+        let output = Command::new(&cli).args(line.split(' ')).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        ensure!(to.connect()?.command("DBSIZE")?.integer() == Some(keys));
+        wait_until("the nodes agree", || {
+            Ok(redis_cli(&["--cluster", "check", &to.address.to_string()]).is_ok())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn flushslot_is_replicated_and_a_detached_replica_is_empty() -> Result<()> {
+    let nodes = start()?;
+    let (mut primary, mut replica) = (nodes.nodes[SOURCE].connect()?, nodes.nodes[REPLICA].connect()?);
+    // Both slots are in the same keyspace shard.
+    for slot in [1, 513] {
+        ok(&mut primary, &format!("SET {} 1", key(slot, "")))?;
+    }
+    ok(&mut primary, "CLUSTER FLUSHSLOT 1")?;
+    ensure!(replica.command("CLUSTER FLUSHSLOT 513")?.is_error());
+    ensure!(replica.command("DBSIZE")?.integer() == Some(1));
+    ok(&mut replica, "CLUSTER REPLICATE NO ONE")?;
+    ensure!(replica.command("DBSIZE")?.integer() == Some(0));
+    ensure!(replica.text(&["INFO", "replication"])?.contains("role:master"));
+    Ok(())
+}
+
+#[test]
+fn only_clients_use_the_announced_client_address() -> Result<()> {
+    let directives = [
+        ("cluster-announce-client-ipv4", "192.0.2.1"),
+        ("cluster-announce-client-port", "99"),
+        ("repl-diskless-sync-delay", "0"),
+    ];
+    let nodes = Nodes::start(2, &directives)?;
+    nodes.replicate(1, 0)?;
+    let mut client = nodes.nodes[1].connect()?;
+    for line in ["GET a", "CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS"] {
+        let reply = format!("{:?}", client.command(line)?);
+        ensure!(
+            reply.contains("192.0.2.1") && !reply.contains("127.0.0.1"),
+            "{line}: {reply}"
+        );
+    }
+    ensure!(format!("{:?}", client.command("GET a")?).contains("192.0.2.1:99"));
+    Ok(())
+}
+
+#[test]
+fn setslot_times_out_without_a_majority() -> Result<()> {
+    let mut nodes = start()?;
+    nodes.nodes[TARGET].kill();
+    nodes.nodes[REPLICA].kill();
+    let line = format!(
+        "CLUSTER SETSLOT 1 MIGRATING {} TIMEOUT 10",
+        nodes.nodes[TARGET].id
+    );
+    let reply = format!("{:?}", nodes.nodes[SOURCE].connect()?.command(&line)?);
+    ensure!(reply.contains("the timeout has expired"), "{reply}");
+    Ok(())
+}
