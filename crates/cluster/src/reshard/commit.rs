@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a failed proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the target waits for the source to release its marks. After that, the slots are shown as open.
-const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Commits deferred changes of owners, and releases the marks that a run has not used. Never returns.
 pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {

@@ -120,7 +120,7 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
         react::to_view(cluster);
         react::clear_lost(cluster, slot).await;
     }
-    let pair = mark.pair(&view, slot);
+    let (pair, began) = (mark.pair(&view, slot), Instant::now());
     let is_committed = match pair {
         Some(pair) => extend_run(cluster, &view, pair, slot).await?,
         None => false,
@@ -133,7 +133,7 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
         commit::end_reservation(cluster, pair.own, slot);
     }
     if let Some(run) = &mut *cluster.reshard.run.lock() {
-        run.active_at = Instant::now();
+        run.note_commit(began.elapsed());
     }
     Ok(())
 }

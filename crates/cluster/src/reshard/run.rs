@@ -7,8 +7,12 @@ use std::time::{Duration, Instant};
 use holdfast_consensus::state::{ReshardPair, View};
 use holdfast_consensus::{SLOTS, SlotSet};
 
-/// Time without a SETSLOT command after which a run ends. Commits add little to a slot that takes longer than this.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Minimum time without a SETSLOT command after which a run ends.
+pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// Maximum time without a SETSLOT command after which a run ends.
+const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The idle timeout as a multiple of the commit time. Commits add little to a slot that takes longer than this.
+const IDLE_TIMEOUT_COMMITS: u32 = 20;
 /// Length at which a run starts to batch, in slots.
 const MIN_BATCHING_SLOTS: usize = 3;
 /// Number of slots reserved for each slot that the run has already moved.
@@ -33,6 +37,7 @@ pub(super) struct ReshardRun {
     /// The slot that was marked last.
     slot: u16,
     length: usize,
+    idle_timeout: Duration,
 }
 
 impl ReshardRun {
@@ -46,11 +51,12 @@ impl ReshardRun {
             finish_at: now,
             slot,
             length: 1,
+            idle_timeout: MIN_IDLE_TIMEOUT,
         }
     }
 
     pub fn is_idle(&self) -> bool {
-        self.active_at.elapsed() >= IDLE_TIMEOUT
+        self.active_at.elapsed() >= self.idle_timeout
     }
 
     /// Returns `true` if the run is still active and `slot` is the source's next slot.
@@ -64,6 +70,12 @@ impl ReshardRun {
         self.slot = slot;
         self.length += 1;
         self.active_at = Instant::now();
+    }
+
+    /// Records how long a mark took to commit. The pauses between commands include the commits of other nodes.
+    pub fn note_commit(&mut self, took: Duration) {
+        self.active_at = Instant::now();
+        self.idle_timeout = (took * IDLE_TIMEOUT_COMMITS).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
     }
 
     /// Returns the number of slots to reserve.
@@ -91,7 +103,7 @@ impl ReshardRun {
     pub fn delay_finish(&mut self) {
         self.finish_at = Instant::now()
             + if self.pair.is_source {
-                IDLE_TIMEOUT
+                self.idle_timeout
             } else {
                 MAX_FINISH_DELAY
             };

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use holdfast_consensus::SlotSet;
 
 use super::commit;
-use super::run::IDLE_TIMEOUT;
+use super::run::MIN_IDLE_TIMEOUT;
 use crate::Cluster;
 
 /// Maximum time that a command waits. It then runs with the committed state.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval of a waiting command.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -98,5 +98,5 @@ pub(super) fn is_stopped(cluster: &Cluster) -> bool {
         .reshard
         .stopped_at
         .lock()
-        .is_some_and(|at| at.elapsed() < IDLE_TIMEOUT)
+        .is_some_and(|at| at.elapsed() < MIN_IDLE_TIMEOUT)
 }
