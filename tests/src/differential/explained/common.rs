@@ -1,6 +1,6 @@
 //! Intentional differences from every oracle.
 
-use super::Entry::{self, Events, Replies};
+use super::Entry::{self, Events, Replies, Skip};
 use super::{Case, message};
 use crate::differential::replies::sorted;
 use crate::reply::Reply;
@@ -59,6 +59,16 @@ pub(super) const ENTRIES: &[Entry] = &[
         "SORT looks up the weights of a set's members in an undefined order",
         &["keymiss"],
         |call| call.is(&["SORT", "SORT_RO"]) && (call.has("BY") || call.has("GET")),
+    ),
+    Skip(
+        "Redis 8 and Valkey truncate the index of LSET to 32 bits",
+        |call| {
+            let index = call
+                .0
+                .get(2)
+                .and_then(|arg| std::str::from_utf8(arg).ok()?.parse::<i64>().ok());
+            call.is(&["LSET"]) && index.is_some_and(|index| i32::try_from(index).is_err())
+        },
     ),
 ];
 

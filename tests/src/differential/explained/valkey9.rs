@@ -92,6 +92,16 @@ pub(super) const ENTRIES: &[Entry] = &[
                     == lines_without(c.oracle, &["databases", "alldbs"])
         },
     ),
+    Replies("Valkey checks the unit of BITCOUNT before the end", |c| {
+        c.call.is(&["BITCOUNT"]) && c.subject_says("not an integer") && c.oracle_says("syntax error")
+    }),
+    Skip(
+        "Valkey counts a negative LIMIT offset from the end of a large sorted set",
+        |call| {
+            call.starts_with("ZR")
+                && (1..call.0.len()).any(|at| call.has_at(at - 1, "LIMIT") && call.0[at].starts_with(b"-"))
+        },
+    ),
 ];
 
 fn has_fields_clause(call: &Call<'_>) -> bool {
