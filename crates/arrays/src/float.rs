@@ -3,8 +3,7 @@
 //! Redis stores a decimal such as `1.5` as a double if it can reproduce the text from that double. Holdfast always
 //! stores text, but such doubles appear in RDB files and affect the rounding of AROP.
 
-mod grisu;
-
+use holdfast_storage::grisu;
 use holdfast_storage::numeric::parse_f64;
 
 /// The mantissa bits that Redis does not store.
@@ -26,35 +25,15 @@ pub(crate) fn from_text(text: &[u8]) -> Option<f64> {
 /// Returns the text that a stored double represents. Whole numbers end in `.0`.
 pub(crate) fn to_text(value: f64) -> Vec<u8> {
     let value = truncate(value);
-    let text = if !value.is_finite() {
-        value.to_string().to_lowercase()
-    } else if value.fract() == 0.0 && value.abs() <= MAX_EXACT_WHOLE {
-        format!("{value:.1}")
-    } else if value < 0.0 {
-        format!("-{}", format_positive(-value))
-    } else {
-        format_positive(value)
-    };
-    text.into_bytes()
-}
-
-fn format_positive(value: f64) -> String {
-    let (digits, exponent) = grisu::decimal(value);
-    let mut text = digits.to_string();
-    let scientific_exponent = exponent + text.len() as i32 - 1;
-    let places = exponent.unsigned_abs() as usize;
-    if (0..8).contains(&exponent) {
-        return text + &"0".repeat(places) + ".0";
+    if value.fract() == 0.0 && value.abs() <= MAX_EXACT_WHOLE {
+        return format!("{value:.1}").into_bytes();
     }
-    if exponent < 0 && (places < 7 || scientific_exponent.abs() < 4) {
-        text = format!("{digits:0width$}", width = places + 1);
-        text.insert(text.len() - places, '.');
-        return text;
+    let mut text = Vec::new();
+    grisu::push(value, &mut text);
+    if value.is_finite() && !text.contains(&b'.') && !text.contains(&b'e') {
+        text.extend_from_slice(b".0");
     }
-    if text.len() > 1 {
-        text.insert(1, '.');
-    }
-    format!("{text}e{scientific_exponent:+}")
+    text
 }
 
 fn truncate(value: f64) -> f64 {

@@ -17,4 +17,6 @@ pub mod types;
 pub mod user_data;
 pub mod value;
 
-pub use holdfast_algorithms::{bitfield, bitops, digest, geo, geosearch, glob, hll, longdouble, numeric};
+pub use holdfast_algorithms::{
+    bitfield, bitops, digest, geo, geosearch, glob, grisu, hll, longdouble, numeric,
+};
