@@ -21,11 +21,11 @@ pub(super) const ENTRIES: &[Entry] = &[
     ),
     Replies("SORT leaves the order of equal weights undefined", differ_in_ties),
     Replies(
-        "ACL checks the keys that are found even if others are not; the oracle then checks none",
+        "ACL checks the keys that are found even if others are not; the oracle then checks none, or others first",
         |c| {
             c.call.is(&["ACL"])
                 && c.subject.text().is_some()
-                && *c.oracle == Reply::ok()
+                && (*c.oracle == Reply::ok() || c.oracle_says("no permissions to access"))
                 && has_untold_keys(c.call.inner().0)
         },
     ),
@@ -101,7 +101,12 @@ fn has_untold_keys(args: &[Vec<u8>]) -> bool {
         .first()
         .map(|name| name.to_ascii_uppercase())
         .unwrap_or_default();
-    let number = |at: usize| -> Option<usize> { std::str::from_utf8(args.get(at)?).ok()?.parse().ok() };
+    let number = |at: usize| -> Option<usize> {
+        std::str::from_utf8(args.get(at).filter(|text| !text.starts_with(b"+"))?)
+            .ok()?
+            .parse()
+            .ok()
+    };
     let wrong_count = |at: usize| number(at).is_none_or(|n| n == 0 || at + n >= args.len());
     match name.as_slice() {
         b"PFMERGE" => args.len() == 2,
