@@ -330,6 +330,8 @@ const MAX_COUNT: i64 = i64::MAX / 16;
 
 fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (place, name) = place_of(args);
+    // The lookup counts as a hit or miss even if an argument is invalid, but argument errors take precedence.
+    let found = require_group(ctx, place);
     let min_idle_ms = option(args.get(4), "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = id::interval(args.get(5), IntervalEnd::Start)?;
     let (mut count, mut just_id) = (DEFAULT_COUNT, false);
@@ -346,7 +348,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             return Err(CmdError::Syntax);
         }
     }
-    require_group(ctx, place)?;
+    found?;
     let now_ms = ctx.data.now_ms;
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
