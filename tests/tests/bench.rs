@@ -1,9 +1,15 @@
-//! Checks that the benchmark runs and writes its tables. The results are not evaluated here. See docs/benchmarks.md.
+//! Checks that the benchmarks run, and that instruction counts match their baseline. See docs/benchmarks.md.
 
+use std::io::Write;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::bench::instructions::{COMMANDS, Profiler};
 use holdfast_tests::server::{Binary, Role};
+
+const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/instruction-counts.txt");
+const TOLERANCE_PERCENT: u64 = 5;
+const PIPELINE: u64 = 16;
 
 #[test]
 fn the_benchmark_runs() -> Result<()> {
@@ -32,4 +38,89 @@ fn the_benchmark_runs() -> Result<()> {
         assert!(text.contains(part), "no `{part}` in\n{text}");
     }
     Ok(())
+}
+
+#[test]
+fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
+    if !Role::Redis8.is_installed() || !Role::Valkey9.is_installed() {
+        return Ok(());
+    }
+    let original = include_str!("../../docs/benchmarks.md");
+    let page = tempfile::NamedTempFile::new()?;
+    std::fs::write(&page, original)?;
+    let output = Command::new(env!("CARGO_BIN_EXE_bench"))
+        .args(["compare", "--smoke", "--write"])
+        .arg(page.path())
+        .env("HOLDFAST_BIN", Binary::find(Role::Subject)?.path())
+        .output()?;
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let text = std::fs::read_to_string(&page)?;
+    for part in [
+        "| | Holdfast | Redis 8.8 | Valkey 9.1 |",
+        "smaller than their names say",
+    ] {
+        assert_eq!(text.matches(part).count(), 4, "{text}");
+    }
+    assert_eq!(text.rsplit("-->").next(), original.rsplit("-->").next());
+    Ok(())
+}
+
+/// Also fails if a count decreases, so that the baseline records every improvement.
+#[test]
+fn instruction_counts_match_the_baseline() -> Result<()> {
+    if !cfg!(debug_assertions) || std::env::var_os("HOLDFAST_BIN").is_some() {
+        return skip("the baseline applies only to the dev profile, without HOLDFAST_BIN");
+    }
+    let platform = platform()?;
+    let baseline = std::fs::read_to_string(BASELINE)?;
+    let (recorded, other_lines): (Vec<_>, Vec<_>) =
+        baseline.lines().partition(|line| line.starts_with(&platform));
+    let update = std::env::var_os("UPDATE").is_some();
+    if recorded.is_empty() && !update {
+        return skip(&format!("no baseline for {platform}; UPDATE=1 records one"));
+    }
+    let mut profiler = Profiler::start(1)?;
+    let (mut updated, mut changes) = (other_lines.join("\n") + "\n", Vec::new());
+    for command in COMMANDS {
+        let count = profiler.count(command, PIPELINE, None)?;
+        let prefix = format!("{platform} {command}: ");
+        updated += &format!("{prefix}{count}\n");
+        let expected = recorded.iter().find_map(|line| line.strip_prefix(&prefix));
+        let expected = expected.map_or(Ok(0), str::parse::<u64>)?;
+        if count.abs_diff(expected) * 100 > expected * TOLERANCE_PERCENT {
+            changes.push(format!("{command}: {expected} -> {count}"));
+        }
+    }
+    if update {
+        return Ok(std::fs::write(BASELINE, updated)?);
+    }
+    ensure!(
+        changes.is_empty(),
+        "instruction counts changed by more than {TOLERANCE_PERCENT}%; UPDATE=1 accepts them:\n{}",
+        changes.join("\n")
+    );
+    Ok(())
+}
+
+/// Returns the key of this platform's baseline, such as `[rustc 1.95.0, x86_64]`.
+fn platform() -> Result<String> {
+    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
+    let output = String::from_utf8(Command::new(rustc).arg("--version").output()?.stdout)?;
+    let version = output
+        .split_whitespace()
+        .nth(1)
+        .context("rustc printed no version")?;
+    Ok(format!("[rustc {version}, {}]", std::env::consts::ARCH))
+}
+
+/// Writes to stderr directly, because the test harness hides the `eprintln!` output of a passing test.
+fn skip(reason: &str) -> Result<()> {
+    Ok(writeln!(
+        std::io::stderr(),
+        "SKIPPED instruction counts: {reason}"
+    )?)
 }

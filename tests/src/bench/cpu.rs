@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 
 use super::load::{self, Load, Shape};
-use super::rows::{KEYS, Row, prepare};
+use super::rows::{KEYS, Row, prepare, prepare_keys};
 use super::{Effort, Spread};
 use crate::server::Server;
 
@@ -97,14 +97,25 @@ fn refusal(row: &Row, server: &Server) -> Result<Option<String>> {
     Ok(reply.is_error().then(|| format!("{reply:?}")))
 }
 
-fn one_round(row: &Row, server: &Server, effort: Effort, core: Option<usize>) -> Result<(f64, Load)> {
+/// Runs a row once. Returns the CPU time per command in microseconds, and the results of the load generator.
+pub(super) fn one_round(
+    row: &Row,
+    server: &Server,
+    effort: Effort,
+    core: Option<usize>,
+) -> Result<(f64, Load)> {
     let commands = effort.scale(row.commands);
-    prepare(&mut server.connect()?, row.ground, commands)?;
+    let keys = if effort == Effort::Smoke {
+        effort.scale(KEYS)
+    } else {
+        KEYS
+    };
+    prepare_keys(&mut server.connect()?, row.ground, commands, keys)?;
     let shape = Shape {
         command: row.command,
         commands,
         pipeline: row.pipeline,
-        keys: KEYS,
+        keys,
         clients: CLIENTS,
         core,
     };

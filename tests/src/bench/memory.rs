@@ -55,19 +55,19 @@ pub const SHAPES: &[Shape] = &[
         name: "`key:%012d` -> 8 bytes",
         command: |n| string(n, 8),
         per_command: 1,
-        target: 60.0,
+        target: 44.0,
     },
     Shape {
         name: "-> 32 bytes",
         command: |n| string(n, 32),
         per_command: 1,
-        target: 84.0,
+        target: 68.0,
     },
     Shape {
         name: "-> 64 bytes",
         command: |n| string(n, 64),
         per_command: 1,
-        target: 116.0,
+        target: 100.0,
     },
     Shape {
         name: "-> 32 bytes with a TTL",
@@ -77,7 +77,7 @@ pub const SHAPES: &[Shape] = &[
             command
         },
         per_command: 1,
-        target: 96.0,
+        target: 76.0,
     },
     Shape {
         name: "hash of 5 small fields (about 80 bytes)",
@@ -92,19 +92,19 @@ pub const SHAPES: &[Shape] = &[
             command
         },
         per_command: 1,
-        target: 150.0,
+        target: 130.0,
     },
     Shape {
         name: "one sorted set, 17-byte members",
         command: |n| words(&["ZADD", "zset", &n.to_string(), &format!("member:{n:010}")]),
         per_command: 1,
-        target: 72.0,
+        target: 45.0,
     },
     Shape {
         name: "one set, 17-byte members",
         command: |n| words(&["SADD", "set", &format!("member:{n:010}")]),
         per_command: 1,
-        target: 34.0,
+        target: 25.0,
     },
     Shape {
         name: "one hash, 16-byte fields, 13-byte values",
@@ -117,7 +117,7 @@ pub const SHAPES: &[Shape] = &[
             ])
         },
         per_command: 1,
-        target: 58.0,
+        target: 40.0,
     },
     Shape {
         name: "one list, 18-byte elements",
@@ -161,7 +161,8 @@ pub fn measure(shape: &Shape, effort: Effort) -> Result<Measured> {
     })
 }
 
-fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Result<Result<f64, String>> {
+/// Measures one shape on a new server. The inner error is the reply of a server that rejects the command.
+pub(super) fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Result<Result<f64, String>> {
     let server = start(role, None, 1)?;
     let mut client = server.connect()?;
     let reply = client.call(&(shape.command)(0))?;

@@ -13,18 +13,26 @@
 //! - [`replication`]: a primary with replicas
 //! - [`migration`]: slot migration
 //! - [`report`]: the result tables
+//! - [`compare`], [`samples`]: the comparison with Redis 8.8 and Valkey 9.1
+//! - [`waits`], [`probe`]: the latency of other clients during slow commands
+//! - [`instructions`]: instructions per command
 
 pub mod acknowledged;
 pub mod aof;
+pub mod compare;
 pub mod cpu;
 pub mod encryption;
+pub mod instructions;
 pub mod load;
 pub mod memory;
 pub mod migration;
 pub mod persistence;
+pub mod probe;
 pub mod replication;
 pub mod report;
 pub mod rows;
+pub mod samples;
+pub mod waits;
 pub mod workers;
 
 use crate::server::{Options, Role, Server};
@@ -93,6 +101,12 @@ pub fn pinned(options: Options, core: Option<usize>) -> Result<Options> {
     };
     crate::server::tool("taskset", "apt-get install util-linux")?;
     Ok(options.wrapper(&["taskset", "-c", &core.to_string()]))
+}
+
+/// Returns `true` if `name` contains one of `words`, ignoring case. An empty list selects every name.
+pub fn is_selected(words: &[String], name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    words.is_empty() || words.iter().any(|word| name.contains(&word.to_ascii_lowercase()))
 }
 
 /// The median, minimum and maximum of some samples.

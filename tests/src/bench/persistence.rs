@@ -186,8 +186,17 @@ fn expect_ok(reply: &Reply) -> Result<()> {
     Ok(())
 }
 
+/// Returns the peak memory use of a server and its children during BGSAVE under full write load.
+pub(super) fn peak_bytes_during_save(server: &Server, keys: u64) -> Result<u64> {
+    let mut client = server.connect()?;
+    with_writers(server, keys, |_| {
+        let (saved, peak) = watched(server.pid(), || background_save(&mut client))?;
+        saved.map(|()| peak)
+    })
+}
+
 /// Runs BGSAVE and waits for it to finish.
-fn background_save(client: &mut Client) -> Result<()> {
+pub(super) fn background_save(client: &mut Client) -> Result<()> {
     let reply = client.command("BGSAVE")?;
     anyhow::ensure!(!reply.is_error(), "{reply:?}");
     wait_within(SAVE_TIMEOUT, "the save ends", || {
@@ -250,7 +259,8 @@ fn connect(address: SocketAddr) -> Result<TcpStream> {
     Ok(stream)
 }
 
-fn fill(server: &Server, keys: u64) -> Result<()> {
+/// Stores `keys` incompressible values under the names `key:%012d`.
+pub(super) fn fill(server: &Server, keys: u64) -> Result<()> {
     const FILL_BATCH_KEYS: u64 = 200;
     let (mut stream, mut rng) = (connect(server.address())?, SmallRng::seed_from_u64(1));
     let mut replies = Vec::new();
@@ -271,7 +281,7 @@ fn fill(server: &Server, keys: u64) -> Result<()> {
 }
 
 /// Runs `work` while background clients write. `work` receives a counter of the commands that those clients have sent.
-fn with_writers(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Result<()>) -> Result<()> {
+fn with_writers<T>(server: &Server, keys: u64, work: impl FnOnce(&AtomicU64) -> Result<T>) -> Result<T> {
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)

@@ -32,17 +32,16 @@ impl Report {
     /// Renders the whole report as Markdown.
     pub fn to_markdown(&self) -> String {
         let mut text = String::from("# Benchmarks\n\n");
-        text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench`. Ratios are Holdfast / Redis in the same\n");
-        text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n\n");
-        text.push_str(&machine());
+        text.push_str("Written by `cargo run --profile dist -p holdfast-tests --bin bench`. Ratios are Holdfast / Redis in the same\n");
+        text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n");
         if !self.cpu.is_empty() {
-            text.push_str(&self.cpu_table());
+            text.push_str(&format!("{}\n{}", self.cpu_table(), machine()));
         }
         if !self.memory.is_empty() {
-            text.push_str(&self.memory_table());
+            text.push_str(&format!("{}\n{}", self.memory_table(), machine()));
         }
         if !self.workers.is_empty() {
-            text.push_str(&self.workers_table());
+            text.push_str(&format!("{}\n{}", self.workers_table(), machine()));
         }
         if let Some(measured) = &self.persistence {
             text.push_str(&persistence_table(measured, self.rounds));
@@ -68,37 +67,30 @@ impl Report {
              100,000 keys) to another,\n{} alternating rounds. Median, and the range of the rounds.\n\n",
             self.rounds
         );
-        text.push_str("| | Holdfast, us | Redis, us | ratio | target | Holdfast, 1000/s | Redis, 1000/s | Holdfast p99, ms | Redis p99, ms |\n");
-        text.push_str("|---|---|---|---|---|---|---|---|---|\n");
+        text.push_str("| | Holdfast, us | Redis, us | ratio | Holdfast, 1000/s | Redis, 1000/s | Holdfast p99, ms | Redis p99, ms |\n");
+        text.push_str("|---|---|---|---|---|---|---|---|\n");
         for measured in &self.cpu {
             let (row, oracle) = (&measured.row, &measured.oracle);
             let line = match (&measured.subject, measured.ratio) {
                 (Ok(subject), Some(ratio)) => format!(
-                    "| {} | {} | {} | {}{} | {:.2} | {:.0} | {:.0} | {:.2} | {:.2} |\n",
+                    "| {} | {} | {} | {} | {:.0} | {:.0} | {:.2} | {:.2} |\n",
                     row.name,
                     range(subject.cpu_us),
                     range(oracle.cpu_us),
                     range(ratio),
-                    if ratio.median <= row.target {
-                        ""
-                    } else {
-                        " (missed)"
-                    },
-                    row.target,
                     subject.thousand_per_second.median,
                     oracle.thousand_per_second.median,
                     subject.p99_ms.median,
                     oracle.p99_ms.median
                 ),
                 (Err(refusal), _) => format!(
-                    "| {} | not yet: `{refusal}` | {} | | {:.2} | | {:.0} | | {:.2} |\n",
+                    "| {} | not yet: `{refusal}` | {} | | | {:.0} | | {:.2} |\n",
                     row.name,
                     range(oracle.cpu_us),
-                    row.target,
                     oracle.thousand_per_second.median,
                     oracle.p99_ms.median
                 ),
-                (Ok(_), None) => format!("| {} | no round | | | | | | | |\n", row.name),
+                (Ok(_), None) => format!("| {} | no round | | | | | | |\n", row.name),
             };
             text.push_str(&line);
         }
@@ -108,29 +100,22 @@ impl Report {
     fn memory_table(&self) -> String {
         let mut text = String::from(
             "\n## Memory\n\nGrowth of the resident set per item, in bytes; 1,000,000 items.\n\n\
-             | shape | Holdfast | Redis | ratio | target |\n|---|---|---|---|---|\n",
+             | shape | Holdfast | Redis | ratio |\n|---|---|---|---|\n",
         );
         for measured in &self.memory {
             let shape = &measured.shape;
             let line = match &measured.subject {
                 Ok(subject) => format!(
-                    "| {} | {:.0} | {:.0} | {:.2} | {:.0}{} |\n",
+                    "| {} | {:.0} | {:.0} | {:.2} |\n",
                     shape.name,
                     subject,
                     measured.oracle,
                     subject / measured.oracle,
-                    shape.target,
-                    // Compare the rounded value, because that is the one displayed.
-                    if subject.round() <= shape.target {
-                        ""
-                    } else {
-                        " (missed)"
-                    }
                 ),
                 Err(refusal) => {
                     format!(
-                        "| {} | not yet: `{refusal}` | {:.0} | | {:.0} |\n",
-                        shape.name, measured.oracle, shape.target
+                        "| {} | not yet: `{refusal}` | {:.0} | |\n",
+                        shape.name, measured.oracle
                     )
                 }
             };
@@ -173,74 +158,43 @@ fn persistence_table(measured: &persistence::Measured, rounds: usize) -> String 
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load = load.split_whitespace().next().unwrap_or("unknown");
     text.push_str(&format!("- load average of the machine at the end: {load}\n\n"));
-    text.push_str("| | Holdfast | Redis | ratio | target |\n|---|---|---|---|---|\n");
-    let mut row = |name: &str, ours: Spread, theirs: Spread, target: &str, reached: bool| {
+    text.push_str("| | Holdfast | Redis | ratio |\n|---|---|---|---|\n");
+    let mut row = |name: &str, ours: Spread, theirs: Spread| {
         text.push_str(&format!(
-            "| {name} | {} | {} | {:.2}{} | {target} |\n",
+            "| {name} | {} | {} | {:.2} |\n",
             range(ours),
             range(theirs),
             ours.median / theirs.median,
-            if reached { "" } else { " (missed)" },
         ));
     };
-    let at_most = |ours: Spread, theirs: Spread, ratio: f64| ours.median <= theirs.median * ratio;
-    row(
-        "SAVE, no write load, s",
-        ours.save_s,
-        theirs.save_s,
-        "1.00",
-        at_most(ours.save_s, theirs.save_s, 1.0),
-    );
-    row(
-        "loading at start, s",
-        ours.load_s,
-        theirs.load_s,
-        "0.60",
-        at_most(ours.load_s, theirs.load_s, 0.6),
-    );
-    let allowed = ours.memory_mb * 0.05 + 64.0 * 1.048_576;
+    row("SAVE, no write load, s", ours.save_s, theirs.save_s);
+    row("loading at start, s", ours.load_s, theirs.load_s);
     row(
         "growth of memory during BGSAVE, MB",
         ours.growth_mb,
         theirs.growth_mb,
-        &format!("{allowed:.0} MB: 5 % + 64 MiB"),
-        ours.growth_mb.median <= allowed,
     );
     row(
         "longest answer without a save, ms",
         ours.pause_ms,
         theirs.pause_ms,
-        "",
-        true,
     );
     row(
         "longest answer during BGSAVE, ms",
         ours.save_pause_ms,
         theirs.save_pause_ms,
-        "5 ms more than without",
-        ours.save_pause_ms.median <= ours.pause_ms.median + 5.0,
     );
     row(
         "BGSAVE while clients write, s",
         ours.background_s,
         theirs.background_s,
-        "",
-        true,
     );
     row(
         "writes without a save, 1000/s",
         ours.idle_writes,
         theirs.idle_writes,
-        "",
-        true,
     );
-    row(
-        "writes during BGSAVE, 1000/s",
-        ours.writes,
-        theirs.writes,
-        "",
-        true,
-    );
+    row("writes during BGSAVE, 1000/s", ours.writes, theirs.writes);
     text.push_str(&format!(
         "\nMemory before BGSAVE: Holdfast {:.0} MB, Redis {:.0} MB.\n",
         ours.memory_mb, theirs.memory_mb
@@ -258,10 +212,10 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
         replication::VALUE_BYTES,
         machine()
     );
-    text.push_str("| | Holdfast | Redis | ratio | target |\n|---|---|---|---|---|\n");
-    let mut row = |name: &str, ours: Spread, theirs: Spread, target: &str| {
+    text.push_str("| | Holdfast | Redis | ratio |\n|---|---|---|---|\n");
+    let mut row = |name: &str, ours: Spread, theirs: Spread| {
         text.push_str(&format!(
-            "| {name} | {} | {} | {:.2} | {target} |\n",
+            "| {name} | {} | {} | {:.2} |\n",
             range(ours),
             range(theirs),
             ours.median / theirs.median,
@@ -271,55 +225,38 @@ fn replication_table(measured: &replication::Measured, rounds: usize) -> String 
         "full synchronization, no write load, s",
         ours.sync_s,
         theirs.sync_s,
-        "1.00",
     );
     row(
         "full synchronization while clients write, s",
         ours.loaded_sync_s,
         theirs.loaded_sync_s,
-        "",
     );
-    row(
-        "SETs during sync, 1000/s",
-        ours.loaded_rate,
-        theirs.loaded_rate,
-        "",
-    );
-    row(
-        "memory growth during sync, MB",
-        ours.growth_mb,
-        theirs.growth_mb,
-        &format!("{:.0} MB: 5 % + 64 MiB", ours.memory_mb * 0.05 + 64.0),
-    );
+    row("SETs during sync, 1000/s", ours.loaded_rate, theirs.loaded_rate);
+    row("memory growth during sync, MB", ours.growth_mb, theirs.growth_mb);
     row(
         "CPU of the primary for a SET, no replica, us",
         ours.alone_us,
         theirs.alone_us,
-        "",
     );
     row(
         "CPU of the primary for a SET, two replicas, us",
         ours.followed_us,
         theirs.followed_us,
-        "",
     );
     row(
         "SETs without replicas, 1000/s",
         ours.alone_rate,
         theirs.alone_rate,
-        "",
     );
     row(
         "SETs with two replicas, 1000/s",
         ours.followed_rate,
         theirs.followed_rate,
-        "",
     );
     row(
         "replica catch-up time after the load stops, ms",
         ours.lag_ms,
         theirs.lag_ms,
-        "",
     );
     text.push_str(&format!(
         "\nMemory before: Holdfast {:.0} MB, Redis {:.0} MB.\n",
@@ -358,6 +295,22 @@ fn range(spread: Spread) -> String {
 }
 
 fn machine() -> String {
+    format!(
+        "- date: {}\n- machine: {}\n- Holdfast: {}\n- Redis: {}\n",
+        date(),
+        hardware(),
+        version(Role::Subject),
+        version(Role::Oracle)
+    )
+}
+
+/// Returns the current date and time.
+pub(super) fn date() -> String {
+    output("date", &["-u", "+%Y-%m-%d %H:%M UTC"])
+}
+
+/// Describes the processor and the kernel.
+pub(super) fn hardware() -> String {
     let cpu_info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpu_info
         .lines()
@@ -365,13 +318,7 @@ fn machine() -> String {
         .map_or("unknown", |rest| rest.trim_start_matches([' ', '\t', ':']));
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    format!(
-        "- date: {}\n- machine: {model}, {cores} cores, Linux {}\n- Holdfast: {}\n- Redis: {}\n",
-        output("date", &["-u", "+%Y-%m-%d %H:%M UTC"]),
-        kernel.trim(),
-        version(Role::Subject),
-        version(Role::Oracle),
-    )
+    format!("{model}, {cores} cores, Linux {}", kernel.trim())
 }
 
 fn version(role: Role) -> String {

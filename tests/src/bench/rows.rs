@@ -37,7 +37,7 @@ pub struct Row {
     pub commands: u64,
     /// The initial data.
     pub ground: Ground,
-    /// The target for Holdfast's CPU time per command, as a ratio to that of Redis.
+    /// The target for Holdfast's CPU time per command, as a ratio to that of Redis 8.8 and of Valkey 9.1.
     pub target: f64,
 }
 
@@ -93,7 +93,7 @@ pub const ROWS: &[Row] = &[
         16,
         1_500_000,
         Ground::Strings,
-        0.55,
+        0.60,
     ),
     row(
         "GET, pipeline 64",
@@ -101,7 +101,7 @@ pub const ROWS: &[Row] = &[
         64,
         2_000_000,
         Ground::Strings,
-        0.50,
+        0.45,
     ),
     row(
         "SET, pipeline 64",
@@ -141,7 +141,7 @@ pub const ROWS: &[Row] = &[
         16,
         1_000_000,
         Ground::Empty,
-        0.65,
+        0.55,
     ),
     row(
         "HSET, pipeline 16",
@@ -149,7 +149,7 @@ pub const ROWS: &[Row] = &[
         16,
         1_000_000,
         Ground::Empty,
-        0.65,
+        0.55,
     ),
     row(
         "ZADD, pipeline 16",
@@ -157,7 +157,7 @@ pub const ROWS: &[Row] = &[
         16,
         500_000,
         Ground::Empty,
-        0.65,
+        0.55,
     ),
     row(
         "LRANGE 100, pipeline 16",
@@ -201,10 +201,15 @@ pub const ROWS: &[Row] = &[
 /// # Errors
 /// Fails if the connection breaks.
 pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()> {
+    prepare_keys(client, ground, commands, KEYS)
+}
+
+/// Works like [`prepare`], with `keys` in place of [`KEYS`].
+pub(super) fn prepare_keys(client: &mut Client, ground: Ground, commands: u64, keys: u64) -> Result<()> {
     client.command("FLUSHALL")?;
     match ground {
         Ground::Empty => Ok(()),
-        Ground::Strings => fill(client, KEYS, |n| {
+        Ground::Strings => fill(client, keys, |n| {
             vec![b"SET".to_vec(), format!("key:{n:012}").into(), VALUE.into()]
         }),
         Ground::LongList => fill(client, commands, |_| {
@@ -213,7 +218,7 @@ pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()>
         Ground::List => fill(client, 1000, |_| {
             vec![b"LPUSH".to_vec(), b"mylist".to_vec(), VALUE.into()]
         }),
-        Ground::BigStrings => fill(client, KEYS / 10, |n| {
+        Ground::BigStrings => fill(client, keys / 10, |n| {
             vec![b"SET".to_vec(), format!("key:{n:012}").into(), vec![b'x'; 4096]]
         }),
     }

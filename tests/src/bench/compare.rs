@@ -1,0 +1,229 @@
+//! Compares Holdfast with Redis 8.8 and Valkey 9.1. The servers take turns, and only one runs at a time.
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+
+use super::load::Load;
+use super::probe::{self, Access};
+use super::rows::{ROWS, Row};
+use super::samples::{Detail, Product, Samples};
+use super::{Cores, Effort, cpu, is_selected, memory, persistence, report, start, waits};
+
+/// The workloads whose throughput and CPU time appear in the summary.
+const SUMMARY_ROWS: [&str; 3] = ["GET, no pipeline", "GET, pipeline 16", "SET, pipeline 16"];
+
+/// A table of the comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Table {
+    /// Throughput, CPU time, latency during a save, and memory.
+    Summary,
+    /// CPU time per command.
+    Cpu,
+    /// Memory per item.
+    Memory,
+    /// The longest wait of other clients during slow commands.
+    Waits,
+}
+
+impl Table {
+    /// Returns the name in the table's markers in docs/benchmarks.md.
+    pub fn name(self) -> &'static str {
+        match self {
+            Table::Summary => "summary",
+            Table::Cpu => "cpu",
+            Table::Memory => "memory",
+            Table::Waits => "waits",
+        }
+    }
+
+    /// Lists the targets that Holdfast misses, as Markdown.
+    pub fn missed_targets(self, samples: &Samples) -> String {
+        let miss = |name, target| samples.miss(name, target, self.detail());
+        match self {
+            Table::Summary => String::new(),
+            Table::Cpu => ROWS.iter().filter_map(|row| miss(row.name, row.target)).collect(),
+            Table::Memory => memory::SHAPES
+                .iter()
+                .filter_map(|shape| miss(shape.name, shape.target))
+                .collect(),
+            Table::Waits => waits::EVENTS
+                .iter()
+                .filter_map(|event| miss(event.name, event.target_ms))
+                .collect(),
+        }
+    }
+
+    fn detail(self) -> Detail {
+        match self {
+            Table::Summary | Table::Memory => Detail::None,
+            Table::Cpu => Detail::Ratios,
+            Table::Waits => Detail::Ranges,
+        }
+    }
+
+    /// Returns the heading, including the unit.
+    pub fn title(self) -> &'static str {
+        match self {
+            Table::Summary => "Summary",
+            Table::Cpu => "CPU time per command, µs",
+            Table::Memory => "Memory per item, bytes",
+            Table::Waits => "Longest wait of other clients, ms",
+        }
+    }
+}
+
+/// The settings of a comparison.
+#[derive(Debug)]
+pub struct Comparison {
+    /// The servers, in column order. Must not be empty.
+    pub servers: Vec<Product>,
+    /// The row filter, for [`is_selected`]. It does not apply to the summary.
+    pub rows: Vec<String>,
+    /// Number of samples per row and server.
+    pub rounds: usize,
+    /// The size of the workloads.
+    pub effort: Effort,
+}
+
+impl Comparison {
+    /// Measures all rounds of a table. Prints progress to stderr.
+    ///
+    /// # Errors
+    /// Fails if a server or the load generator fails.
+    pub fn measure(&self, table: Table) -> Result<Samples> {
+        let (mut samples, mut order) = (Samples::default(), self.servers.clone());
+        for round in 1..=self.rounds {
+            eprintln!("{}: round {round} of {}", table.title(), self.rounds);
+            match table {
+                Table::Summary => self.summary(&order, &mut samples)?,
+                Table::Cpu => self.cpu(&order, &mut samples)?,
+                Table::Memory => self.memory(&order, &mut samples)?,
+                Table::Waits => self.waits(&order, &mut samples)?,
+            }
+            // Rotate the order, so that drift in machine speed favours no server.
+            order.rotate_left(1);
+        }
+        Ok(samples)
+    }
+
+    /// Renders a table and the conditions of its measurement.
+    pub fn to_markdown(&self, table: Table, samples: &Samples) -> String {
+        let caveat = match self.effort {
+            Effort::Full => "",
+            Effort::Quick | Effort::Smoke => " The workloads were smaller than their names say.",
+        };
+        format!(
+            "{}\nMedian of {} round{}; {}; {}.{caveat}\n",
+            samples.to_markdown(&self.servers, table.detail()),
+            self.rounds,
+            if self.rounds == 1 { "" } else { "s" },
+            report::date(),
+            report::hardware()
+        )
+    }
+
+    fn summary(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
+        let mut cpu_times = Vec::new();
+        for row in ROWS.iter().filter(|row| SUMMARY_ROWS.contains(&row.name)) {
+            for &product in order {
+                let (cpu_us, load) = self.run_load(row, product)?;
+                samples.record(
+                    &format!("Throughput: {} (1000/s)", row.name),
+                    product,
+                    load.per_second / 1000.0,
+                );
+                cpu_times.push((row.name, product, cpu_us));
+            }
+        }
+        for (name, product, cpu_us) in cpu_times {
+            samples.record(&format!("CPU per command: {name} (µs)"), product, cpu_us);
+        }
+        let keys = self.effort.scale(persistence::KEYS);
+        for &product in order {
+            let server = waits::start_filled(product.role(), self.effort)?;
+            let mut client = server.connect()?;
+            let resident = persistence::resident_bytes(server.pid())?;
+            let latencies = probe::during(&server, Access::Write, keys, || {
+                persistence::background_save(&mut client)
+            })?;
+            samples.record(
+                "Latency during a save, p99.9 (ms)",
+                product,
+                latencies.quantile_ms(999),
+            );
+            samples.record("Memory for 2,000,000 keys (MB)", product, resident as f64 / 1e6);
+            let peak = persistence::peak_bytes_during_save(&server, keys)?;
+            samples.record("Peak memory during a save (MB)", product, peak as f64 / 1e6);
+        }
+        Ok(())
+    }
+
+    fn cpu(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
+        for row in ROWS.iter().filter(|row| is_selected(&self.rows, row.name)) {
+            for &product in order {
+                samples.record(row.name, product, self.run_load(row, product)?.0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs half of a row's commands, which takes about a second. Starts a new server, because freeing the previous
+    /// row's data in the background would count as CPU time.
+    fn run_load(&self, row: &Row, product: Product) -> Result<(f64, Load)> {
+        let cores = Cores::apart();
+        let server = start(product.role(), cores.server, 1)?;
+        let row = Row {
+            commands: row.commands / 2,
+            ..*row
+        };
+        cpu::one_round(&row, &server, self.effort, cores.load)
+            .with_context(|| format!("{}: {}", product.name(), row.name))
+    }
+
+    fn memory(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
+        for shape in memory::SHAPES
+            .iter()
+            .filter(|shape| is_selected(&self.rows, shape.name))
+        {
+            for &product in order {
+                let bytes = memory::bytes_per_item(product.role(), shape, self.effort)?;
+                samples.record(shape.name, product, bytes.map_err(anyhow::Error::msg)?);
+            }
+        }
+        Ok(())
+    }
+
+    fn waits(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
+        let events: Vec<_> = waits::EVENTS
+            .iter()
+            .filter(|event| is_selected(&self.rows, event.name))
+            .collect();
+        if events.is_empty() {
+            return Ok(());
+        }
+        for &product in order {
+            let server = waits::start_filled(product.role(), self.effort)?;
+            for event in &events {
+                let wait_ms = waits::longest_ms(&server, event, self.effort)
+                    .with_context(|| format!("{}: {}", product.name(), event.name))?;
+                samples.record(event.name, product, wait_ms);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `document` with `text` between the markers of `table`.
+///
+/// # Errors
+/// Fails if a marker is missing.
+pub fn replace_table(document: &str, table: Table, text: &str) -> Result<String> {
+    let [begin, end] = ["begin", "end"].map(|word| format!("<!-- {word} {} -->", table.name()));
+    let (before, rest) = document
+        .split_once(&begin)
+        .with_context(|| format!("the page lacks {begin}"))?;
+    let (_, after) = rest
+        .split_once(&end)
+        .with_context(|| format!("the page lacks {end}"))?;
+    Ok(format!("{before}{begin}\n\n{text}\n{end}{after}"))
+}
