@@ -42,7 +42,7 @@ impl WallClock {
             "env".to_owned(),
             format!("LD_PRELOAD={LIBRARY}"),
             format!("FAKETIME_TIMESTAMP_FILE={}", self.file().display()),
-            // Seconds after which the file is read again.
+            // Make libfaketime reread the offset file every second.
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
         ]

@@ -26,7 +26,7 @@ pub const LOGGED_OTHERWISE: &[&str] = &[
     "BLPOP source 1",
     "SORT target STORE sorted",
     "SET gone v PXAT 1",
-    "EXISTS gone", // the lookup expires it
+    "EXISTS gone", // this lookup removes the expired key
     "RESTORE restored 0 \"\\x00\\xc0\\x05\\x0a\\x00\\x9c\\xb7\\x28\\xa9\\x43\\x6e\\x5d\\x4b\" REPLACE",
     "XADD auto * f v",
     "XADD auto MAXLEN ~ 10 * f v",

@@ -212,7 +212,7 @@ pub const NEWER: &[&str] = &[
 pub struct Case {
     /// The template line from which the case was expanded.
     pub line: &'static str,
-    /// Its commands.
+    /// The commands to run.
     pub commands: Vec<Vec<String>>,
 }
 

@@ -103,7 +103,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Creates a ballast file that uses all remaining space.
+    /// Creates a file that uses all remaining space.
     ///
     /// # Errors
     /// Fails if the file cannot be created.
@@ -111,7 +111,7 @@ impl SmallDisk {
         fill(&self.dir())
     }
 
-    /// Removes the ballast file.
+    /// Frees the space that `fill` used up.
     ///
     /// # Errors
     /// Fails if the file cannot be removed.

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result};
 
-/// Number of ports in each band. This is also the default offset from a node's client port to its bus port.
+/// Number of client ports, and of cluster bus ports. This is also the default offset from a node's client port to its
+/// bus port.
 const PORTS_PER_BAND: u32 = 10_000;
 /// Distance between the starting ports of processes with consecutive PIDs. Coprime with [`PORTS_PER_BAND`].
 const STRIDE: u32 = 301;
@@ -61,8 +62,8 @@ fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     }
 }
 
-/// Returns the lowest client port, given the ephemeral port range. Client and bus ports normally lie just below that
-/// range. If there are too few ports below it, they extend into the ephemeral range.
+/// Returns the lowest port for test servers, given the ephemeral port range `outgoing`. Test ports lie just below that
+/// range, and overlap it only if there is not enough room.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()

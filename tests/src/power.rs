@@ -19,8 +19,8 @@ use tempfile::TempDir;
 use crate::server::{Server, copy_folder, tool};
 use crate::wait::wait_until;
 
-/// Maximum number of attempts to make a copy that matches the disk image. An attempt can fail because the kernel writes
-/// back dirty pages every few seconds, which modifies the image for a few milliseconds.
+/// Maximum number of attempts to copy the disk image. An attempt fails if the kernel writes dirty pages to the image
+/// during the copy.
 const MAX_COPY_ATTEMPTS: usize = 20;
 
 /// A file system in an image file, mounted until this is dropped.

@@ -302,7 +302,7 @@ pub fn stream(kind: u8) -> Vec<u8> {
         .concat(),
     );
     if kind == kind::STREAM_3 {
-        bytes.extend(1_600_000_000_400_i64.to_le_bytes()); // when it was active
+        bytes.extend(1_600_000_000_400_i64.to_le_bytes()); // the consumer's `active-time`
     }
     bytes.extend([length(2), id(1, 1), id(1, 2)].concat());
     bytes

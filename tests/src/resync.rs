@@ -21,7 +21,7 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Maximum time that a rate-limited client makes up for after a stall. Writes that are further overdue are skipped.
+/// After a stall, a rate-limited client catches up only on writes that are overdue by less than this.
 const CATCH_UP: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;

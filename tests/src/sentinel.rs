@@ -384,7 +384,7 @@ fn write(client: &mut Client, n: u64) -> Result<bool> {
     }
 }
 
-/// The results of a campaign.
+/// The results of a series of failovers.
 #[derive(Debug)]
 pub struct Report {
     /// For each failover, how the primary failed and how long writes were unavailable.

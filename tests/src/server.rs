@@ -64,7 +64,7 @@ impl Options {
         self
     }
 
-    /// Sets the subject's number of workers. Ignored by a `redis-server`.
+    /// Sets Holdfast's number of workers. Ignored by a `redis-server`.
     #[must_use]
     pub fn threads(mut self, threads: usize) -> Options {
         self.threads = Some(threads);
@@ -163,7 +163,7 @@ pub fn copy_folder(from: &Path, to: &Path) -> Result<()> {
 }
 
 impl Server {
-    /// Starts the subject with the shared settings.
+    /// Starts Holdfast with the shared settings.
     ///
     /// # Errors
     /// Fails if [`Server::start`] fails.
@@ -171,7 +171,7 @@ impl Server {
         Server::start(Role::Subject, &Options::new())
     }
 
-    /// Starts the oracle with the shared settings.
+    /// Starts Redis 7.0 with the shared settings.
     ///
     /// # Errors
     /// Fails if [`Server::start`] fails.

@@ -33,7 +33,7 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "1500")
 }
 
-/// Picks a node group that does not contain the control plane leader. Returns the group's primary, its replicas, and a
+/// Picks a primary such that neither it nor its replicas are the Raft leader. Returns the primary, its replicas, and a
 /// key that it owns.
 fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     let leader = cluster.leader().context("a leader")?;

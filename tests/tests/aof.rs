@@ -208,7 +208,7 @@ fn holdfast_check(dir: &Path, option: &[&str]) -> Result<(bool, String)> {
     ))
 }
 
-/// Simulates a power loss while the last group of commands is written, leaving a hole in the middle of the group.
+/// Simulates a power loss during the last AOF write, in which the middle of the data never reaches the disk.
 #[test]
 fn a_group_that_is_half_there_is_cut_off_and_one_that_has_changed_is_not() -> Result<()> {
     let dir = TempDir::new()?;

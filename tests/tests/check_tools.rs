@@ -224,8 +224,7 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
             );
         }
     }
-    // Every third byte offset was tested twice: once by truncating the file and once by corrupting it. The two tools
-    // must agree in over 75% of these cases.
+    // The two tools must agree in over 75% of the `2 * whole.len() / 3` cases.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }

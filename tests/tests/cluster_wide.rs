@@ -151,7 +151,7 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
     }
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "bob"])?, Reply::Integer(1));
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
-    nodes[2].restart()?; // its file still has the user
+    nodes[2].restart()?; // this node's ACL file still lists the user
     // Poll, because the node may not know yet that the entries in its Raft log are committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
     // If the ACL file has an invalid line, ACL LOAD changes nothing on any node. It does not even delete the users that
@@ -240,8 +240,7 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // Each node is a single-node cluster, and CLUSTER MEET may make either one join the other. So first wait until this
-    // node's cluster has the library.
+    // Wait until the library is loaded before CLUSTER MEET, because either node may be the one that joins the other.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");
@@ -249,7 +248,7 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     wait_for_libraries(&nodes, &["other", "shop"])?;
     assert_eq!(nodes[1].text(&["FUNCTION", "FLUSH"])?, "OK");
     wait_for_libraries(&nodes, &[])?;
-    nodes[0].restart()?; // its file still has the library
+    nodes[0].restart()?; // this node's snapshot still has the library
     wait_for_libraries(&nodes, &[])
 }
 

@@ -14,7 +14,7 @@ const WITHOUT: &[(&str, &str)] = &[("migrate", "it needs a second server: tests 
 fn every_command_has_a_transcript() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
     if server.binary().is_redis() {
-        return Ok(()); // it has commands that are not implemented yet
+        return Ok(()); // Redis has commands that Holdfast does not implement yet
     }
     let listed = listed(&server)?;
     let called = called()?;

@@ -46,8 +46,8 @@ fn start(role: Role, dir: &Path, options: &Options) -> Result<Result<(String, St
             let mut after = files(dir)?;
             // Ignore the directory's lock file, which holds no data.
             after.retain(|name, _| before.contains_key(name) || !name.to_string_lossy().contains("lock"));
-            // Exempt Redis from this check. Only the last incremental file may be truncated, but Redis truncates an
-            // earlier file before it reports the error.
+            // A failed start must not change any file. Redis is exempt, because it truncates a damaged incremental file
+            // before it reports the error.
             let redis = Binary::find(role)?.is_redis();
             ensure!(redis || after == before, "{role:?} changed files: {text}");
             Ok(Err(text))

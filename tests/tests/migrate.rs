@@ -228,7 +228,7 @@ fn a_target_that_fails_costs_nothing() -> Result<()> {
     (0..3).try_for_each(|_| puppet.command().map(drop))?;
     puppet.answer("+OK")?;
     puppet.answer("-BUSYKEY Target key name already exists.")?;
-    puppet.stream = None; // the third is not answered
+    puppet.stream = None; // close the connection instead of sending the third reply
     let reply = client.receive()?;
     assert_eq!(
         reply,
@@ -329,7 +329,8 @@ fn a_key_of_a_slot_that_leaves_is_asked_for_here_until_it_has_settled_there() ->
     mover.send(&["MIGRATE", "127.0.0.1", &port, "lock", "0", "60000"])?;
     puppet.greet()?;
     assert_eq!(puppet.command()?[..2], ["RESTORE-ASKING", "lock"]);
-    // After ASK this transaction would write to the target's copy of `lock`, which is replaced below.
+    // This transaction must get TRYAGAIN, not ASK. With ASK, it would write `lock` on the target, and the running
+    // MIGRATE would then overwrite that write.
     other.command("MULTI")?;
     for line in ["GET {lock}gone", "SET lock lost"] {
         assert_eq!(other.command(line)?.text(), Some("QUEUED"));

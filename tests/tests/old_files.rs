@@ -46,7 +46,7 @@ fn file_of(version: u16) -> Vec<u8> {
     }
     file.select(0);
     if version >= 7 {
-        file.raw(&[0xFB]).raw(&length(1000)).raw(&length(10)); // a hint, and a wrong one
+        file.raw(&[0xFB]).raw(&length(1000)).raw(&length(10)); // a deliberately wrong RESIZEDB hint
     }
     file.key(kind::STRING, "text", &string(b"value"))
         .key(kind::STRING, "tiny", &integer(-7))
@@ -194,7 +194,7 @@ fn files_of_versions_1_to_10_are_read_as_redis_reads_them() -> Result<()> {
             ("allkeys-lfu", Clock::Frequency),
         ] {
             if version != 9 && clock != Clock::None {
-                continue; // clocks are in the file since version 9
+                continue; // RDB stores LRU/LFU data only since version 9
             }
             let subject = start(Role::Subject, &file, policy).context(version)?;
             let oracle = start(Role::Oracle, &file, policy).context(version)?;

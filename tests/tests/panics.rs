@@ -22,8 +22,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 
 #[test]
 fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()> {
-    // With UNLOCKED, the DEBUG PANIC command triggers the panic itself, because the unlock step runs after that command
-    // too.
+    // In each of these phases, the panic occurs while the server handles the DEBUG PANIC command itself.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
         let (mut victim, mut other) = (connect(&server)?, connect(&server)?);

@@ -663,7 +663,7 @@ fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
         }
         assert_eq!(info(&mut m, "stats", "sync_full")?, "1", "{role:?}");
 
-        // A change of history also resyncs the sub-replicas.
+        // When the middle server gets a new replication history, its own replicas must resync too.
         follow(&middle, other.address())?;
         assert_same(&other, &middle)?;
         assert_same(&other, &leaf)?;

@@ -181,8 +181,8 @@ fn on_a_disk_that_fails() -> Result<()> {
     })
 }
 
-/// File names that the test makes unwritable, so that a rewrite fails. The first is redis-server's next base file.
-/// Holdfast would just pick another name for that file, so the second is its temporary base file.
+/// File names that the test blocks, so that an AOF rewrite fails: the next base file of Redis, and the temporary base
+/// file of Holdfast.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]

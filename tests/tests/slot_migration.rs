@@ -483,7 +483,8 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     Ok(())
 }
 
-/// A killed node forgets that its last Raft entries were committed, so a finished migration looks unfinished to it.
+/// After a kill, a node does not know that its last Raft entries were committed. It may then see a finished migration
+/// as still running, but must not import the slot again.
 #[test]
 fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;
@@ -500,7 +501,7 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
         nodes.nodes[node].kill();
     }
     nodes.nodes[1].restart()?;
-    // A restarted source sends this command.
+    // Act as a restarted source node that tries to begin the migration again.
     let reply = nodes.nodes[1]
         .connect()?
         .call(&["CLUSTER", "SYNCSLOTS", "BEGIN", &name])?;

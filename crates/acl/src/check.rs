@@ -90,8 +90,8 @@ impl Keys {
     fn get<V: Argv + ?Sized>(&mut self, spec: &Spec, argv: &V) -> &[KeyRef] {
         if matches!(self, Self::Unknown) {
             let mut found = KeyRefs::new();
-            // An error means that the arguments are malformed, and the handler will report that. Ignoring the error
-            // here is safe, because `found` still holds every key that the handler could access before failing.
+            // Ignore malformed arguments, which the handler will report. This is safe, because `found` still holds
+            // every key that the handler can access before it fails.
             let _misfit = find_keys(spec, argv, &mut found);
             *self = Self::Found(found);
         }
@@ -186,8 +186,7 @@ impl Selector {
         self.all_keys || self.keys.iter().any(reads_all)
     }
 
-    /// Returns `true` if the channel is allowed. A PSUBSCRIBE pattern must be identical to one of the selector's
-    /// patterns, because any other pattern might match forbidden channels.
+    /// Returns `true` if the channel is allowed. A PSUBSCRIBE pattern must be identical to an allowed pattern.
     fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let allows = |known: &[u8]| {
             if is_pattern {

@@ -159,7 +159,7 @@ impl User {
         self.no_password
     }
 
-    /// True if nothing is forbidden.
+    /// Returns `true` if the user has all permissions.
     pub fn is_unrestricted(&self, defaults: &Defaults<'_>) -> bool {
         self.root.is_unrestricted(defaults.catalog)
     }

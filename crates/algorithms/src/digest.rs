@@ -41,7 +41,7 @@ impl Digest {
             .for_each(|(byte, other)| *byte ^= other);
     }
 
-    /// Adds `data` so that the order matters.
+    /// Hashes `data` into the digest. Unlike with `xor`, the order of calls affects the result.
     pub fn mix(&mut self, data: &[u8]) {
         self.xor(data);
         self.0 = Sha1::digest(self.0).into();

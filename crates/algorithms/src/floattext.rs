@@ -20,9 +20,9 @@ pub(crate) enum Scanned<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Decimal<'a> {
     pub negative: bool,
-    /// Digits before the point, maybe none.
+    /// Digits before the decimal point. May be empty.
     pub integer: &'a [u8],
-    /// Digits after the point, maybe none.
+    /// Digits after the decimal point. May be empty.
     pub fraction: &'a [u8],
     /// Power of ten, clamped to [`EXPONENT_LIMIT`].
     pub exponent: i64,
@@ -39,8 +39,8 @@ pub(crate) struct Hex {
     pub exponent: i64,
 }
 
-/// Exponents are clamped to plus or minus this limit. Clamping cannot change the result, because the number is out of
-/// range either way. Offsetting such an exponent would take more digits than fit in memory.
+/// Exponents are clamped to plus or minus this limit. This never changes the result, because any number with so large
+/// an exponent overflows or underflows anyway.
 const EXPONENT_LIMIT: i64 = 1 << 50;
 
 impl Scanned<'_> {

@@ -21,7 +21,7 @@ pub const LONGITUDE_LIMIT: f64 = 180.0;
 pub const LATITUDE_LIMIT: f64 = 85.051_128_78;
 /// Earth radius in metres, used to compute distances.
 pub const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
-/// Bits of each coordinate in a score.
+/// Number of bits that a score uses for each coordinate.
 pub(crate) const MAX_STEP: u32 = 26;
 
 /// A point, in degrees.
@@ -245,8 +245,8 @@ impl GeoCell {
         }
     }
 
-    /// Returns the cell that is offset from this cell by `east` columns and `north` rows, wrapping at the map's edges.
-    /// An offset of 0 leaves that coordinate unchanged, even if it lies past the edge.
+    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. A coordinate with an offset
+    /// of 0 is never wrapped.
     pub fn moved(self, east: i32, north: i32) -> GeoCell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {

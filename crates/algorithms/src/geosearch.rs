@@ -56,8 +56,8 @@ pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     }
     let cell = GeoCell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
-    // Skip the neighbors on each side where the shape does not extend beyond the center cell. On the coarsest grid, the
-    // neighbors on opposite sides are the same cell, so no neighbor can be skipped.
+    // Skip neighbor cells that the shape does not reach. On the 2x2 grid (`step == 1`), skip none, because the east and
+    // west neighbors are the same cell, as are north and south.
     let needed = |(east, north): (i32, i32)| {
         step == 1
             || !((north < 0 && area.latitude.0 < bounds.latitude.0)
@@ -102,8 +102,7 @@ pub fn ranges_of_box(low: Point, high: Point) -> Vec<GeohashRange> {
         .find(|step| cells(*step) <= BOX_CELLS)
         .unwrap_or(1);
     let (low, high) = corners(step);
-    // A corner exactly on the map's edge gets an index past the last cell. There is nothing to find there, so clamp the
-    // index.
+    // Clamp to the last cell, because a corner exactly on the map's edge gets an index past the end of the grid.
     let last = (1u32 << step) - 1;
     (low.lat.min(last)..=high.lat.min(last))
         .flat_map(|lat| (low.lon.min(last)..=high.lon.min(last)).map(move |lon| GeoCell { lon, lat, step }))
@@ -152,7 +151,7 @@ fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
         range *= 2.0;
         step += 1;
     }
-    // Go two levels coarser, so that nine cells usually cover the shape.
+    // Make the cells four times as wide, so that a 3x3 block of them usually covers the search area.
     step -= 2;
     if latitude.abs() > 66.0 {
         step -= 1;

@@ -24,8 +24,7 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
     let mut pattern = pattern;
     let mut rest = text;
-    // The backtracking point: the rest of the pattern after the most recent `*`, and the text position where that part
-    // was last tried.
+    // Where to resume after a mismatch: the pattern after the latest `*`, and the text that it was last tried on.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {

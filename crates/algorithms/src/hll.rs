@@ -21,7 +21,7 @@ use crate::hllsparse;
 
 /// Number of registers.
 pub const REGISTERS: usize = 16384;
-/// Bits of the hash that choose the register.
+/// Number of hash bits that select the register.
 const INDEX_BITS: u32 = 14;
 /// Number of hash bits that remain after the register index is removed. Trailing zeros are counted in these bits.
 const RANK_BITS: u32 = 50;
@@ -284,7 +284,8 @@ fn make_stale(hll: &mut [u8]) {
     hll[COUNT.end - 1] |= 0x80;
 }
 
-/// Returns an element's register index and its rank. Adding the element raises that register to at least the rank.
+/// Returns the register that `element` maps to, and the candidate value for that register (the hash's trailing zeros
+/// plus 1).
 fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
     // A sentinel bit above the hash bits caps the number of trailing zeros.

@@ -6,8 +6,7 @@
 //! 1vvvvvll           l + 1 registers (1 to 4) that are v + 1 (1 to 32)
 //! ```
 //!
-//! After every change, the bytes must match those that Redis would produce, because they end up in Redis files and
-//! replicas. Runs are therefore merged exactly where Redis merges them.
+//! Runs are merged exactly where Redis merges them, so that the same commands produce the same bytes on both servers.
 
 use crate::hll::{HEADER_LEN, HllError, REGISTERS};
 
@@ -20,8 +19,7 @@ const MAX_VALUE: u8 = 32;
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Number of runs to check for possible merges after a register changes. The check starts at the run that precedes the
-/// modified run.
+/// Number of runs checked for merging after a register changes, starting one run before the change.
 const JOIN_SCAN: usize = 5;
 
 /// Consecutive registers with the same value.

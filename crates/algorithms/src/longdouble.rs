@@ -186,7 +186,7 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         return finite(high.negative, big + small, sticky, exponent);
     }
     if big >= small {
-        // If bits were discarded, the true difference is between `big - small - 1` and `big - small`.
+        // If `small` lost low bits (`sticky`), the exact difference is between `big - small - 1` and `big - small`.
         let negative = if big == small && !sticky {
             false
         } else {
@@ -492,8 +492,8 @@ mod tests {
             parse(&("1".to_owned() + &"0".repeat(5000) + "e-5000")),
             parse("1")
         );
-        // This value is exactly halfway between two long doubles. A 1 appended after 5000 decimal zeros must still
-        // break the tie.
+        // `tie` is exactly halfway between two long doubles. Appending a 1, even after 5000 zeros, must make it round
+        // up.
         let tie = "18446744073709551617.".to_owned() + &"0".repeat(5000);
         assert_eq!(parse(&tie), parse("18446744073709551616"));
         assert_eq!(parse(&(tie + "1")), parse("18446744073709551618"));
@@ -538,7 +538,7 @@ mod tests {
             prop_assert_eq!(LongDouble::parse(format!("{value:.1074}").as_bytes()), Some(LongDouble::from(value)));
         }
 
-        /// Sums of integers that fit are exact.
+        /// Adding two integers gives an exact result if the sum fits in 64 bits.
         #[test]
         fn integers_add_up(a in -(1i64 << 62)..1 << 62, b in -(1i64 << 62)..1 << 62) {
             prop_assert_eq!(incr(&a.to_string(), &b.to_string()), Ok((a + b).to_string()));

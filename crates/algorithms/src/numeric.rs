@@ -124,8 +124,7 @@ fn hex_to_f64(hex: &floattext::Hex) -> f64 {
         return f64::INFINITY;
     }
     let implicit = 1u64 << (MANTISSA_BITS - 1);
-    // A subnormal number has no implicit bit. Its biased exponent is stored as 0, although it is scaled as if that
-    // exponent were 1.
+    // A subnormal number lacks the implicit leading 1 bit, and its exponent field is 0.
     let biased = if mantissa < implicit {
         0
     } else {
@@ -211,9 +210,8 @@ pub fn push_f64_17g(out: &mut Vec<u8>, value: f64) {
     }
 }
 
-/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and the position of the decimal point. A
-/// positive position is the number of digits before the point. A position of -n means that n zeros come between the
-/// point and the first digit.
+/// Returns the 17 significant digits of a number between 0.0001 and 2^53, and the position of its decimal point. For
+/// example, the position is 3 for 123.4, and -2 for 0.001.
 ///
 /// This fast path covers most scores and needs no arbitrary-precision arithmetic.
 fn plain_digits(value: f64) -> Option<(u64, i32)> {

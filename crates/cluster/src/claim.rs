@@ -16,8 +16,7 @@ use crate::Cluster;
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Claims the slots of the keys that were just loaded. A replica claims no slots, because its data comes from its
-/// primary.
+/// Takes ownership of unassigned slots in which this node has just loaded keys. Does nothing on a replica.
 pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
@@ -54,8 +53,8 @@ async fn when_decided(cluster: &Arc<Cluster>) {
     unclaimed(cluster).await;
 }
 
-/// Claims the slots of the existing keys after a conversion from Redis Cluster has restored this node's role. If a slot
-/// was migrating at the time of the conversion, this node may have keys in that slot without owning it.
+/// Handles local keys in slots that this node does not own after a conversion from Redis Cluster. Such keys exist if a
+/// slot was migrating when Redis was stopped.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
     if let Some(counts) = count(cluster).await {
         claim(cluster, &counts).await;
@@ -136,8 +135,8 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots that another node group owns after a finished migration to or from this node group. Any local keys
-/// in these slots are leftovers.
+/// Returns the slots that were part of a finished migration to or from this node group, and that now belong to another
+/// group. Any local keys in these slots are leftovers.
 fn travelled(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

@@ -180,8 +180,8 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         if !is_its(&cluster.view(), epoch) {
             return true;
         }
-        // Use a deadline, because this lock may never be released. The thread that runs `seal` holds it while waiting
-        // for all shard locks, and a script can keep a shard locked indefinitely.
+        // Wait for the lock only until the deadline. Its holder may be stuck in `seal`, waiting for a shard that a
+        // long-running script has locked.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -281,7 +281,7 @@ fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
 }
 
 fn release(cluster: &Cluster) {
-    // The failover may have added its target to the in-sync set. If so, replies must now wait for that replica too.
+    // The failover attempt may have added a replica to the in-sync set. Reload the set before writes resume.
     in_sync::watch::refresh(cluster);
     cluster.routing.set_sealed(false);
     cluster.replication.failover.hold_log(false);
@@ -302,7 +302,7 @@ fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
         "Manual failover: replica {} has caught up and is taking over",
         request.to
     );
-    // The replica has proved that it is caught up, even if it was marked as lagging earlier.
+    // Only an in-sync replica can be promoted. This one has caught up, so add it to the set if it is missing.
     let in_sync = (!node_group.in_sync.contains(&request.to)).then(|| {
         let (add, remove) = (vec![request.to], Vec::new());
         cluster

@@ -164,8 +164,8 @@ fn security(engine: &Engine) -> Result<Security, String> {
 }
 
 impl RaftControlPlane {
-    /// Computes [`PeerStatus::suspected`]. A voter is suspected if it stays silent while there is no leader. Without a
-    /// leader, every node talks to the voters directly, so a live voter would respond.
+    /// Returns `true` if `node` is a voter that seems to be down while there is no leader ([`PeerStatus::suspected`]).
+    /// Without a leader, every node contacts the voters directly, so a live voter would have replied.
     fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {

@@ -68,8 +68,7 @@ pub struct Cluster {
     settings: Weak<dyn ApplySetting>,
     /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
-    /// The cluster state that was last logged. The inner value is the reason why this node was not serving, or `None`
-    /// if it was serving.
+    /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
     told: Mutex<Option<Option<String>>>,
     /// The last view processed by [`react`]. The lock is held during processing.
     seen: Mutex<Option<Arc<View>>>,
@@ -87,7 +86,7 @@ pub struct Cluster {
     pub slot_cursor: slots::SlotCursor,
     /// Nodes that recently left the cluster. The value is the time when the entry expires, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
-    /// The replicas that replies wait for.
+    /// The replicas that must acknowledge a write before the client gets its reply.
     pub in_sync: in_sync::watch::Watch,
     /// Manual failover state.
     pub manual_failover: Arc<ManualFailover>,

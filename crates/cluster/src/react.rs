@@ -154,7 +154,7 @@ fn note_departed(cluster: &Cluster, before: &View, now: &View) {
 
 /// Returns the slots that this node group no longer owns.
 fn lost(before: &View, now: &View) -> SlotSet {
-    // Skip unchanged ranges, because a reshard makes several views per slot.
+    // Compare the owners in blocks and skip unchanged blocks, because resharding calls this several times per slot.
     const RANGE_SLOTS: usize = 256;
     let group_of = |view: &View| view.my_node_group().map(|group| group.number);
     let has_new_group = group_of(before) != group_of(now);
@@ -350,7 +350,7 @@ fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     lost.iter().filter(|slot| is_foreign(view, *slot)).collect()
 }
 
-/// Schedules the orphaned keys of these slots for background removal.
+/// Schedules the keys in these slots for removal in the background.
 pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.lost.lock().extend_from(slots);
     cluster.strays.lock().restart();
@@ -381,7 +381,7 @@ fn is_importing(view: &View, slot: u16) -> bool {
     )
 }
 
-/// Returns `true` if another node group serves the slot and it is not migrating here.
+/// Returns `true` if another node group owns the slot and this node is not importing it.
 fn is_foreign(view: &View, slot: u16) -> bool {
     let comes = || {
         let mut running = view.state.migrations.values();

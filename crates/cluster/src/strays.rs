@@ -79,8 +79,8 @@ impl Search {
         *self = Self::default();
     }
 
-    /// Removes keys in `slots` for one time slice. `wanted` is passed to [`remove`]. When a pass over all shards
-    /// completes, returns the slots that are now empty.
+    /// Removes keys in `slots` for a few milliseconds, passing `wanted` to [`remove`]. Once all shards have been
+    /// scanned, returns the slots that are now empty.
     pub fn turn(
         &mut self,
         engine: &Engine,

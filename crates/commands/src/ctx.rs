@@ -45,15 +45,14 @@ pub struct KeyWait {
     pub timeout_ms: Option<u64>,
     /// The reply sent on timeout.
     pub on_timeout: TimeoutReply,
-    /// Replacement arguments to use when the command runs again, ordered by argument index. Each entry holds the value
-    /// that a placeholder such as `$` had when the command blocked.
+    /// Arguments to replace when the command is retried, as (index, value) in index order. For example, XREAD replaces
+    /// `$` with the ID that was last when it blocked.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// An identifier for the condition that the command is waiting for. Blocked commands are considered equivalent if
-    /// they have the same `needs` and wait for the same value type. If the server cannot serve a blocked command, it
-    /// does not try the equivalent commands.
+    /// Identifies the condition that the command waits for. If one blocked command cannot be served, the server skips
+    /// the others that have the same `needs` and value type.
     pub needs: u64,
-    /// Retry delay in ms, or `None` for no timed retry. After this delay, the command runs again even if no key has
-    /// changed. This is for commands that can succeed merely because time has passed.
+    /// If set, the command is retried after this many ms even if no key has changed. XREADGROUP with CLAIM uses this to
+    /// wait for entries to become idle.
     pub retry_ms: Option<u64>,
 }
 
@@ -96,9 +95,8 @@ impl Ctx<'_, '_> {
         self.reply.proto() == Proto::Resp3
     }
 
-    /// Returns `true` if the command is replayed from a log, such as the AOF or a primary's stream. The original server
-    /// has already accepted the command, possibly under different limits. The handler must therefore reproduce the
-    /// command's effect as closely as possible, even if it would reject the same command from a client.
+    /// Returns `true` if the command is replayed from the AOF or a primary's stream. The handler must then apply it as
+    /// closely as possible, even if it exceeds this server's limits, because it has already been accepted once.
     pub fn obeys(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }

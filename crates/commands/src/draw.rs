@@ -55,8 +55,8 @@ pub fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
 
 /// Writes `count` elements by calling `draw` once for each. `strings` is the number of bulk strings per element.
 ///
-/// Elements may repeat, so even a small collection could produce a huge reply. The whole reply is therefore limited to
-/// `max` bytes. This is the same limit as for a single string (`proto-max-bulk-len`).
+/// The reply is limited to `max` bytes (`proto-max-bulk-len`). Without a limit, even a small collection could produce a
+/// huge reply, because elements may repeat.
 ///
 /// # Errors
 /// Returns an error if the reply would exceed `max` bytes.

@@ -135,9 +135,8 @@ bit_set! {
         /// The command is intended for use between servers or in tests. This flag appears in COMMAND DOCS, but not in
         /// COMMAND INFO.
         SYSCMD = 24, "";
-        /// The command may appear in a log even though it is a server command rather than a data command. The log can
-        /// be the AOF, a replication stream or a slot migration stream. This flag is specific to Holdfast and has no
-        /// Redis name.
+        /// The command is not a data command, but is allowed in the AOF, the replication stream and slot migrations.
+        /// This flag is specific to Holdfast and has no Redis name.
         LOGGED = 26, "";
     }
 }

@@ -49,9 +49,9 @@ pub(crate) struct Fixture {
 /// The outcome of a command, as seen by the client.
 #[derive(Debug)]
 pub(crate) enum Ran {
-    /// The bytes of its reply.
+    /// The command replied with these bytes.
     Replied(Vec<u8>),
-    /// The client waits.
+    /// The command blocked.
     Waits(KeyWait),
 }
 

@@ -362,8 +362,7 @@ pub fn percentiles(text: &[u8]) -> Vec<f64> {
 /// Returns `host port`, or empty text for `no one`.
 pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     match args {
-        // An empty value means no primary, as in the output of CONFIG GET. Only CONFIG REWRITE and the defaults pass an
-        // empty value here.
+        // An empty value means no primary. It comes only from the default value or CONFIG REWRITE.
         [b""] => Ok(Vec::new()),
         [host, port] if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") => {
             Ok(Vec::new())

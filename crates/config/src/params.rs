@@ -34,8 +34,8 @@ const fn lines(min_words: usize, max_words: usize) -> DirectiveKind {
 /// `0..=i32::MAX`, the commonest range.
 const NATURAL: DirectiveKind = int(0, INT_MAX);
 const PORT: DirectiveKind = int(0, 65535);
-/// The valid range for directives that limit the length of a string. The upper bound is the maximum key size, for two
-/// reasons: any string may be used as a key, and a longer string could not be loaded from a snapshot.
+/// The valid range for string length limits. The maximum equals the largest key that a snapshot can load, because any
+/// string may be used as a key.
 const STRING_LEN: DirectiveKind = DirectiveKind::Memory {
     min: 1 << 20,
     max: KEY_MAX as u64,
@@ -67,7 +67,7 @@ macro_rules! table {
         /// Identifies a directive. `as usize` gives its index in the table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u16)]
-        #[allow(missing_docs)] // each variant is the row of the same name
+        #[allow(missing_docs)] // each variant is documented by its entry in `PARAMS`
         pub enum Param { $($id),+ }
 
         /// All directives, in `Param` order, which is alphabetical.
@@ -81,7 +81,7 @@ macro_rules! table {
 }
 
 impl Param {
-    /// Returns the row that declares this directive.
+    /// Returns this directive's entry in the `PARAMS` table.
     pub fn row(self) -> &'static Directive {
         &PARAMS[self as usize]
     }

@@ -235,7 +235,7 @@ impl ConfigLines {
         }
     }
 
-    /// Appends lines that set the directive to `value`. `said` is the value that the existing lines produce.
+    /// Appends lines that set the directive to `value`. `said` is the value that the file would set without them.
     fn append_value(&mut self, param: Param, value: &ConfigValue, said: &ConfigValue) {
         match (&param.row().kind, value) {
             // `save` lines are cumulative, so first clear any save points that included files have set.

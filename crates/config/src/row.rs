@@ -26,8 +26,7 @@ pub struct Directive {
     pub hidden: bool,
     /// Whether the value does anything.
     pub status: Status,
-    /// True if the value is a file path, and CONFIG SET reloads the file even when the path is unchanged. Redis does
-    /// this for certificates.
+    /// True if CONFIG SET reloads the named file even when the path is unchanged, as Redis does for certificates.
     pub reread: bool,
     /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,

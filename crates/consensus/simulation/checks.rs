@@ -13,7 +13,7 @@ pub const PROBES: [u16; 8] = [0, 1, 5460, 5461, 8000, 10922, 10923, 16383];
 
 #[derive(Default)]
 pub struct Checks {
-    /// The expected state for each cluster and log index. The first node to reach an index supplies the state.
+    /// The expected state, by cluster and log index. It is recorded from the first node that applies that index.
     seen: BTreeMap<(ClusterId, u64), Arc<ClusterState>>,
     /// The cluster and log index last checked on each node.
     last: BTreeMap<usize, (ClusterId, u64)>,

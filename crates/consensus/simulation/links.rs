@@ -124,7 +124,7 @@ fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
         let node_group = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
         node_group.is_some_and(|node_group| !node_group.in_sync.is_empty())
     })?;
-    // The replicas still receive the primary's data, so the primary has no reason to remove them from the in-sync set.
+    // Stop the primary from updating its in-sync set. Its replicas still receive its writes, so they stay in sync.
     world.machines[deaf].asked_in_sync = u64::MAX / 2;
     let others = (0..count).filter(|node| *node != deaf);
     world.network.cut = others.map(|node| (node, deaf)).collect();

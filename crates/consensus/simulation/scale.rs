@@ -90,9 +90,9 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     )?;
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
-    // Pick a primary to kill together with the leader. Skip the primary that the leader replicates, because no replica
-    // would be left to take over. Also skip voters, to preserve a majority: the leader and the primary killed earlier
-    // may already account for two of the five voters.
+    // Pick a primary to kill together with the leader. Its replica must not be the leader, because the replica has to
+    // take over. The primary must not be a voter either: two of the five voters may be dead already, and losing a third
+    // would leave no majority.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))

@@ -50,7 +50,7 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     world.recover(2);
     world.start(2);
     world.until(10 * SECOND, "the slots served again", |world| world.serves(2, 7))?;
-    // One of the lost voters returns after all and follows the new leader.
+    // Restart one of the voters that were presumed lost. It must follow the new leader.
     world.start(1);
     world.until(10 * SECOND, "the one that came back follows", |world| {
         world.engine(1).is_some_and(|engine| engine.leader() == Some(id))
@@ -254,8 +254,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // Give unused addresses only to the nodes that start last. Nodes can find each other only when at least one
-        // node is running at a known address.
+        // Move only the last nodes to start to brand-new addresses. The nodes can find each other only if one of them
+        // is running at an address that the others already know.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }
@@ -274,7 +274,7 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         world.until(15 * SECOND, "all addresses are known", |world| {
             (0..6).all(|node| world.knows_addresses(node))
         })?;
-        // Nodes persist the commit index after a short delay.
+        // Wait until the nodes have written the commit index to disk, which they do after a short delay.
         world.run(2 * SECOND);
     }
     world.checks.violation.clone().map_or(Ok(()), Err)

@@ -21,7 +21,7 @@ const MAX_MACHINES: usize = 10;
 pub struct Told {
     pub steps: u64,
     pub faults: u64,
-    /// Recovery time, in microseconds. It starts when all faults are cleared and ends when every slot is served.
+    /// Time from clearing all faults until every slot is served again, in microseconds.
     pub healed_us: u64,
     pub acknowledged: usize,
 }
@@ -53,7 +53,7 @@ struct Story {
     world: World,
     /// True if nodes may restart with different settings.
     is_mixed: bool,
-    /// Names of the proposed settings, by proposal token. Every acknowledged setting must exist at the end.
+    /// The name of the setting that each proposal writes. If the proposal succeeded, the setting must exist at the end.
     settings: BTreeMap<Token, String>,
     faults: u64,
 }
@@ -409,8 +409,8 @@ impl Story {
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
         self.fine()?;
-        // Queued proposals may still be entering the log, so the nodes' states can differ. Use the node with the
-        // highest applied index, because it has applied every answered proposal.
+        // Some nodes may still be applying entries. Check the node that has applied the most, because its state
+        // includes every proposal that got an answer.
         let engines = (0..self.world.machines.len()).filter_map(|n| self.world.engine(n));
         let state = engines
             .filter(|engine| Some(engine.cluster_id()) == cluster)

@@ -47,7 +47,7 @@ impl Default for Network {
 pub struct Machine {
     pub engine: Option<ConsensusEngine>,
     pub store: MemoryStore,
-    /// Counter that distinguishes the runs of this node. Events scheduled for an earlier run are dropped.
+    /// Identifies the current run of this node. It changes on restart, so that events from earlier runs can be dropped.
     pub life: u64,
     /// The speed of this machine's clock. At 1,000,000, the clock runs exactly as fast as simulated time.
     rate: u64,
@@ -240,7 +240,7 @@ impl World {
             let machine = self.machines.get(*node);
             machine.is_some_and(|machine| machine.place == place && machine.moves as usize == parts[1])
         };
-        // Most machines still have their original address.
+        // Fast path: a machine that still has its original address is at index `place`.
         let first = Some(place).filter(is_there);
         if first.is_some_and(|node| self.alive(node)) {
             return first;
@@ -285,7 +285,7 @@ impl World {
         let receiver = self.machine_at(to);
         let mut ip = self.ip(from);
         if self.machines[from].has_two_addresses && receiver.is_some_and(|to| to % 2 == 1) {
-            // `machine_at` ignores the first octet.
+            // Both addresses reach the same machine, because `machine_at` ignores the first octet.
             ip = ip.replacen("10.", "11.", 1);
         }
         let fill = |endpoint: &mut Option<holdfast_consensus::proto::Endpoint>| {
@@ -588,10 +588,10 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Handles a primary that holds a lease but lacks its node group's data. The group starts over with whatever data
-    /// this primary has.
+    /// Lets a primary start serving although it does not have its node group's data.
     ///
-    /// Records a violation if a replica still has the old data and is in sync according to the latest committed state.
+    /// This is recorded as an invariant violation if an in-sync replica still has the data, because that replica should
+    /// have been promoted instead.
     fn begin_to_serve(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;

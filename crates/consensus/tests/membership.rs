@@ -426,7 +426,7 @@ fn nodes_that_have_lost_their_files_leave_each_other_for_the_cluster_with_the_sl
             })
             .unwrap();
         (2..5).for_each(|node| world.start(node));
-        // Expect seven nodes rather than five, because the cluster still lists the previous IDs of two nodes.
+        // Expect seven members on five machines, because two nodes are listed under both their old and new IDs.
         world
             .until(20 * SECOND, "one cluster", |world| {
                 (0..5).all(|node| known(world, node) == 7)

@@ -183,7 +183,7 @@ fn nodes_meet_fail_over_and_come_back() {
         node_group: node_group.id,
         epoch: node_group.epoch,
     };
-    // A node that becomes a replica is not ready until its data plane reports that it has the primary's data.
+    // A new replica counts as ready only after it reports that it has the primary's data.
     nodes.node(3).report(DataPlaneReport {
         offset: 1,
         ready: true,

@@ -46,8 +46,8 @@ pub struct AckCondition {
     pub offset: u64,
     /// Number of replicas required.
     pub replicas: i64,
-    /// The number of local append-only files that WAITAOF requires (0 or 1), or `None` for WAIT. For WAITAOF, replicas
-    /// must have synced the log up to `offset`. For WAIT, they only need to have received it.
+    /// The `numlocal` argument of WAITAOF (0 or 1), or `None` for WAIT. WAITAOF counts the replicas that have synced
+    /// the log up to `offset`. WAIT counts those that have received it.
     pub local: Option<i64>,
 }
 
@@ -62,15 +62,15 @@ pub struct AckCount {
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// The offsets of the in-sync replicas, used instead of `replicas` in cluster mode. Any in-sync replica may be
-    /// promoted, so a write is sure to survive a failover only once all of them have received it.
+    /// Replaces `replicas` in cluster mode. A failover may promote any in-sync replica, so a write is safe only when
+    /// all in-sync replicas have received it.
     in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,
     waiters: Mutex<Waiters>,
 }
 
-/// A wait condition without its offset: the required numbers of replicas and local append-only files.
+/// The `numreplicas` and `numlocal` arguments of a WAIT or WAITAOF. Used to group the waiting clients.
 type Kind = (i64, Option<i64>);
 
 /// Waiting clients, grouped by kind of condition.
@@ -125,7 +125,7 @@ impl Acks {
         }
     }
 
-    /// Removes a waiter whose wait is ending.
+    /// Removes a client from the table of waiters.
     pub fn leave(&self, need: &AckCondition, client: u64) {
         let mut waiters = self.waiters.lock();
         if let Some(same_kind) = waiters.get_mut(&need.kind()) {

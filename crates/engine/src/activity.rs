@@ -16,7 +16,7 @@ const KEY_BYTES: usize = 64;
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct ThreadActivity {
-    /// Number of the running batch, or 0 if idle.
+    /// Sequence number of the batch of commands that the thread is running, or 0 if the thread is idle.
     batch: AtomicU64,
     /// Id of the client that sent the batch.
     client: AtomicU64,
@@ -37,7 +37,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Creates the state for `rows` threads.
+    /// Creates one activity record per thread. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| ThreadActivity::default()).collect(),
@@ -45,7 +45,7 @@ impl Activity {
         }
     }
 
-    /// Records the number of the batch that a thread is starting. Pass 0 when the batch ends.
+    /// Records the sequence number of the batch of commands that thread `row` is starting. Pass 0 when the batch ends.
     #[inline]
     pub fn note_batch(&self, row: usize, batch: u64) {
         self.rows[row].batch.store(batch, Relaxed);

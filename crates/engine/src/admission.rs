@@ -42,7 +42,7 @@ pub enum Requester<'a> {
     /// A command sent by a client. The second field is the key's hash if the command has exactly one key. Routing
     /// computes the hash if it is missing.
     Client(&'a mut Session, &'a mut Option<KeyHash>),
-    /// EXEC, for its whole queue.
+    /// An EXEC that is about to start. Its queued commands are checked together.
     Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
     /// One command of the queue that EXEC is running.
     Queued(&'a mut Session),
@@ -52,7 +52,7 @@ pub enum Requester<'a> {
     ScriptCall(&'a mut Session, &'a mut ScriptState),
     /// A blocked command whose key has become ready.
     Blocked(&'a Waiter),
-    /// Any caller, at [`Moment::Run`] and [`Moment::Done`].
+    /// Used for the checks at [`Moment::Run`] and [`Moment::Done`], which do not depend on the caller.
     Any,
 }
 
@@ -141,13 +141,14 @@ pub fn admit(
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
         Run,        _                            => checks::role(w, entry);
-        // Another node may have been promoted while the command ran.
+        // Check that this node is still the primary, because a failover may have happened while the command ran.
         Done { wrote }, _                        => checks::lease(w, wrote);
     }
     Ok(())
 }
 
-/// Runs the checks of [`Moment::Done`]. If one fails, its error replaces the reply that starts at `mark`.
+/// Runs the checks that follow a command ([`Moment::Done`]). If a check fails, the command's reply is replaced with an
+/// error. `mark` is the start of that reply.
 pub fn confirm_reply(
     w: &mut Worker,
     entry: &'static CommandEntry,
@@ -167,8 +168,7 @@ impl Denial {
         matches!(self, Self::Wait | Self::Redirect(Redirect::Wait))
     }
 
-    /// Returns the error reply. For a denial that means "wait and retry", this is the error to send if the caller
-    /// cannot wait.
+    /// Returns the error reply. `Wait` becomes a TRYAGAIN error, for callers that cannot wait.
     pub fn into_text(self) -> String {
         match self {
             Self::Error(text) => text.into_owned(),

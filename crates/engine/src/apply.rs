@@ -37,7 +37,7 @@ pub enum ApplyError {
     /// This server does not have the command.
     #[error("Unknown command '{0}'")]
     Unknown(String),
-    /// The command failed on this server. On the server that wrote the log, it either succeeded or had no effect.
+    /// The command returned an error on this server.
     #[error("the command '{command}' failed: {text}")]
     Failed {
         /// The command name.
@@ -68,7 +68,7 @@ struct LoggedTransaction {
     memory: usize,
     /// The error for the first command that could not be queued.
     failed: Option<ApplyError>,
-    /// The transaction's bytes as received, for mirroring to this server's log.
+    /// The transaction's raw bytes. A replica copies them to its own replication log.
     raw: Vec<u8>,
 }
 
@@ -79,7 +79,7 @@ pub struct Applier {
     session: Session,
     queue: Option<LoggedTransaction>,
     in_batch: usize,
-    /// A flag that is set when replication from this log stops. The thread that sets it holds all shard locks.
+    /// Set to stop applying commands. The thread that sets this flag must hold all shard locks.
     stop: Option<Arc<AtomicBool>>,
     /// Number of skipped commands. `skipped_logged_at` is when they were last reported.
     skipped: u64,
@@ -87,9 +87,8 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Creates an applier. `row` is the thread's row of counters. With [`Source::Replay`], nothing is logged and no
-    /// notifications are sent. With [`Source::Mirror`], each command's bytes are appended to this server's log after it
-    /// is applied.
+    /// Creates an applier. `row` is the calling thread's index in the statistics. [`Source::Replay`] logs nothing and
+    /// sends no notifications. [`Source::Mirror`] copies each applied command to this server's replication log.
     pub fn new(
         engine: &Arc<Engine>,
         commands: &Weak<dyn ServerCommands>,
@@ -215,14 +214,15 @@ impl Applier {
         }
     }
 
-    /// Returns `true` if replication from this log has stopped. The result is stable while a shard is locked.
+    /// Returns `true` if the applier has been told to stop. The result cannot change while the caller holds a shard
+    /// lock.
     fn is_stopped(&self) -> bool {
         self.stop
             .as_ref()
             .is_some_and(|stop| stop.load(Ordering::Acquire))
     }
 
-    /// Replaces the server's data with that of `twin` and notifies affected clients. All shards must be locked.
+    /// Replaces the server's data with the keyspace `twin`, and notifies affected clients. All shards must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
         locked.exchange(twin, &mut self.w.effects);
@@ -242,7 +242,7 @@ impl Applier {
             "multi" => self.multi(raw),
             "exec" => self.exec(raw),
             "discard" => {
-                // The transaction was discarded and changed no data. Log its bytes in the same way as a PING.
+                // A discarded transaction changes no data, but its bytes still count toward the replication offset.
                 let mut all = self.queue.take().unwrap_or_default().raw;
                 all.extend_from_slice(raw);
                 self.aside(&all);
@@ -273,8 +273,8 @@ impl Applier {
         }
     }
 
-    /// Skips a command that does not belong in a log. Returns an error for a write command, because this server's data
-    /// may now differ from that of the server that wrote the log.
+    /// Skips a command that is not allowed in an AOF or replication stream. Skipping a write command returns an error,
+    /// because this server then misses a change.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.leave_out(wrong_arity(entry), raw),
@@ -394,8 +394,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// Ensures that a replica locks at least one shard, by adding shard 0 if `set` is empty. A snapshot needs all shard
-    /// locks to start, so it cannot start while the command is being appended to the log.
+    /// On a replica, adds shard 0 to `set` if the set is empty. Holding a shard lock prevents a snapshot from starting
+    /// while the command is being appended to the log.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()
@@ -536,8 +536,7 @@ impl Applier {
     fn react(&mut self) {
         execute::after_unlock(&mut self.w);
         if !self.w.effects.ready.is_empty() {
-            // Reset the source while serving blocked clients, because their commands must not be treated as coming from
-            // the log.
+            // Temporarily reset `source`, so that the commands of blocked clients run as normal client commands.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
             self.w.source = source;

@@ -68,7 +68,7 @@ pub struct Waiter {
     done: AtomicBool,
 }
 
-/// Whether a wait can still get a reply.
+/// Whether a blocked client is still waiting for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitState {
     Open,
@@ -160,7 +160,7 @@ pub struct ForAcks<'a> {
     pub muted: bool,
 }
 
-/// Server-wide blocking state: the count of blocked clients, the ticket counter and scheduled retries.
+/// Server-wide state of blocked clients: their count, their order of arrival, and their scheduled retries.
 #[derive(Debug, Default)]
 pub struct Blocking {
     clients: AtomicUsize,
@@ -202,7 +202,8 @@ impl Blocking {
         } = *blocked;
         let place = WaitTicket {
             class: class(entry, wait.needs),
-            // The keys are locked, so clients blocked on the same key get their tickets in arrival order.
+            // The ticket number gives the order of arrival. Clients that block on the same key cannot race here,
+            // because the key is locked.
             ticket: self.tickets.fetch_add(1, Ordering::Relaxed),
         };
         let waiter = Arc::new(Waiter {
@@ -264,7 +265,7 @@ impl Blocking {
             acks.leave(need, waiter.client.id);
         }
         *wait_state = WaitState::Sealed;
-        // From now on no thread serves the waiter, although it briefly remains in the queues.
+        // The waiter is still in the key queues, but other threads will now see that it is finished and skip it.
         drop(wait_state);
         self.alarms.clear(waiter);
         for key in waiter.keys() {
@@ -308,7 +309,7 @@ pub fn waiting_for_keys(clients: &Clients) -> impl Iterator<Item = Arc<Waiter>> 
     waiters.filter(|waiter| !waiter.key_arguments.is_empty())
 }
 
-/// Returns the keys that clients are blocked on. No lock may be held.
+/// Returns the keys that clients are blocked on. The caller must hold no locks.
 pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     let mut keys = Vec::new();
     for shard in 0..keyspace.shard_count() as u16 {
@@ -318,7 +319,7 @@ pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     keys
 }
 
-/// Returns the arguments with the `resolved` values substituted. `resolved` is sorted by argument index.
+/// Returns a copy of `args` with some arguments replaced. `resolved` holds (index, new value) pairs, sorted by index.
 fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     if resolved.is_empty() {
         return args.frame().to_owned();
@@ -331,8 +332,8 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns the class of a blocked command. Waiters in one class need the same thing from a key, so if the key cannot
-/// serve one of them, it cannot serve the others. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
+/// Returns a number, the *class*, that is equal for blocked commands that need the same thing from a key. If a key
+/// cannot serve one waiter, its whole class is skipped. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
 fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,

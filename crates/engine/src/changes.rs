@@ -41,7 +41,7 @@ pub struct ChangeContext<'a, 'k> {
 pub struct KeyInterest(Arc<AtomicUsize>);
 
 impl KeyInterest {
-    /// Registers one user.
+    /// Increments the count of components that need to know the changed keys.
     pub fn register(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -65,7 +65,7 @@ impl Listeners {
         self.all.write().push(Arc::<L>::downgrade(listener));
     }
 
-    /// Returns the shared interest counter. A listener must register with it to receive changed keys.
+    /// Returns the counter that a listener must increment, with `register`, to be told which keys have changed.
     pub fn key_interest(&self) -> KeyInterest {
         self.key_interest.clone()
     }

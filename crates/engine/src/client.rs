@@ -56,7 +56,7 @@ pub mod flag {
     pub const TRACKING_BROKEN: u32 = 1 << 9;
     /// `B`: tracks by prefix.
     pub const TRACKING_BCAST: u32 = 1 << 10;
-    /// Tracks only the command after CLIENT CACHING yes.
+    /// OPTIN mode: keys are tracked only for the command that follows `CLIENT CACHING yes`.
     pub const TRACKING_OPTIN: u32 = 1 << 11;
     /// OPTOUT mode: keys are tracked, except for the command that follows `CLIENT CACHING no`.
     pub const TRACKING_OPTOUT: u32 = 1 << 12;
@@ -140,10 +140,10 @@ pub struct Client {
     pub laddr: String,
     /// File descriptor.
     pub fd: i32,
-    /// Steady clock time when the connection was created, in ms.
+    /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
-    /// The [reply gate](crate::gate) releases clients in groups, called rounds. This is the number of the round that
-    /// last released this client, or 0 if none. It is reset to 0 when the client waits again.
+    /// Identifies the group of clients with which the [reply gate](crate::gate) last woke this client. Reset to 0 when
+    /// the client waits again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -182,11 +182,11 @@ pub struct Client {
     pub query_buffer: AtomicUsize,
     /// Reply bytes not yet written to the socket.
     pub output: AtomicUsize,
-    /// Steady clock time when the output exceeded its soft limit, in ms, or 0 if it is within the limit.
+    /// Monotonic time when the output exceeded its soft limit, in ms, or 0 if it is within the limit.
     pub over_soft_since_ms: AtomicI64,
     /// Registry id of the last command, or `usize::MAX`.
     pub last_command: AtomicUsize,
-    /// Steady clock at the last command, in ms.
+    /// Monotonic time of the last command, in ms.
     pub last_active_ms: AtomicI64,
     /// Bytes received.
     pub net_in: AtomicU64,
@@ -208,7 +208,7 @@ const END_KILL: u32 = 1;
 const END_OVERFLOW: u32 = 2;
 
 impl Client {
-    /// Creates the shared part of a new connection. `steady_ms` is the current steady clock time.
+    /// Creates the shared part of a new connection. `steady_ms` is the current monotonic time.
     pub fn new(id: u64, addr: String, laddr: String, fd: i32, steady_ms: i64, unix: bool) -> Self {
         Self {
             id,
@@ -296,7 +296,8 @@ impl Client {
         }
     }
 
-    /// Returns `Some(self)` if tracking is enabled without BCAST. Only then may the client's reads need to be recorded.
+    /// Returns `Some(self)` if CLIENT TRACKING is on without BCAST, which is the mode that records the keys a client
+    /// reads.
     pub fn tracker(self: &Arc<Self>) -> Option<Arc<Self>> {
         (self.has_flag(flag::TRACKING) && !self.has_flag(flag::TRACKING_BCAST)).then(|| Arc::clone(self))
     }
@@ -384,9 +385,8 @@ impl Client {
         self.send_reply(bytes, true);
     }
 
-    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reveal the
-    /// result of a write. Such a reply waits at the reply gate until the write is durable. A disk error does not
-    /// release it early.
+    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reveal a
+    /// write. The reply is then delayed until that write is durable, even if the disk is failing.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
         let mut mail = self.mail.lock();
         if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)

@@ -158,7 +158,7 @@ mod tests {
         memory.note_all(&clients);
         assert!(large.is_killed() && !middle.is_killed() && !protected.is_killed());
         assert_eq!(memory.evicted(), 1);
-        // An evicted client's memory is excluded from the total, even if its worker is still serving that client.
+        // `large` has been evicted, so reporting its memory again must not cause another eviction.
         memory.note(&clients, &large);
         memory.forget(&large);
         assert!(!middle.is_killed());

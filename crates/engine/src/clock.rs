@@ -53,16 +53,15 @@ fn unix_ms() -> i64 {
     since_1970.map_or(0, |time| time.as_millis() as i64)
 }
 
-/// A per-thread approximation of the steady clock. It is derived from the wall clock, which the thread has to read
-/// anyway. It resynchronizes with the real steady clock once a second and whenever the wall clock jumps.
+/// A per-thread estimate of the monotonic clock, computed from the wall clock to save a clock read. It is corrected
+/// once a second and whenever the wall clock jumps.
 #[derive(Debug, Default)]
 pub struct SteadyClock {
     unix_ms: i64,
     steady_ms: i64,
 }
 
-/// Interval at which a [`SteadyClock`] resynchronizes with the real clock, in ms. A wall clock jump shorter than this
-/// may go unnoticed and skew the time until the next resynchronization.
+/// Interval at which a [`SteadyClock`] rereads the real monotonic clock, in ms.
 const RESYNC_INTERVAL_MS: i64 = 1000;
 
 impl SteadyClock {

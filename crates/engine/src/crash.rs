@@ -20,11 +20,11 @@ thread_local! {
     static IS_UNLOGGED: Cell<bool> = const { Cell::new(false) };
     /// True while a panic on this thread would be caught by [`contain`].
     static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
-    /// This thread's row in the table of per-thread counters.
+    /// This thread's index in the per-thread statistics.
     static ROW: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Records this thread's row in the table of per-thread counters.
+/// Records this thread's index in the per-thread statistics.
 pub fn note_row(row: usize) {
     ROW.set(Some(row));
 }
@@ -56,7 +56,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PanicPhase {
-    /// No panic is armed.
+    /// No panic has been requested.
     None,
     /// In the next write, after the data has changed but before it is logged.
     Changed,
@@ -88,7 +88,7 @@ pub fn point(phase: PanicPhase) {
     }
 }
 
-/// Returns the counter row of this thread, if it runs commands.
+/// Returns this thread's index in the per-thread statistics, or `None` if the thread runs no commands.
 pub fn row() -> Option<usize> {
     ROW.get()
 }
@@ -103,9 +103,8 @@ pub fn is_contained() -> bool {
     IS_CONTAINED.get()
 }
 
-/// Starts a thread that runs `job` inside [`contain`]. The thread then calls `finish` with the result, or with an error
-/// if the job panicked. `state` is dropped after `finish` returns, so any guard in it is held until the result is
-/// recorded.
+/// Starts a thread that runs `job` inside [`contain`], and then calls `finish` with the result. A panic in `job`
+/// becomes an error. `state` is dropped only after `finish` returns.
 ///
 /// # Errors
 /// Logs and returns an error if the thread cannot be started. In that case, neither `job` nor `finish` is called.

@@ -106,12 +106,12 @@ pub struct Engine {
     pub reclaim: Reclaim,
     /// The write throttle.
     pub throttle: Arc<Throttle>,
-    /// The reply gate.
+    /// Delays replies until the AOF and the in-sync replicas have the writes that the replies depend on.
     pub gate: Gate,
     refusals: AtomicU8,
     /// The id of this server run: 40 hex digits, regenerated at every startup.
     pub run_id: String,
-    /// The wall clock and the steady clock.
+    /// The wall clock and the monotonic clock.
     pub clock: Clock,
     /// When the server started.
     pub started: Instant,
@@ -131,7 +131,7 @@ pub struct Engine {
     pub cron_paused: AtomicBool,
     /// Whether checksum validation is skipped (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: AtomicBool,
-    /// The TCP port that the server actually listens on. If `port` is configured as 0, the server opens no such port.
+    /// The TCP port that the server is listening on.
     pub tcp_port: AtomicU64,
     /// The TLS configuration.
     pub tls: Tls,
@@ -204,7 +204,7 @@ impl Engine {
             output_crowded: AtomicBool::new(false),
             config,
         };
-        // Count this thread's allocations so far as startup memory, because they last for the lifetime of the server.
+        // Add this thread's allocations to the global total first, so that `startup_memory` includes them.
         memory::publish();
         engine.startup_memory = memory::used();
 

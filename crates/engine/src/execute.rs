@@ -142,8 +142,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // The command locked one shard at a time, so the offsets of the earlier shards can no longer be read. Use the
-        // offset of the latest change to any shard instead.
+        // The command visited the shards one by one and no longer holds their locks. Assume that it saw the latest
+        // write to any shard.
         KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
@@ -169,8 +169,8 @@ pub fn run_locked(
 
 #[cold]
 fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
-    // First send the invalidations for earlier changes (from the same transaction, or from expiry). This read already
-    // sees those changes, so they must not invalidate it.
+    // Send the invalidations for earlier changes before tracking the keys. Otherwise those changes would invalidate
+    // this read, although it already includes them.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments, because the command has already replied with an error. As in Redis, the keys that
@@ -280,7 +280,7 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
     report_changes(w, locked);
 }
 
-/// Logs the contents of `log_buf`: `count` commands for one database.
+/// Appends the `count` commands in `log_buf` to the replication log, for database `db`.
 fn append(w: &mut Worker, db: u32, count: usize) {
     // A replica's log must be an exact copy of its primary's log, so client writes on a writable replica are not
     // logged.
@@ -417,8 +417,8 @@ pub fn after_unlock(w: &mut Worker) {
     }
 }
 
-/// Evicts one key. Returns `false` if the key is gone, the policy exempts it, or eviction is left to the primary. No
-/// lock may be held.
+/// Evicts one key. Returns `false` if the key is gone, the policy exempts it, or eviction is left to the primary. The
+/// caller must hold no locks.
 pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     if w.engine.keyspace.hidden.has(key) {
         return false;
@@ -441,7 +441,7 @@ pub fn may_expire(w: &Worker) -> bool {
     !w.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
 }
 
-/// Removes a key if it has expired, unless clients are paused. No lock may be held.
+/// Removes a key if it has expired, unless clients are paused. The caller must hold no locks.
 pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
     if !may_expire(w) || w.engine.keyspace.hidden.has(key) {
         return;
@@ -456,7 +456,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
         .end_event(LatencyEvent::ExpireDel, began, w.now_ms);
 }
 
-/// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. No lock may be held.
+/// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. The caller must hold no locks.
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = std::sync::Arc::clone(&w.engine);
     let mut locked = engine.keyspace.lock_one(shard);
@@ -513,7 +513,7 @@ pub enum ChunkState {
 /// cleanup, short-lived keys are removed as fast as they are created. The command has already locked the shard.
 #[cold]
 fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
-    // Skip this in a transaction, which must log only its own changes.
+    // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.
     if w.source != Source::Clients
         || w.imports_slots
         || w.transaction.is_some()
@@ -528,8 +528,8 @@ fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>
     notify_listeners(w, locked, 0);
 }
 
-/// Removes some expired fields of a hash, unless clients are paused. Returns `true` if more remain. No lock may be
-/// held.
+/// Removes some expired fields of a hash, unless clients are paused. Returns `true` if more remain. The caller must
+/// hold no locks.
 pub fn expire_fields(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     may_expire(w)
         && !w.engine.keyspace.hidden.has(key)
@@ -632,7 +632,8 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
         // The server that sent the command decides when keys expire.
         OnExpired::Ignore
     } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {
-        // A read must not change the data in these states.
+        // Treat the key as missing but do not delete it, because reads must not change data in import mode, on a
+        // replica or during a pause.
         OnExpired::Hide
     } else {
         OnExpired::Remove

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use crate::client::{Client, flag};
 use round::Round;
 
-/// A consumer of the log that must catch up before a reply is sent.
+/// The AOF or the replicas: a place that a write must reach before its reply is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GateSource {
     /// This server's append-only file. Replies wait for the sync with `appendfsync always`, and only for the write with
@@ -43,7 +43,7 @@ pub enum GateSource {
 }
 
 const SOURCES: usize = 2;
-/// Bit position of the era number in [`Gate::state`].
+/// Bit position of the role change counter (the *era*) in [`Gate::state`].
 const ERA_SHIFT: u32 = 8;
 
 const fn bit(source: GateSource) -> u64 {
@@ -56,9 +56,9 @@ pub struct Open {
     /// A reply to a write may be sent if its log offset is at most this value.
     pub wrote: u64,
     /// A reply to a read may be sent if its log offset is at most this value. It can exceed `wrote`, because reads do
-    /// not wait for a stuck source.
+    /// not wait for a failing disk or missing replicas.
     pub read: u64,
-    /// True if the role has changed since the replies were produced. These offsets will then never advance.
+    /// True if the server's role has changed since the replies were produced. `wrote` and `read` are then final.
     pub is_over: bool,
 }
 
@@ -76,32 +76,32 @@ impl Open {
     }
 }
 
-/// The reply gate: holds each reply until all enabled sources have reached its log offset.
+/// Delays each reply until the writes that it depends on have reached the AOF and the in-sync replicas, where enabled.
 #[derive(Debug)]
 pub struct Gate {
-    /// Two packed values: the low bits are a mask of the enabled sources, and the bits starting at [`ERA_SHIFT`] hold
-    /// the era number.
+    /// The low bits say which `GateSource`s replies wait for. The bits from [`ERA_SHIFT`] upward count the role
+    /// changes.
     state: AtomicU64,
     has: [AtomicU64; SOURCES],
-    /// The offset that the in-sync replicas had reached when the previous era ended.
+    /// The log offset that the in-sync replicas had reached at the last role change.
     settled: AtomicU64,
     /// Every reply to a data command waits for at least this log offset. See [`Gate::set_floor`].
     floor: AtomicU64,
-    /// Bit mask of the sources that are stalled indefinitely, because the disk is failing or there are too few
+    /// One bit per `GateSource`, set while it cannot confirm writes: the disk is failing, or there are too few
     /// replicas.
     stuck: AtomicU8,
     /// See [`Gate::set_strict_reads`].
     has_strict_reads: AtomicBool,
-    /// The waiting clients, in one lane per worker thread. When the gate advances, it wakes each thread only once. The
-    /// thread then wakes its own clients, which needs no system call.
+    /// The waiting clients, in one list per worker thread. This way each thread is woken only once, and then wakes its
+    /// own clients without system calls.
     lanes: Vec<Lane>,
 }
 
 #[derive(Debug, Default)]
 struct Lane {
-    /// The waiting clients and their offsets.
+    /// The waiting clients, each with the log offset that it waits for.
     waiting: Mutex<Vec<(u64, Arc<Client>)>>,
-    /// The most recently released group of clients.
+    /// Tracks the clients that were woken last, to decide whether the next fsync should wait for their next writes.
     round: Mutex<Round>,
     /// True if the thread should poll its sockets again instead of sleeping.
     lingers: AtomicBool,
@@ -109,7 +109,7 @@ struct Lane {
     /// `times` counts the waits.
     asked: AtomicU64,
     times: AtomicU32,
-    /// Waker of the thread's task that releases clients.
+    /// Wakes this thread's `Gate::serve` task, which in turn wakes the waiting clients.
     waker: AtomicWaker,
 }
 
@@ -127,20 +127,19 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if replies wait for this source.
+    /// Returns `true` if replies currently wait for `source` (the AOF or the in-sync replicas).
     pub fn counts(&self, source: GateSource) -> bool {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
-    /// Returns the current era number, which increases with each role change. It changes only while all shards are
-    /// locked.
+    /// Returns the *era*, a counter that increases with each role change. It changes only while all shards are locked.
     #[inline]
     pub fn era(&self) -> u64 {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Returns `true` if a batch's replies can be sent immediately, because no source is enabled and the role has not
-    /// changed. `era` is the era in which the batch started.
+    /// Returns `true` if replies wait for neither the AOF nor replicas, and the role has not changed since the caller
+    /// read `era` from `Gate::era`.
     #[inline]
     pub fn is_wide_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
@@ -151,7 +150,7 @@ impl Gate {
         self.least(self.state.load(Ordering::Acquire))
     }
 
-    /// Returns the lowest offset among these sources.
+    /// Returns the log offset that every `GateSource` in the bit mask `sources` has reached.
     fn least(&self, sources: u64) -> u64 {
         let counting = self
             .has
@@ -162,13 +161,14 @@ impl Gate {
         least.unwrap_or(u64::MAX)
     }
 
-    /// Returns the offsets up to which a client's replies may be sent. `era` is the era in which the replies were
-    /// produced.
+    /// Returns the log offsets up to which a client's replies may be sent. `era` is the value of the role change
+    /// counter when the replies were produced.
     pub fn open_for(&self, client: &Client, era: u64) -> Open {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         if waits && state >> ERA_SHIFT != era {
-            // `settled` holds the final offset of the previous era only. For older eras, assume 0.
+            // The replicas' offset is known only for the latest role change. For replies from before an earlier one,
+            // assume 0.
             let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
@@ -184,8 +184,8 @@ impl Gate {
         self.open_now(state, waits)
     }
 
-    /// Returns the offsets up to which replies from the current era may be sent. `waits` is true if the replies must
-    /// also wait for replicas.
+    /// Returns the log offsets up to which replies may be sent, assuming no role change since they were produced.
+    /// `waits` is true if the replies must also wait for replicas.
     fn open_now(&self, state: u64, waits: bool) -> Open {
         let sources = if waits {
             state
@@ -214,8 +214,8 @@ impl Gate {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Makes every reply to a data command wait for at least `offset`. This covers earlier writes that came from
-    /// another primary or from a file, because the shards do not record the offsets of such writes.
+    /// Makes every reply to a data command wait for at least `offset`. Needed for data from a file or a former primary,
+    /// because the shards have no log offsets for that data.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
@@ -226,14 +226,14 @@ impl Gate {
         self.state.fetch_or(bit(source), Ordering::AcqRel);
     }
 
-    /// Disables a source.
+    /// Stops making replies wait for `source`.
     pub fn turn_off(&self, source: GateSource) {
         self.state.fetch_and(!bit(source), Ordering::AcqRel);
         self.stuck.fetch_and(!(bit(source) as u8), Ordering::AcqRel);
         self.wake();
     }
 
-    /// Records that a source has reached `offset`.
+    /// Records that `source` (the AOF or the in-sync replicas) has the log up to `offset`.
     pub fn advance(&self, source: GateSource, offset: u64) {
         if self.counts(source) {
             self.has[source as usize].fetch_max(offset, Ordering::AcqRel);
@@ -241,14 +241,14 @@ impl Gate {
         }
     }
 
-    /// Ends the era on a role change. Replies still waiting for replicas are never sent, and their connections are
-    /// closed. All shards must be locked.
+    /// Records a role change. Replies still waiting for replicas are never sent, and their connections are closed. All
+    /// shards must be locked.
     pub fn end_era(&self) {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Disable the source and start the next era in one atomic step. Otherwise a waiting client could find the
-        // source disabled but the era unchanged, and would send its reply.
+        // Stop waiting for replicas and count the role change in one atomic step. A client that saw only the first
+        // update would acknowledge a write that the replicas lack.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
@@ -289,7 +289,7 @@ impl Gate {
         self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
 
-    /// Sets whether a source is stuck. Read-only replies do not wait for a stuck source.
+    /// Sets whether `source` is currently unable to confirm writes. While it is, replies to reads do not wait for it.
     pub fn set_stuck_source(&self, source: GateSource, stuck: bool) {
         let bit = bit(source) as u8;
         let before = match stuck {
@@ -297,8 +297,7 @@ impl Gate {
             false => self.stuck.fetch_and(!bit, Ordering::AcqRel),
         };
         match (before & bit != 0, stuck) {
-            // Wake all clients, so that replies to read commands are sent. Only the clients that wrote will wait again,
-            // so a later `end_waiting` closes only their connections.
+            // Wake all clients, because replies to reads can now be sent. Only the clients that wrote will wait again.
             (false, true) if source == GateSource::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
@@ -313,13 +312,13 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if any source is stuck. See [`Self::set_stuck`].
+    /// Returns `true` if the AOF or the replicas currently cannot confirm writes. See [`Self::set_stuck`].
     pub fn is_stuck(&self) -> bool {
         self.stuck.load(Ordering::Acquire) != 0
     }
 
-    /// Registers a client to be woken when the gate reaches `offset` or a source becomes stuck. Returns `false` if
-    /// either has already happened. Call this function once per wait.
+    /// Registers a client to be woken when the log is confirmed up to `offset`, or when the AOF or the replicas fail.
+    /// Returns `false` if either has already happened. `lane` is the calling thread's index. Call this once per wait.
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
         lane.waiting.lock().push((offset, Arc::clone(client)));
@@ -329,8 +328,8 @@ impl Gate {
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // Check again, because the gate may have advanced just before the client was added to the list. If the gate
-        // advances after this check, the client is already in the list and will be woken.
+        // Check again, because `offset` may have been reached just before the client was added. No wakeup would follow
+        // then.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
@@ -351,9 +350,8 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if an idle thread should delay its AOF commit to include writes from more clients. The thread
-    /// then polls its sockets instead of sleeping, and soon calls this function again. `longest` is the maximum delay,
-    /// measured from when the gate last released clients.
+    /// Returns `true` if the idle thread `lane` should poll its sockets for more writes before it commits the AOF.
+    /// `longest` is the maximum delay, measured from when the thread last woke its waiting clients.
     pub fn lingers(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -417,8 +415,8 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // Wake these clients but keep them in the list, because their replies to write commands must still
-                // wait.
+                // Writes cannot be confirmed now. Wake all clients so that they can send replies to reads, but keep
+                // them in the list for their replies to writes.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free
@@ -512,7 +510,7 @@ mod tests {
         assert!(!open.lets_through(6, false));
         assert!(!gate.is_wide_open(0) && gate.is_wide_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
-        // Nothing is known about older eras.
+        // After a second role change, no reply from before the first one may be sent.
         gate.end_era();
         assert!(!gate.open_for(&waits, 0).lets_through(1, true));
     }

@@ -15,7 +15,7 @@ pub struct AllocatorStats {
     pub resident: u64,
     /// Bytes mapped.
     pub mapped: u64,
-    /// Bytes kept by the allocator for later.
+    /// Bytes of virtual memory that the allocator keeps for reuse.
     pub retained: u64,
     /// Bytes of the allocator's own structures.
     pub metadata: u64,

@@ -54,8 +54,8 @@ impl Reclaim {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records that objects have been freed. The thread's memory use is published before `pending_bytes` is lowered.
-    /// Otherwise the freed bytes would briefly count toward `maxmemory`.
+    /// Records that `n` objects have been freed. Lowers `used_memory` first and `pending_bytes` second. In the other
+    /// order, the freed bytes would briefly count toward `maxmemory`.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);

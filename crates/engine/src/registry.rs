@@ -73,9 +73,8 @@ impl CommandEntry {
         }
     }
 
-    /// Returns `true` if the command may appear in a log. Other commands either change no data or are logged in a
-    /// rewritten form. Running one of them from a log is unsafe: it might block, exit the process, or wait for shards
-    /// that its own thread has locked.
+    /// Returns `true` if the command may be run from an AOF or a replication stream. Other commands are never logged in
+    /// their own name, and running them could block, deadlock or exit the process.
     pub fn may_be_logged(&self) -> bool {
         match self.run {
             Run::Data(_) => true,

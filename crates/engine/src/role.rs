@@ -26,14 +26,15 @@ pub struct Role {
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 
-/// Operations that take the replication layer's locks. GET and SET on a primary never call them.
+/// Gives the engine access to the `replication` crate. These methods take locks, so GET and SET on a primary avoid
+/// them.
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;
     /// Appends commands to the log. They must not change any data. Returns the new end offset, or `None` if appending
     /// is currently not allowed.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id that other servers use for the log up to offset `end`.
+    /// Returns the replication id under which other servers know this server's data at log offset `end`.
     fn id_at(&self, end: u64) -> ReplId;
     /// Called when the data has been loaded.
     fn load_finished(&self);

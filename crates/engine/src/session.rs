@@ -87,7 +87,7 @@ pub struct Watching {
 pub enum Arrival {
     /// No command has waited.
     NotAwaited,
-    /// A command started waiting at this steady clock time, in ms.
+    /// A command started waiting at this monotonic time, in ms.
     AwaitedSince(i64),
     /// A command's wait has timed out.
     TimedOut,
@@ -126,9 +126,8 @@ pub struct Session {
     pub replies: Replies,
     /// True if CLIENT TRACKING is on.
     pub tracks: bool,
-    /// The log offset that the next WAIT will wait for. If the last command was a write, this is the offset at the end
-    /// of that write. Otherwise it is [`WHOLE_LOG`], because the command may have seen other clients' writes. It is 0
-    /// before the first command.
+    /// The log offset that the next WAIT will wait for. After a write, this is the end of that write. After any other
+    /// command it is [`WHOLE_LOG`], because the client may have read other clients' writes. Initially 0.
     pub seen_to: u64,
     /// Subscribed channels.
     pub channels: BTreeSet<Box<[u8]>>,
@@ -138,7 +137,7 @@ pub struct Session {
     pub shard_channels: BTreeSet<Box<[u8]>>,
     /// True if the client is in MONITOR mode.
     pub is_monitor: bool,
-    /// Steady clock time when the client was last released from a pause or throttle, in ms.
+    /// Monotonic time when the client was last released from a pause or throttle, in ms.
     pub released_at_ms: i64,
     /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
     /// other reason is retried after a short delay.
@@ -151,7 +150,7 @@ pub struct Session {
     pub arrival: Arrival,
     /// Details that a replica announced before requesting a sync.
     pub introduction: Option<Box<Introduction>>,
-    /// True if ASKING precedes the next command.
+    /// True if the client has sent ASKING, which applies to its next command.
     pub asking: bool,
     /// `true` once the client has become a replica with PSYNC or SYNC.
     pub is_replica: bool,

@@ -12,7 +12,7 @@ use crate::registry::Registry;
 
 macro_rules! counters {
     ($($(#[$m:meta])* $name:ident),* $(,)?) => {
-        /// A thread's local counts, not yet added to its row in the shared table.
+        /// Counts that a thread has collected but not yet added to the shared statistics.
         #[derive(Debug, Default, Clone, PartialEq, Eq)]
         pub struct Counters { $($(#[$m])* pub $name: u64),* }
 
@@ -157,7 +157,7 @@ pub struct Stats {
     pub expire_caps: AtomicU64,
     /// Total time that memory use was over `maxmemory`, in ms. A period that is still ongoing is not included.
     exceeded_ms: AtomicU64,
-    /// Steady clock time when memory use exceeded `maxmemory`, in ms, or 0 if it is within the limit.
+    /// Monotonic time when memory use exceeded `maxmemory`, in ms, or 0 if it is within the limit.
     exceeded_since_ms: AtomicI64,
     /// Highest `used_memory` seen.
     pub peak_memory: AtomicU64,
@@ -166,7 +166,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// Creates counters for `rows` threads.
+    /// Creates the counters. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| Row::default()).collect(),
@@ -188,12 +188,12 @@ impl Stats {
         }
     }
 
-    /// Moves counts into a thread's row.
+    /// Adds `counters` to the shared statistics of thread `row`, and resets them.
     pub fn add(&self, row: usize, counters: &mut Counters) {
         self.rows[row].add(counters);
     }
 
-    /// Returns a command's counters in a thread's row. Only that thread may add to them.
+    /// Returns the counters of command `id` for thread `row`. Only that thread may update them.
     #[inline]
     pub fn command(&self, row: usize, id: usize) -> &CommandRow {
         &self.commands[row][id]

@@ -14,18 +14,18 @@ use crate::client::Clients;
 pub enum Cause {
     /// The append-only file: the disk is slower than the writers.
     AppendOnlyFile,
-    /// The old values kept for a snapshot have reached half of their memory limit. Writers continue after a brief
-    /// delay.
+    /// A running snapshot's copies of overwritten values fill half of `snapshot-buffer-limit`. Writers are delayed
+    /// briefly.
     Snapshot,
-    /// The log is being retained for a replica in a full sync.
+    /// Too much of the replication log is piling up for a replica that is still in a full sync.
     FullSync,
-    /// The old values kept for a snapshot have reached their memory limit.
+    /// A running snapshot's copies of overwritten values have reached `snapshot-buffer-limit`.
     SnapshotFull,
 }
 
 const CAUSES: usize = 4;
-/// Polling interval of a connection throttled by a snapshot, in ms. The interval is short because a snapshot catches up
-/// quickly. A connection throttled for another reason is woken explicitly when throttling ends.
+/// Polling intervals of a throttled connection, in ms. The fast one is for throttling caused by a snapshot, which ends
+/// quickly and does not wake the connection.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -63,8 +63,8 @@ impl Throttle {
         }
     }
 
-    /// Throttles writers according to the memory used by a snapshot's old values. Does not wake throttled clients,
-    /// because they poll often enough.
+    /// Throttles writers according to how full `snapshot-buffer-limit` is. Throttled clients poll, so they are not
+    /// woken.
     pub fn set_snapshot(&self, pressure: Pressure) {
         for (cause, on) in [
             (Cause::Snapshot, pressure >= Pressure::Some),

@@ -42,7 +42,7 @@ pub enum Source {
 pub struct Worker {
     /// The shared server state.
     pub engine: Arc<Engine>,
-    /// Index of this thread's row of counters.
+    /// This thread's index in the per-thread statistics.
     pub id: usize,
     /// Where the commands come from.
     pub source: Source,
@@ -59,7 +59,7 @@ pub struct Worker {
     /// The highest log offset that this batch's replies depend on. It is stored as offset + 1, so that 0 can mean "no
     /// dependency". See [`Worker::saw`].
     seen: u64,
-    /// The era of the [reply gate](crate::gate) in which the batch began. Each role change starts a new era.
+    /// The [reply gate](crate::gate)'s count of role changes when the batch began. Used to detect a role change.
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
@@ -77,7 +77,7 @@ pub struct Worker {
     pub scratch: DecodeScratch,
     /// Cached Unix time in ms. Refreshed for each batch and after a slow command.
     pub now_ms: i64,
-    /// The steady clock time corresponding to `now_ms`, for durations. See [`crate::clock`].
+    /// The monotonic time corresponding to `now_ms`, for durations. See [`crate::clock`].
     pub steady_ms: i64,
     steady: SteadyClock,
     /// Configured size limits for handlers.
@@ -116,7 +116,7 @@ pub struct Worker {
     /// True if commands must not report their changes to the listeners. The caller reports them later, with
     /// `execute::report_deferred_changes`.
     pub(crate) defers_changes: bool,
-    /// Number of the last batch.
+    /// Sequence number of the latest batch of commands.
     batches: u64,
 }
 
@@ -146,7 +146,7 @@ thread_local! {
 }
 
 impl Worker {
-    /// Creates a worker. `id` is its row in the table of per-thread counters.
+    /// Creates a worker. `id` is its index in the per-thread statistics.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = Router::of(&engine);
         let mut w = Self {
@@ -248,8 +248,8 @@ impl Worker {
         self.refresh();
     }
 
-    /// Records that the reply depends on the writes up to log offset `logged_to`. The reply waits until the [reply
-    /// gate](crate::gate) reaches that offset. The data must still be locked.
+    /// Records that the command saw the writes up to log offset `logged_to`. The [reply gate](crate::gate) delays the
+    /// reply until those writes are durable. The data must still be locked.
     #[inline]
     pub fn saw(&mut self, logged_to: u64) {
         self.seen = self.seen.max(logged_to + 1);

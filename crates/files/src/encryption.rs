@@ -111,7 +111,7 @@ pub fn is_encrypted(beginning: &[u8]) -> bool {
     beginning.starts_with(MAGIC)
 }
 
-/// Key derivation state for a file's segments.
+/// Derives a new encryption key for each segment (a fixed number of blocks) of a file.
 struct Segments {
     master: zeroize::Zeroizing<[u8; 32]>,
     salt: [u8; SALT],

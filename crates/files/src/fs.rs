@@ -24,8 +24,7 @@ pub trait WriteFile: Write + Send + Debug {
     fn sync(&mut self) -> io::Result<()>;
     /// Returns a second handle to the file, so that one thread can sync it while another keeps writing.
     fn handle(&self) -> io::Result<Box<dyn SyncFile>>;
-    /// Writes already flushed data to disk while the file is still being written. An implementation may do nothing,
-    /// because [`Self::sync`] is called when the file is complete.
+    /// Syncs the data flushed so far, to shorten the final [`Self::sync`]. An implementation may do nothing.
     fn write_behind(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -16,8 +16,8 @@ const SYNC_INTERVAL_BYTES: usize = 512 << 10;
 /// Syncing may take at most `1 / SYNC_TIME_DIVISOR` of the elapsed time. If the disk is slow, the file is synced less
 /// often to stay within this limit.
 const SYNC_TIME_DIVISOR: u32 = 3;
-/// Maximum number of bytes written between syncs. Without this cap, a slow sync would lead to a larger batch and so to
-/// an even slower sync. Meanwhile, changed data would accumulate in memory.
+/// Maximum number of bytes written between syncs. Without a cap, a slow sync would let more data pile up, making the
+/// next sync slower still.
 const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
 /// A writer that syncs its file incrementally.

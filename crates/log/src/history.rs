@@ -149,8 +149,7 @@ impl History {
         self.id = id;
     }
 
-    /// Switches to the new `id` that this replica's primary took when it was promoted. `end` is the local log offset of
-    /// the switch.
+    /// Adopts the primary's new replication ID after a failover. The old ID stays valid up to the log offset `end`.
     pub fn renamed(&mut self, id: ReplId, end: u64) {
         if id != self.id {
             self.promoted(id, end);

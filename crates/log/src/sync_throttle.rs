@@ -15,8 +15,7 @@
 //!
 //! Must not know: clocks, the written data, the clients.
 
-/// Period used to compute the permitted write rate, in milliseconds. The rate is the remaining buffer space divided by
-/// this period.
+/// Writers are limited to the rate that would fill the remaining buffer space in this many milliseconds.
 const TIME_LEFT_MS: u64 = 5_000;
 /// Maximum burst size, expressed as milliseconds of writing at the permitted rate. Unused write allowance accumulates
 /// only up to this amount.
@@ -70,7 +69,7 @@ impl FullSyncThrottle {
             return true;
         }
         if !std::mem::replace(&mut self.slow, true) {
-            // Do not charge the allowance for data that was written before throttling began.
+            // Throttling starts now, so earlier writes do not count against the rate limit.
             self.room = 0;
             return false;
         }
@@ -81,8 +80,7 @@ impl FullSyncThrottle {
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // Limit how far the allowance can go negative, so that even a huge command blocks writers only for a limited
-        // time.
+        // Cap the writers' debt (negative `room`), so that even a huge command blocks them only for a limited time.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !look.is_full()
     }

@@ -26,7 +26,7 @@ use crate::snapshots::Purpose;
 const DEFAULT_BASE_BYTES: u64 = 40 << 20;
 const USED_MEMORY_DIVISOR: u64 = 25;
 
-/// Pre-image memory accounting for the running snapshot.
+/// Tracks the memory used by old values that are kept for the running snapshot.
 #[derive(Debug, Default)]
 pub struct Images {
     current: Mutex<Option<Arc<SnapshotCut>>>,
@@ -49,7 +49,7 @@ impl PressureWatcher for SnapshotThrottle {
 }
 
 impl Images {
-    /// Starts monitoring the pre-images of `cut`.
+    /// Starts monitoring the memory used by old values that are kept for the snapshot `cut`.
     pub fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
         let brake = SnapshotThrottle {
             throttle: Arc::clone(&persistence.engine.throttle),
@@ -59,13 +59,13 @@ impl Images {
         *self.current.lock() = Some(Arc::clone(cut));
     }
 
-    /// Stops monitoring when the scan ends. Returns the peak pre-image memory in bytes.
+    /// Stops monitoring when the snapshot ends. Returns the peak size of the old values kept for it, in bytes.
     pub fn end(&self) -> u64 {
         let cut = self.current.lock().take();
         cut.map_or(0, |cut| cut.peak_bytes() as u64)
     }
 
-    /// Returns the current pre-image memory and its peak since the snapshot point, in bytes.
+    /// Returns the current and peak size of the old values kept for the running snapshot, in bytes.
     pub fn bytes(&self) -> (u64, u64) {
         let current = self.current.lock();
         current.as_ref().map_or((0, 0), |cut| {
@@ -79,7 +79,7 @@ impl Images {
     }
 }
 
-/// Returns the memory limit for pre-images, in bytes.
+/// Returns the memory limit for old values kept for a snapshot (`snapshot-buffer-limit`), in bytes.
 pub fn limit(persistence: &Persistence) -> u64 {
     match persistence.engine.config.int(Param::SnapshotBufferLimit) as u64 {
         0 => DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR,

@@ -36,7 +36,7 @@ use snapshots::Snapshots;
 pub struct Persistence {
     /// The data and the clients.
     pub engine: Arc<Engine>,
-    /// The handler for server commands in a replayed log.
+    /// Runs the server-level (non-data) commands found while replaying the AOF.
     pub commands: Weak<dyn ServerCommands>,
     /// The file system and its timeouts.
     pub disk: DiskOptions,
@@ -60,7 +60,7 @@ pub struct DiskOptions {
     pub lock_directory: bool,
     /// Interval between attempts to write the append-only file after an error.
     pub retry_interval: Duration,
-    /// Maximum time that a shutdown waits for the first base of the append-only file.
+    /// Maximum time that a shutdown waits for the initial rewrite after the AOF was turned on.
     pub first_base_timeout: Duration,
 }
 

@@ -128,7 +128,7 @@ fn temporary(path: &Path) -> PathBuf {
     path.with_file_name(format!("temp-{}.rdb", std::process::id()))
 }
 
-/// Starts a background save on its own thread and waits for its snapshot point. No lock may be held.
+/// Starts a background save on its own thread and waits until its snapshot has started. The caller must hold no locks.
 ///
 /// # Errors
 /// Returns an error if the thread cannot be started or another snapshot is in progress.
@@ -293,7 +293,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
             point.seconds
         );
     }
-    // Clear the flag before the snapshot point, so that a later request schedules another save.
+    // Clear the flag before the snapshot starts, so that a BGSAVE SCHEDULE during this save triggers another one.
     let scheduled = saving.scheduled.swap(false, Ordering::Relaxed);
     if begin_in_background(persistence, claim).is_err() && scheduled {
         saving.scheduled.store(true, Ordering::Relaxed);

@@ -51,11 +51,11 @@ pub struct Snapshots {
     keys_total: AtomicU64,
     cancelled: AtomicBool,
     told: Mutex<Option<Instant>>,
-    /// The pre-images: old values that writers keep for the snapshot.
+    /// The old values of keys that were changed before the snapshot scanned them.
     pub images: Images,
-    /// Peak pre-image memory of the last save, in bytes.
+    /// Peak size of the old values kept for the last RDB save, in bytes.
     pub last_save_images: AtomicU64,
-    /// Peak pre-image memory of the last rewrite, in bytes.
+    /// Peak size of the old values kept for the last AOF rewrite, in bytes.
     pub last_rewrite_images: AtomicU64,
 }
 
@@ -113,7 +113,6 @@ impl Snapshots {
             self.cancel();
             self.over.wait(&mut running);
         }
-        // If this request is obsolete, do not cancel the running snapshot, because a newer request may have started it.
         (!is_void()).then(|| self.begin(&mut running, purpose))
     }
 
@@ -190,13 +189,12 @@ impl Snapshots {
     }
 }
 
-/// The error returned when a snapshot cannot start, because an earlier snapshot still needs its pre-images (old
-/// values).
+/// The error returned when a snapshot cannot start because an earlier one has not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("another snapshot is under way")]
 pub struct SnapshotInProgress;
 
-/// A snapshot point, from which a scan starts.
+/// A snapshot that has just started: the data, log offset and functions as of one instant.
 #[derive(Debug)]
 pub struct SnapshotPoint<'k> {
     /// The iterator over the data as of the snapshot point.
@@ -225,10 +223,10 @@ pub struct HeaderOptions {
     pub place: Option<(u64, u32)>,
 }
 
-/// Starts a snapshot of the current data. No lock may be held.
+/// Starts a snapshot of the current data. The caller must hold no locks.
 ///
 /// # Errors
-/// Returns [`SnapshotInProgress`] if an earlier snapshot still needs its pre-images.
+/// Returns [`SnapshotInProgress`] if an earlier snapshot has not finished.
 pub fn cut<'k>(
     persistence: &'k Persistence,
     claim: &Claim,

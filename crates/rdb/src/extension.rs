@@ -26,8 +26,8 @@ pub struct ExtensionCodec {
     pub module_id: Option<u64>,
     /// The lowest RDB version that can hold the type.
     pub rdb_version: u16,
-    /// Reads the bytes after the type byte and the module type ID. The second argument is the encoding version from
-    /// that ID, or 0. The input is untrusted.
+    /// Decodes a value from the untrusted bytes that follow the type byte and module type ID. The `u16` is the module's
+    /// encoding version, or 0 for a non-module type.
     pub read: fn(&mut dyn RdbInput, u16) -> Result<Extension, RdbError>,
     /// Writes the bytes after the type byte and the module type ID.
     pub write: fn(&mut RdbWriter<&mut dyn Write>, &Extension) -> io::Result<()>,

@@ -111,7 +111,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &HashLimits) -> 
         }),
         Type::HashListpackEx | Type::HashListpackExEarly => {
             if ty == Type::HashListpackEx {
-                let _earliest = read::millis(input)?; // derived from the fields
+                let _earliest = read::millis(input)?; // not needed: recomputed from the fields
             }
             of_timed_listpack(&read_listpack(input)?, limits)
         }

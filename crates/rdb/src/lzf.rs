@@ -28,7 +28,7 @@ pub(crate) fn unfolds_to_at_most(len: u64) -> u64 {
 pub(crate) struct Compressor {
     /// Maps the hash of a three-byte sequence to its most recent position, stored as `base + position + 1`.
     places: Vec<u32>,
-    /// Positions below this value belong to earlier strings.
+    /// Offset added to the current string's positions in `places`. Smaller values are left over from earlier strings.
     base: u32,
 }
 
@@ -45,7 +45,7 @@ impl Compressor {
     pub(crate) fn compress(&mut self, input: &[u8], budget: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let Some(room) = u32::try_from(input.len()).ok().filter(|len| *len <= u32::MAX / 2) else {
-            return false; // longer than 2 GiB: not worth the wider table
+            return false; // inputs over 2 GiB are too long for the 32-bit position table
         };
         if self.places.is_empty() {
             self.places = vec![0; 1 << HASH_BITS];
@@ -63,7 +63,7 @@ impl Compressor {
                 .then(|| at - (seen - base - 1) as usize)
                 .filter(|back| (1..=MAX_OFFSET).contains(back));
             let Some(back) = back.filter(|back| input[at - back..at - back + 3] == input[at..at + 3]) else {
-                // The step grows with the distance since the last match.
+                // The longer no match is found, the more bytes are skipped.
                 at += 1 + ((at - literal) >> STEP_SHIFT);
                 // Give up early on input that compresses poorly.
                 if out.len() - start + (at - literal) > budget {

@@ -69,7 +69,7 @@ pub struct Failover {
     attempt: Mutex<u64>,
     /// Number of times the target has been asked to take over.
     times_asked: AtomicU64,
-    /// True while the log is frozen for a manual cluster failover.
+    /// True while CLUSTER FAILOVER forbids appending to the replication log.
     holds_log: AtomicBool,
 }
 
@@ -99,12 +99,12 @@ impl Failover {
         asks
     }
 
-    /// Freezes or unfreezes the log for a cluster failover.
+    /// Forbids or allows appending to the replication log, for CLUSTER FAILOVER.
     pub fn hold_log(&self, on: bool) {
         self.holds_log.store(on, Ordering::Release);
     }
 
-    /// Returns `true` while the log is frozen for a cluster failover.
+    /// Returns `true` while CLUSTER FAILOVER forbids appending to the replication log.
     pub fn holds_log(&self) -> bool {
         self.holds_log.load(Ordering::Acquire)
     }

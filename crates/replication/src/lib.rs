@@ -66,12 +66,11 @@ pub struct Replication {
 struct ReplicationState {
     role: ConfiguredRole,
     history: History,
-    /// True during shutdown. Commands that change no data are then no longer appended to the log, because the log must
-    /// not grow past the offset saved in the final data file.
+    /// True during shutdown. Commands such as PING are then no longer replicated, because the log must not grow past
+    /// the offset saved in the final RDB or AOF.
     is_shutting_down: bool,
-    /// The replication id and offset that were loaded from this server's files. A primary switches to a new id after
-    /// loading, but keeps this position until a replica has seen the new id. The position becomes invalid as soon as
-    /// the log grows.
+    /// The replication id and offset loaded from the RDB or AOF. They allow a partial resync if this server becomes a
+    /// replica right after startup. They are valid only until the log grows or a replica learns this server's new id.
     taken_up: Option<LogPosition>,
 }
 
@@ -87,7 +86,7 @@ impl ReplicationState {
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
-    /// Returns the offset that the replica `node` has acknowledged, or `None` if replies do not wait for that replica.
+    /// Returns the offset that `node` has acknowledged, or `None` if it is neither in the in-sync set nor joining it.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
@@ -229,7 +228,7 @@ impl Replication {
             if state.role == ConfiguredRole::Primary {
                 return false;
             }
-            // The old primary's other replicas will connect soon.
+            // Restart the `repl-backlog-ttl` timer, so that the old primary's other replicas have time to connect.
             self.primary.note_alone(self);
             let end = self.engine.log.select_again();
             state.history.promoted(new_id(), end);
@@ -301,7 +300,7 @@ impl Replication {
         true
     }
 
-    /// Continues the replication history from the position `place`. The caller must already have loaded the data and
+    /// Restores the replication id and selected database from `place`. The caller must already have loaded the data and
     /// set the log's offset.
     fn resume(&self, place: LogPosition) {
         let LogPosition { id, offset, db } = place;
@@ -361,9 +360,8 @@ impl RoleOwner for Replication {
         self.follower.is_up()
     }
 
-    /// Appends commands that do not modify data to the log, even during FAILOVER. Used for the failover's own GETACKs,
-    /// and for messages from client commands that started before the failover. After such a message, the failover sees
-    /// that the log has grown and sends another GETACK.
+    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log, even during FAILOVER. This is safe
+    /// because FAILOVER notices that the log has grown and waits for the replica to catch up again.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow =

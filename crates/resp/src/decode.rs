@@ -84,7 +84,7 @@ pub struct DecodeScratch {
     slots: Vec<Slot>,
     /// Commands of a batch.
     batch: Vec<Whole>,
-    /// A spare state machine, left over from the last command that needed reassembly. It is kept for reuse.
+    /// A reusable decoder state for commands that arrive in several reads.
     spare: Option<Box<Partial>>,
 }
 

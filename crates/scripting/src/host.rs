@@ -42,8 +42,8 @@ pub enum Tick {
 pub trait Host {
     /// Runs a command and returns its reply, encoded in protocol `proto`. The reply is valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
-    /// Returns an updated memory limit for the Lua state, in bytes. `None` selects the limit that the script started
-    /// with. This method is called after each command.
+    /// Returns a new memory limit for the Lua state in bytes, or `None` for the initial limit. Called after each
+    /// command.
     fn memory_limit(&self) -> Option<usize> {
         None
     }

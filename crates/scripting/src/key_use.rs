@@ -129,9 +129,9 @@ fn quoted(rest: &[u8]) -> Option<(Option<LuaToken<'_>>, usize)> {
 /// if the script fails the check.
 struct AnalyzedScript<'s> {
     tokens: &'s [LuaToken<'s>],
-    /// Variables that are assigned a key at least once.
+    /// Lua variables that are assigned an element of `KEYS` at least once.
     keys: HashSet<&'s [u8]>,
-    /// Variables that are assigned a non-key value at least once.
+    /// Lua variables that are assigned anything other than an element of `KEYS` at least once.
     others: HashSet<&'s [u8]>,
 }
 
@@ -252,8 +252,8 @@ impl<'s> AnalyzedScript<'s> {
         equals
     }
 
-    /// Records whether the variables of a `for` loop hold keys. The only recognized case is the variable `key` in a
-    /// loop of the form `for _, key in ipairs(KEYS) do`.
+    /// Records which variables of a `for` loop hold keys. Only `key` in `for _, key in ipairs(KEYS) do` counts as a
+    /// key.
     fn read_for(&mut self, at: usize) {
         let words = ["in", "ipairs", "(", "KEYS", ")", "do"];
         let over_keys = self.is(at + 1, ",") && words.iter().zip(at + 3..).all(|(word, i)| self.is(i, word));
@@ -286,7 +286,7 @@ impl<'s> AnalyzedScript<'s> {
                 match is_field {
                     true => at -= 2,
                     false if self.is(at, "]") || self.is(at, ")") => at = self.opening(at)?.checked_sub(1)?,
-                    // This is a table field, not an assignment target.
+                    // The `=` belongs to a table constructor, as in `{[1] = x}`, so no variable is assigned.
                     false => return Some(()),
                 }
             }
@@ -359,7 +359,7 @@ impl<'s> AnalyzedScript<'s> {
         };
         let last = args.last()?.clone();
         let is_list = last.len() == 4 && self.name(last.start) == Some(b"unpack") && self.is_list(last.start);
-        // The last expression may expand to several arguments.
+        // If the last argument is `...` or a function call, Lua may expand it to several arguments.
         let is_open = !(last.len() == 1 && !self.is(last.start, "...") || self.is(last.end - 1, "]"));
         for KeyArgs { first, last, step } in keys_of(name)? {
             let mut at = first;

@@ -43,8 +43,7 @@ pub(crate) fn lua() -> Lua {
 pub(crate) fn lua_with(lua: Lua) -> Lua {
     let globals = lua.globals();
     crate::libraries::install(&lua, &globals).unwrap();
-    // Real scripts run with a different set of globals than the libraries saw during installation. Simulate this by
-    // removing the global `next`.
+    // Remove the global `next`, to check that the libraries do not depend on globals that the sandbox may hide.
     globals.set("next", Value::Nil).unwrap();
     let as_text = lua
         .create_function(|lua, value: Value| match value {

@@ -512,7 +512,7 @@ impl<'a> Matcher<'a> {
         let mut rest = replacement;
         while let Some(at) = memchr::memchr(b'%', rest) {
             out.extend_from_slice(&rest[..at]);
-            // Treat the string as NUL-terminated, as in C.
+            // A `%` at the very end yields a NUL byte, as in Lua's C implementation.
             match rest.get(at + 1).copied().unwrap_or(0) {
                 b'0' => out.extend_from_slice(&self.text[found.begin..found.end]),
                 digit @ b'1'..=b'9' => match self.capture(usize::from(digit - b'1'), found)? {

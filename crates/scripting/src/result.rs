@@ -15,13 +15,12 @@ const MAX_DEPTH: usize = 4000;
 /// The limit is needed because a small table can produce unbounded output, by referencing itself or by referencing
 /// another table many times. SCRIPT KILL would not help, because the script has already finished.
 const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
-/// Cost of converting a table, in steps. A table costs more than a number, because it must be checked for several
-/// special fields.
+/// Work charged against `MAX_STEPS` for each table. Tables cost extra because of lookups of fields such as `err`.
 const TABLE_STEPS: usize = 8;
-/// Cost of buffering one member of a map or set, in steps. All members are buffered before they are written.
+/// Work charged against `MAX_STEPS` for each member of a map or set, which is buffered before it is written.
 const KEPT_STEPS: usize = 8;
-/// Number of bytes that can be moved for the cost of one step. An array's length is inserted into the reply after its
-/// elements have been written, which can require moving the elements.
+/// Moving this many bytes counts as one step toward `MAX_STEPS`. Bytes move when an array's length is inserted in front
+/// of its elements.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.
@@ -38,7 +37,7 @@ enum ResultFrame {
     Rest(Vec<Value>),
 }
 
-/// The output size and the amount of work that the conversion of a result may still use.
+/// The remaining limits on reply size and work while a script's result is converted.
 struct ResultBudget {
     /// Maximum length of the reply buffer, in bytes. If the buffer grows beyond this length, the result is too large.
     end: usize,

@@ -7,10 +7,9 @@ use mlua::{Lua, Result};
 
 use crate::api::ApiState;
 
-/// Number of steps between checks for whether the script must be aborted. In pattern matching, this many steps take
-/// about a millisecond.
+/// Units of work (steps) between checks for whether the script must be aborted: about 1 ms of pattern matching.
 const STEPS_PER_CHECK: usize = 1 << 17;
-/// Cost of reading or writing one Lua value, in steps.
+/// Reading or writing one Lua value counts as this many steps toward `STEPS_PER_CHECK`.
 pub(crate) const STEPS_PER_VALUE: usize = 16;
 
 /// A counter for the work done during one library function call, in steps.

@@ -222,8 +222,6 @@ fn size(args: &LuaArgs<'_>) -> Result<f64> {
         if !option.is_ascii_alphanumeric() {
             format.control(option)?;
         }
-        // Each option adds less than 2^31 to the total, and the format string has at most one option per byte. The
-        // total is therefore bounded.
         total = total.saturating_add(padding).saturating_add(size);
     }
     Ok(total as f64)

@@ -18,8 +18,8 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// Number of Lua instructions to run before checking the clock again. This many instructions normally take a few
-/// microseconds. However, a single instruction can take milliseconds if it concatenates long strings.
+/// Number of Lua instructions between clock checks. They normally take a few microseconds in total, but a single
+/// concatenation of long strings can take milliseconds.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
 /// is collected immediately.
@@ -50,7 +50,7 @@ pub struct Vm {
     load: Function,
     compile: Function,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
-    /// The version that the server's set of libraries had when this state loaded its functions.
+    /// Version of the server's function libraries that this Lua state has loaded.
     pub functions_version: u64,
 }
 
@@ -341,8 +341,8 @@ impl Vm {
                 }
                 made.counted = matches!(t.raw_get(4), Ok(Value::Boolean(true)));
             }
-            // A plain string cannot have come from the sandbox's error handler. Either memory ran out or the error
-            // handler itself failed.
+            // The sandbox's error handler never returns a plain string, so either memory ran out or the handler itself
+            // failed.
             Value::String(s) => made.text = [b"ERR ", &*s.as_bytes()].concat(),
             other => made.text = text(other),
         }

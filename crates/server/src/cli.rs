@@ -12,7 +12,7 @@ use crate::startup::{self, ExitReason};
 
 /// Runs the program. `args` starts with the name of the program.
 pub fn run(args: &[OsString]) -> ExitCode {
-    // The tools read data files too.
+    // Register the RDB codecs first, because the tools need them too.
     holdfast_rdb::extension::install(crate::extensions::CODECS);
     if let Some(code) = holdfast_tools::run(args) {
         return code;

@@ -157,7 +157,7 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         return;
     }
     if w.engine.throttle.stops() {
-        return; // deletions retain as much memory as writes
+        return; // writes are throttled, and deleting keys would grow the same buffers
     }
     let began = Instant::now();
     let cycle = w.engine.observe.begin_event(&w.engine.config);

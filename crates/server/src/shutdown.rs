@@ -202,8 +202,8 @@ fn timeout(server: &Server) -> Duration {
     Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
 }
 
-/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` if SHUTDOWN ABORT
-/// ended the wait. That command has then already done the cleanup.
+/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` after SHUTDOWN ABORT,
+/// in which case the caller has nothing to clean up.
 fn wait_for_replicas(server: &Server) -> bool {
     if !primary::has_replicas_behind(&server.replication) {
         return true;
@@ -224,7 +224,7 @@ fn wait_for_replicas(server: &Server) -> bool {
     server.replication.primary.ask_for_acks(&server.replication, end);
     let mut state = shutdown.state.lock();
     loop {
-        // Compare the counter too: this shutdown may have been aborted and a new one started in the meantime.
+        // Stop if this shutdown was aborted. Comparing `waits` detects this even if a new shutdown has started since.
         if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
             return false;
         }
@@ -249,7 +249,8 @@ fn wait_for_replicas(server: &Server) -> bool {
 /// # Errors
 /// Returns an error if the save fails. The server then keeps running.
 pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
-    // Wait for the AOF base file. Until it exists, a restart would find only the previous file, or nothing.
+    // If the AOF has just been enabled, wait for its first base file. Without it, a restart would load old data or
+    // none.
     let until = Instant::now() + server.persistence.disk.first_base_timeout;
     while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));

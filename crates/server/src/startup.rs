@@ -107,8 +107,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
         bail!("Configured to not listen anywhere");
     }
     note_port(&server);
-    // Start the cluster only after every other step that can reject the configuration. Starting it may convert Redis's
-    // files to Holdfast's format, which should not happen if startup then fails.
+    // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
+    // leave those files untouched.
     if server.engine.config.flag(Param::ClusterEnabled) {
         let cluster = holdfast_cluster::start(&server.replication, Arc::<Server>::downgrade(&server));
         let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
@@ -313,7 +313,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
 /// Saves before shutdown, if required. Returns `false` if that fails and the server keeps running.
 async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
     let flags = match why {
-        ShutdownCause::Asked => return true, // SHUTDOWN has saved
+        ShutdownCause::Asked => return true, // the SHUTDOWN command has already done the save
         ShutdownCause::Signal(param) => server.engine.config.int(param),
     };
     let options = ShutdownOptions {

@@ -29,8 +29,8 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
 const LONG_BATCH: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for a stuck worker if exiting would lose no acknowledged write. The value is below ten
-/// seconds, because a container is killed ten seconds after it is asked to stop.
+/// How long a shutdown waits for a stuck worker if all acknowledged writes are safe. This is below the ten seconds
+/// after which a stopping container is killed.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a shutdown waits for a stuck worker if exiting would lose unsaved data.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);

@@ -70,7 +70,7 @@ impl AccessPolicy {
         now_ms + self.ahead_ms
     }
 
-    /// Returns the clock value for a new entry. `now_ms` is wall-clock time.
+    /// Returns the LRU/LFU clock value for a new key. `now_ms` is wall-clock time.
     pub fn fresh(&self, now_ms: i64) -> u32 {
         let now_ms = self.time_ms(now_ms);
         if self.lfu {
@@ -80,7 +80,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns the clock value after one more access. `now_ms` is wall-clock time.
+    /// Returns a key's new LRU/LFU clock value after an access. `now_ms` is wall-clock time.
     #[inline]
     pub fn touched(&self, clock: u32, now_ms: i64, rng: &mut impl Rng) -> u32 {
         let now_ms = self.time_ms(now_ms);

@@ -59,7 +59,7 @@ pub enum OnExpired {
     Ignore,
 }
 
-/// Locked data as one command sees it.
+/// One command's access to the keys in the shards that it has locked.
 #[derive(Debug)]
 pub struct Data<'a, 'k> {
     locked: &'a mut Locked<'k>,
@@ -391,11 +391,11 @@ impl<'a, 'k> Data<'a, 'k> {
         let _gone = self.find(key);
     }
 
-    /// Removes the expired keys from the table bucket for the given key hash. If the shard contains hashes (the data
-    /// type) with expired fields, also removes those fields from one of them.
+    /// Removes the expired keys from the table bucket that `hash` maps to. Also removes expired fields from at most one
+    /// Redis hash in the same shard.
     pub fn expire_beside(&mut self, hash: KeyHash) {
-        /// Maximum number of keys removed per call. It is larger than a bucket's capacity because overflow entries move
-        /// into the bucket as keys are removed.
+        /// Maximum number of keys removed per call. A bucket holds fewer keys than this, but its overflow entries move
+        /// in as keys are removed.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
@@ -427,8 +427,8 @@ impl Db {
     }
 }
 
-/// Saves an entry's pre-image (its old value) if a running snapshot has not visited the entry yet. Called before the
-/// entry is changed or removed.
+/// Saves an entry's current value for a running snapshot that has not visited the entry yet. Called before the entry is
+/// changed or removed.
 #[inline]
 fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
     if let Some(cut) = &shard.snapshot {

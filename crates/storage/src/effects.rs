@@ -158,7 +158,7 @@ pub struct Effects {
     pub misses: u64,
     /// The modified keys, for client tracking, as (database, key).
     pub touched: Vec<(u32, Box<[u8]>)>,
-    /// True if whole databases were flushed or swapped. Client tracking then invalidates all keys for all clients.
+    /// True if whole databases were flushed or swapped, which invalidates all client-side caches.
     pub flushed: bool,
     /// True if all databases were emptied.
     pub emptied: bool,
@@ -167,7 +167,7 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Clears everything except the settings.
+    /// Clears the recorded effects, but keeps `event_mask` and `want_touched`.
     pub fn clear(&mut self) {
         self.dirty = 0;
         self.removals.clear();

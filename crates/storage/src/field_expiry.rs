@@ -46,9 +46,8 @@ impl FieldIndex {
         due.take(most).map(|(_, key)| &**key)
     }
 
-    /// Changes a key's earliest field expiry in the index from `before` to `after`. Either value is `None` if the key
-    /// is missing, is not a hash, or has no expiring fields at that point. Returns the change in the number of indexed
-    /// hashes.
+    /// Updates the index when a key's earliest field expiry changes from `before` to `after`. `None` means that the key
+    /// has no expiring fields. Returns the change in the number of indexed hashes (-1, 0 or 1).
     pub fn note(&mut self, key: &[u8], before: Option<i64>, after: Option<i64>) -> isize {
         if before == after {
             return 0;

@@ -62,14 +62,13 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// A thread must hold this mutex to lock additional shards while it already holds shard locks. Only one thread at a
-    /// time can therefore do so. See [`Extender`].
+    /// Ensures that only one thread at a time may lock more shards while it already holds some. See [`Extender`].
     extender: Mutex<()>,
-    /// True while a thread is locking additional shards. During that time, any other thread that is waiting for a shard
-    /// must release the shards it already holds.
+    /// True while a thread runs `Locked::extend_to_all`. To avoid a deadlock, other threads that are waiting for a
+    /// shard must then release the shards that they hold.
     extending: AtomicBool,
-    /// Held while `extending` is set. Other threads block on this mutex until the extending thread has locked its
-    /// additional shards.
+    /// Held during `Locked::extend_to_all`. Threads that had to release their shards wait on this mutex before they
+    /// retry.
     extension: Mutex<()>,
 }
 
@@ -210,8 +209,8 @@ impl Keyspace {
         }
     }
 
-    /// Prefetches several elements of one collection, for consecutive commands that are about to look them up. All
-    /// their table slots are prefetched first, and then the elements themselves. Does nothing if the shard is locked.
+    /// Prefetches the elements of one collection that the next commands will look up. Does nothing if the shard is
+    /// locked.
     pub fn prefetch_elements<'e>(
         &self,
         db: u32,

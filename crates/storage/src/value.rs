@@ -29,7 +29,7 @@ pub enum HeapStr {
     Shared(Bytes),
     /// A buffer that is modified in place.
     Owned(Vec<u8>),
-    /// A string that a snapshot is partway through.
+    /// A string that a running snapshot has partly scanned.
     Walked(Box<WalkedStr>),
 }
 

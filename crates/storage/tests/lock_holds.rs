@@ -30,8 +30,8 @@ struct Sum {
     elements: u64,
     bytes: u64,
     written: usize,
-    /// Time at which the sink received the end of the last value. Time after this point is not counted as time under
-    /// the lock, because the remaining work (freeing memory) happens after unlocking.
+    /// Time at which the last value was completely written. The measurement stops here, because the rest of the step
+    /// (freeing memory) runs without the lock.
     ended: Option<Duration>,
 }
 

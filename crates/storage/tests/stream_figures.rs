@@ -11,9 +11,8 @@ const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
 /// Maximum bytes per entry, including node, tree and allocator overhead.
 ///
-/// Nearly one byte per entry is memory that has been freed but is still resident. All streams in this test grow at the
-/// same time, so when their nodes outgrow the smaller size classes, nothing reuses the freed blocks. The allocator
-/// releases those blocks only after its decay time.
+/// The limit includes nearly one byte per entry of freed but still resident memory. All streams in this test grow
+/// together, so the small blocks that they free are never reused.
 const MAX_ENTRY_BYTES: f64 = 15.0;
 
 fn resident_bytes() -> usize {

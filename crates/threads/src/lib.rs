@@ -71,7 +71,7 @@ pub fn runtime() -> tokio::runtime::Builder {
 pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder
-        .on_thread_start(memory::publish) // the threads of its pool
+        .on_thread_start(memory::publish) // runs on each thread of the blocking pool
         .on_thread_park(move || {
             before_sleep();
             memory::publish();

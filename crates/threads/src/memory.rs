@@ -18,7 +18,7 @@ const ROWS: usize = 256;
 
 static TABLE: [MemoryRow; ROWS] = [const { MemoryRow::new() }; ROWS];
 static FREE_ROWS: Mutex<[bool; ROWS]> = Mutex::new([true; ROWS]);
-/// High-water mark: rows at or above this index have never been used.
+/// Number of entries in the per-thread counter table that have ever been used.
 static USED_ROWS: AtomicUsize = AtomicUsize::new(0);
 static REST: AtomicI64 = AtomicI64::new(0);
 
@@ -42,10 +42,10 @@ impl MemoryRow {
 /// One thread's memory accounting state.
 struct ThreadAccount {
     counters: Option<(ThreadLocal<u64>, ThreadLocal<u64>)>,
-    /// The thread's row in the counter table. `None` if all rows were taken, in which case the thread adds its bytes to
-    /// [`REST`].
+    /// The index of this thread's counters in `TABLE`. If the table is full, this is `None` and the thread adds its
+    /// bytes to the shared counter [`REST`].
     row: Option<usize>,
-    /// Number of bytes that this thread has added to [`REST`]. Used only if the thread has no row in the counter table.
+    /// Number of bytes that this thread has added to the shared counter [`REST`]. Used only if `row` is `None`.
     added: Cell<i64>,
     unsent: Cell<i64>,
 }
@@ -98,8 +98,8 @@ impl Drop for ThreadAccount {
         let Some(row) = self.row else {
             return self.publish();
         };
-        // Clear the row before adding its bytes to `REST`. `used` reads `REST` first and the rows second, so it never
-        // counts these bytes twice. Double counting could cause needless evictions.
+        // Zero this thread's counters before adding its bytes to the shared counter `REST`. In the opposite order,
+        // `used` could count the bytes twice and cause needless evictions.
         TABLE[row].allocated.store(0, Ordering::Relaxed);
         TABLE[row].unsent.store(0, Ordering::Relaxed);
         REST.fetch_add(self.bytes(), Ordering::Release);

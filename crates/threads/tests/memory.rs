@@ -27,8 +27,7 @@ fn assert_exact(when: &str, threads: usize) {
 #[test]
 fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     assert_exact("at first", 2);
-    // Run enough concurrent threads that some get no row in the counter table. Each thread allocates memory that
-    // another thread frees.
+    // Start more threads than the counter table has entries. Each thread allocates memory that another thread frees.
     let (give, take) = channel();
     let threads: Vec<_> = (0..300)
         .map(|_| {

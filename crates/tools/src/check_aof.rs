@@ -90,8 +90,7 @@ macro_rules! say {
 /// A problem that marks the end of the valid part of a file.
 struct AofFault {
     what: String,
-    /// True if the file can safely be repaired by truncating it. This requires that the data before the problem is
-    /// known to be valid.
+    /// True if truncating the file repairs it, because all data before the problem is known to be valid.
     mendable: bool,
 }
 
@@ -260,7 +259,7 @@ impl Check<'_> {
                         && *time > to
                         && read.late_from.is_none()
                     {
-                        // Never split a transaction.
+                        // Truncate after the last complete command or transaction, never inside a MULTI block.
                         read.late_from = Some(whole);
                     }
                     progress.at(reader.position(), self.counts.commands, "commands");

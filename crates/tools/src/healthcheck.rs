@@ -22,7 +22,7 @@ pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
             format!("no answer from {}:{} in time", options.host, options.port)
         }
-        _ => format!("{}:{}: {error}", options.host, options.port), // needs no further context
+        _ => format!("{}:{}: {error}", options.host, options.port), // the OS message is clear enough
     })?;
     writeln!(out, "{line}").map_err(|e| e.to_string())?;
     Ok(serves(&line))

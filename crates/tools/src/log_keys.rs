@@ -14,8 +14,7 @@ use std::io::{self, Write};
 const MAX_LISTED_KEYS: usize = 10;
 /// Maximum number of bytes shown per key.
 const MAX_KEY_SHOWN_BYTES: usize = 64;
-/// Number of keys to keep when the table is pruned. When the table reaches twice this size, its smallest keys are
-/// dropped. Keys that account for a significant share of the AOF are kept.
+/// Number of keys kept in the statistics. When twice as many have accumulated, the smallest are dropped.
 const RETAINED_KEYS: usize = if cfg!(test) { 100 } else { 50_000 };
 /// Commands without a key.
 const KEYLESS: [&[u8]; 11] = [
@@ -40,7 +39,7 @@ pub struct LogKeys {
     keys: HashMap<(u32, u64), Share>,
 }
 
-/// One key's share of the log.
+/// The space that one key's commands take in the AOF.
 #[derive(Debug)]
 struct Share {
     bytes: u64,

@@ -168,7 +168,7 @@ fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -
     )
 }
 
-/// Describes a node's role in its node group.
+/// Describes whether a node is a primary or a replica.
 fn role(kept: &StoredStateSummary, node: &Node) -> String {
     let state = &kept.state;
     match state.node_groups.get(&node.node_group) {

@@ -82,11 +82,11 @@ pub struct Line {
     pub subject: Spread,
     /// Throughput of `redis-server`, in thousands of SETs per second.
     pub oracle: Spread,
-    /// Per-round ratio of `subject` to `oracle`.
+    /// Holdfast's throughput divided by that of Redis, computed for each round.
     pub ratio: Spread,
 }
 
-/// Measures every row.
+/// Measures every workload.
 ///
 /// # Errors
 /// Fails if a server or the load generator fails.

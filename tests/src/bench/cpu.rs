@@ -10,7 +10,7 @@ use crate::server::Server;
 /// Number of load generator connections.
 const CLIENTS: u64 = 50;
 
-/// One server's figures for a row.
+/// One server's results for one workload.
 #[derive(Debug, Clone)]
 pub struct Figures {
     /// Server CPU time per command, in microseconds.
@@ -21,12 +21,12 @@ pub struct Figures {
     pub p99_ms: Spread,
 }
 
-/// A measured row.
+/// Both servers' results for one workload.
 #[derive(Debug, Clone)]
 pub struct Measured {
-    /// The row.
+    /// The workload.
     pub row: Row,
-    /// Results for the server under test, or the server's error if it rejects this row's command.
+    /// Results for the server under test, or its error reply if it rejects the workload's command.
     pub subject: Result<Figures, String>,
     /// Results for `redis-server`.
     pub oracle: Figures,
@@ -34,7 +34,7 @@ pub struct Measured {
     pub ratio: Option<Spread>,
 }
 
-/// Measures one row.
+/// Measures one workload on both servers.
 ///
 /// # Errors
 /// Fails if a server or the load generator fails.
@@ -84,7 +84,7 @@ fn figures(rounds: &[(f64, Load)]) -> Figures {
     }
 }
 
-/// Returns the server's error reply to the row's command, if any.
+/// Returns the server's error reply to the workload's command, if any.
 fn refusal(row: &Row, server: &Server) -> Result<Option<String>> {
     let mut client = server.connect()?;
     prepare(&mut client, super::rows::Ground::Empty, 0)?;

@@ -6,7 +6,7 @@ use super::rows::fill;
 use super::{Effort, start};
 use crate::server::Role;
 
-/// Number of items stored per shape.
+/// Number of items stored for each kind of data.
 const ITEMS: u64 = 1_000_000;
 
 type Command = fn(u64) -> Vec<Vec<u8>>;
@@ -14,7 +14,7 @@ type Command = fn(u64) -> Vec<Vec<u8>>;
 /// A kind of data to store.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// Name of the shape.
+    /// The name shown in the report.
     pub name: &'static str,
     /// The command that stores the n-th item, or group of items.
     command: Command,
@@ -24,10 +24,10 @@ pub struct Shape {
     pub target: f64,
 }
 
-/// The measured memory use of a shape.
+/// The measured memory use for one kind of data.
 #[derive(Debug, Clone)]
 pub struct Measured {
-    /// The shape.
+    /// The kind of data that was stored.
     pub shape: Shape,
     /// Bytes per item in the server under test, or the server's error if it cannot store this data.
     pub subject: Result<f64, String>,
@@ -49,7 +49,7 @@ fn hundred_integers(n: u64) -> Vec<Vec<u8>> {
     command
 }
 
-/// Every shape.
+/// All kinds of data that are measured.
 pub const SHAPES: &[Shape] = &[
     Shape {
         name: "`key:%012d` -> 8 bytes",
@@ -149,7 +149,7 @@ pub const SHAPES: &[Shape] = &[
     },
 ];
 
-/// Measures one shape on a fresh instance of each server.
+/// Measures the memory use of one kind of data on a fresh instance of each server.
 ///
 /// # Errors
 /// Fails if a server fails.

@@ -51,9 +51,9 @@ pub struct Figures {
     pub load_s: Spread,
     /// Duration of BGSAVE under write load, in seconds.
     pub background_s: Spread,
-    /// Maximum probe latency without a save, in ms.
+    /// Maximum latency of a single SET while no save is running, in ms.
     pub pause_ms: Spread,
-    /// Maximum probe latency during BGSAVE, in ms.
+    /// Maximum latency of a single SET during BGSAVE, in ms.
     pub save_pause_ms: Spread,
     /// Thousands of SETs per second during BGSAVE.
     pub writes: Spread,

@@ -24,7 +24,7 @@ pub struct Report {
     pub replication: Option<replication::Measured>,
     /// Slot migration.
     pub migration: Vec<migration::Line>,
-    /// Rounds per row.
+    /// Number of times that each workload was measured.
     pub rounds: usize,
 }
 

@@ -24,7 +24,7 @@ pub enum Ground {
     BigStrings,
 }
 
-/// One row of the table.
+/// One benchmark workload.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
     /// The display name, also matched by `--rows`.
@@ -61,7 +61,7 @@ const fn row(
     }
 }
 
-/// Every row.
+/// All workloads.
 pub const ROWS: &[Row] = &[
     row(
         "GET, no pipeline",

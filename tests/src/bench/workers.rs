@@ -25,7 +25,7 @@ pub struct Row {
 /// Throughput with one and with two workers.
 #[derive(Debug, Clone)]
 pub struct Measured {
-    /// The row.
+    /// The workload.
     pub row: Row,
     /// Thousands of commands per second with one worker.
     pub one: Spread,
@@ -35,7 +35,7 @@ pub struct Measured {
 
 const VALUE: &str = super::rows::VALUE;
 
-/// Every row.
+/// All workloads.
 pub const ROWS: &[Row] = &[
     Row {
         name: "GET, pipeline 16",
@@ -79,7 +79,7 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
-/// Measures one row.
+/// Measures one workload with one worker and with two.
 ///
 /// # Errors
 /// Fails if a server or the load generator fails.

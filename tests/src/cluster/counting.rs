@@ -23,7 +23,7 @@ const BACK_OFF: Duration = Duration::from_millis(2);
 /// The point at which a value counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
-    /// Once INCR has answered.
+    /// A value counts as acknowledged once INCR has returned it.
     ByIncr,
     /// A value counts as acknowledged once WAIT 1 has confirmed it. The connection is configured so that INCR does not
     /// wait for replicas.

@@ -7,16 +7,16 @@ use anyhow::{Context, Result};
 use super::load::{PROBES, check, wait_until_writable, write_to_every_slot, writers};
 use super::{Cluster, Setup};
 
-/// One round.
+/// The result of one kill and the recovery after it.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// True if the control plane leader was among the killed nodes.
+    /// True if the Raft leader was among the killed nodes.
     pub leader: bool,
     /// Time from the kill until every slot accepted a write.
     pub outage: Duration,
 }
 
-/// The results of a campaign.
+/// The results of a series of primary kills.
 #[derive(Debug)]
 pub struct Report {
     /// One entry per kill.
@@ -27,7 +27,7 @@ pub struct Report {
     pub lost: Vec<String>,
 }
 
-/// Runs `rounds` rounds on a new cluster.
+/// Starts a cluster and kills a primary `rounds` times.
 ///
 /// # Errors
 /// Fails if the cluster does not form, does not resume service, or does not fully recover after a round.
@@ -63,8 +63,8 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
     })
 }
 
-/// Picks the nodes to kill, rotating through the primaries. Every third round picks the control plane leader instead.
-/// If that leader is a replica, a primary from another node group is killed too.
+/// Picks the nodes to kill, rotating through the primaries. Every third round picks the Raft leader instead. If the
+/// leader is a replica, a primary other than its own is killed too.
 fn victims(cluster: &Cluster, round: usize) -> Result<Vec<usize>> {
     let primaries = cluster.primaries();
     let next = *primaries

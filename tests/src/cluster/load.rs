@@ -29,7 +29,7 @@ const READ_BATCH_KEYS: usize = 500;
 pub struct Write {
     /// The write's sequence number, which is also its value.
     pub number: u64,
-    /// When it was sent.
+    /// The time at which the write was sent.
     pub sent: Instant,
     /// True if WAIT confirmed that a replica had the write.
     pub replicated: bool,
@@ -147,7 +147,7 @@ impl Drop for Writer {
 /// The acknowledged writes of one writer.
 #[derive(Debug)]
 pub struct Acked {
-    /// The hash tag of its keys.
+    /// The hash tag of the writer's keys.
     pub tag: String,
     /// The writes, ordered by sequence number.
     pub writes: Vec<Write>,
@@ -234,7 +234,8 @@ fn client_within(cluster: &Cluster, wait: Duration) -> Routed {
     Routed::new(connect, cluster.addresses(), wait)
 }
 
-/// Starts a writer on the second client host. The writer does not use WAIT, and fetches the slot map only from `node`.
+/// Starts a writer that stays on the same side of a partition as the isolated `node`. The writer does not use WAIT, and
+/// fetches the slot map only from `node`.
 pub fn stubborn_writer(cluster: &Cluster, slot: u16, node: usize) -> Writer {
     let connect = cluster.connect_from(cluster.clients() + 1, TIMEOUT);
     let client = Routed::new(connect, vec![cluster.addresses()[node]], TIMEOUT);

@@ -48,7 +48,7 @@ pub use setup::Setup;
 /// Number of hash slots in a cluster.
 pub const SLOTS: u16 = 16384;
 
-/// Maximum number of voters in the control plane.
+/// Maximum number of Raft voters.
 const MAX_VOTERS: usize = 5;
 
 /// Timeout for querying a node, which may be frozen or partitioned.
@@ -251,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the index of the first client host, which stays on the majority side of a partition. The second client
-    /// host has the next index and stays on the isolated node's side.
+    /// Returns the index of the host for clients on the majority side of a partition. The next index is the host for
+    /// clients on the isolated node's side.
     pub fn clients(&self) -> usize {
         self.count()
     }
@@ -319,7 +319,7 @@ impl Cluster {
         Ok(self.nodes.iter().position(|node| node.id == primary))
     }
 
-    /// Returns the control plane leader, or `None` if the cluster has none.
+    /// Returns the Raft leader, or `None` if the cluster has none.
     pub fn leader(&self) -> Option<usize> {
         let mut leaders = (0..self.count()).filter_map(|node| {
             let running = self.nodes[node].server.is_some() && !self.nodes[node].stopped;
@@ -400,8 +400,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Switches the cluster to the server implementation `role` for later restarts. First waits for all nodes to exit,
-    /// so the caller must already have asked them to shut down.
+    /// Waits for all nodes to exit, then makes later restarts use the server given by `role`. The caller must already
+    /// have told the nodes to shut down.
     ///
     /// # Errors
     /// Fails if a node does not exit.

@@ -17,7 +17,7 @@ use crate::wait::wait_until;
 /// Number of keys written per round.
 const KEYS: usize = 60;
 
-/// The results of a campaign.
+/// The results of a series of restarts with swapped addresses.
 #[derive(Debug, Default)]
 pub struct Report {
     /// For each round, the time from starting the last node until every slot accepted a write.
@@ -63,7 +63,7 @@ pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) 
     Ok(report)
 }
 
-/// The plan for one round.
+/// The plan for one restart of the whole cluster.
 #[derive(Debug)]
 struct Round {
     /// The nodes in restart order, each with its new address.

@@ -94,7 +94,7 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
             Ok(!leads && line.is_some_and(|line| line.contains("slave")))
         })
         .with_context(|| cluster.logs())?;
-        // Skip the first node, which would still report itself as the owner.
+        // Do not ask node 0 for the slot map. Its disk is full, so it still believes that it owns its old slots.
         let connect = cluster.connect_from(cluster.clients(), NODE_QUERY_TIMEOUT);
         let mut client = Routed::new(connect, cluster.addresses().split_off(1), NODE_QUERY_TIMEOUT);
         let key = format!("{{{}}}probe", tags()[100]);

@@ -31,7 +31,7 @@ pub struct Outcome {
     /// Number of writes that the old primary acknowledged although they were sent after the failover. Must be 0,
     /// because such writes are lost.
     pub late: usize,
-    /// Time from the start of the fault until the client sent the last write that the old primary acknowledged.
+    /// How long the old primary kept acknowledging writes after the fault began, measured by their send times.
     pub last_ack: Option<Duration>,
 }
 
@@ -79,7 +79,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     network.cut(mine, old);
     let outage = wait_until_writable(&cluster, &PROBES, begin)?;
     let served = Instant::now();
-    // The new primary's only replica is the isolated node, so WAIT succeeds only in the other node groups.
+    // Skip `writers[1]`. Its WAIT cannot succeed, because the new primary's only replica is the isolated node.
     for writer in [&writers[0], &writers[2]] {
         writer.wait_for(20)?;
     }

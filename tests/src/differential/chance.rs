@@ -9,20 +9,19 @@ use super::oracle::Oracle;
 use super::pool::{Args, cmd};
 use super::replies::compare;
 
-/// Queries to send to the oracle in order to validate a random reply from the subject.
+/// Queries that check a random reply from Holdfast, such as that of SPOP, against the data in Redis.
 #[derive(Debug)]
 pub struct Check {
-    /// The commands to send to the oracle in place of the original.
+    /// The commands to send to Redis instead of the original command.
     pub commands: Vec<Args>,
     kind: CheckKind,
 }
 
 #[derive(Debug)]
 enum CheckKind {
-    /// SCARD, then SREM of the popped members.
+    /// For SPOP: Redis runs SCARD, then SREM of the members that Holdfast popped.
     Popped { members: usize, wanted: Option<i64> },
-    /// The oracle runs the original command. A second command then verifies that the elements picked by the subject
-    /// exist.
+    /// Redis runs the original command, then confirms that the elements picked by Holdfast exist.
     Picked {
         picked: Vec<Reply>,
         values: Option<Vec<Reply>>,
@@ -30,8 +29,8 @@ enum CheckKind {
     },
 }
 
-/// Returns the check for the subject's reply. Returns `None` for errors, nulls, empty replies and deterministic
-/// commands. In those cases the oracle should run the original command.
+/// Returns the queries that validate a random reply from Holdfast. Returns `None` for errors, nulls, empty replies and
+/// deterministic commands, for which Redis should just run the original command.
 pub fn check(args: &[Vec<u8>], subject: &Reply) -> Option<Check> {
     let name = args.first()?.to_ascii_uppercase();
     let picked = picked_bytes(subject);
@@ -149,7 +148,7 @@ fn split_pairs(args: &[Vec<u8>], subject: &Reply) -> Option<(Vec<Reply>, Option<
 }
 
 impl Check {
-    /// Evaluates the oracle's replies to [`Check::commands`].
+    /// Evaluates Redis 7.0's replies to [`Check::commands`].
     ///
     /// # Errors
     /// Fails if the subject's choice was invalid, and describes why.

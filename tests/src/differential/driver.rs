@@ -34,7 +34,7 @@ pub struct Difference {
 /// Comparison statistics.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// How often each explained difference came up.
+    /// How often each intentional difference from Redis occurred.
     pub usage: Usage,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
@@ -175,7 +175,7 @@ impl<'a> Driver<'a> {
         };
         let connection = *connection;
         let commands: Vec<Args> = batch.into_iter().map(|(_, args)| args).collect();
-        // Both servers can run concurrently if the oracle's commands do not depend on the subject's replies.
+        // Both servers can run the batch concurrently, unless Redis must copy a random choice made by Holdfast.
         let together = !commands.iter().any(|args| is_left_to_chance(args));
         self.subject.send(connection, &commands)?;
         if together {

@@ -38,7 +38,7 @@ pub enum Kind {
     Sketch,
 }
 
-/// The key types that are deliberately mixed up. A command for one of these types sometimes gets a key of another.
+/// The key types that are sometimes passed to a command of another type, to test WRONGTYPE errors.
 const MIXING: [Kind; 7] = [
     Kind::Text,
     Kind::List,

@@ -6,7 +6,7 @@ use super::explained::{self, Reason};
 use super::oracle::Oracle;
 use crate::reply::Reply;
 
-/// Tolerance for comparing times, in seconds. The subject and the oracle run a command at different moments.
+/// Tolerance for comparing times, in seconds. Holdfast and Redis 7.0 run a command at different moments.
 const TIME_TOLERANCE_SECONDS: i64 = 10;
 
 /// How replies to a command are compared.
@@ -20,7 +20,7 @@ enum Rule {
     PairsInAnyOrder,
     /// The replies must be equal, or be positive integers that differ by at most this amount.
     Near(i64),
-    /// Both of the same type.
+    /// The replies only need to have the same RESP type.
     SameType,
     /// Equal except for time-dependent values and consumers.
     Stream,

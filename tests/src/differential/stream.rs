@@ -10,8 +10,8 @@ use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
 pub const CONNECTIONS: usize = 3;
-/// Approximate number of units sent on one connection before switching to another. A higher value allows larger
-/// batches.
+/// Approximate number of commands, transactions or scans sent on one connection before switching to another. A higher
+/// value allows larger batches.
 const UNITS_PER_TURN: u64 = 24;
 
 /// Commands that belong together.

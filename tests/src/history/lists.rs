@@ -30,8 +30,8 @@ struct ListChecker<'h> {
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The position of each value in the final read.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Dependency edges between calls. Each append has an edge to the next append. It also has an edge to every read
-    /// that returned the appended value as its last element.
+    /// Pairs of calls where the first must precede the second. An append precedes the next append, and every read that
+    /// ends with its value.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,

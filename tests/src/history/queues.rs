@@ -58,8 +58,7 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // Find the values that are known to have left the queue. A value has left if a later pop either found the queue
-    // empty or returned a newer value.
+    // Find the values that no pop returned, although a later pop found the queue empty or returned a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()

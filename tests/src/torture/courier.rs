@@ -43,9 +43,8 @@ impl Courier {
         })
     }
 
-    /// Updates the expected state after a round. `told` is the state that the server acknowledged. If `all` is true,
-    /// the server must still have that state after a restart. Otherwise it only needs to have the state from before the
-    /// round.
+    /// Records which jobs must survive the restart. If `all` is true, every acknowledged job in `told` must survive.
+    /// Otherwise only the jobs found after the previous restart must.
     pub fn expect(&mut self, told: Courier, all: bool) {
         if all {
             *self = told;

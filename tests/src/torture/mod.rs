@@ -45,7 +45,7 @@ pub enum Policy {
     Snapshots,
 }
 
-/// The configuration of a campaign.
+/// The configuration of a crash test.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Random seed, which determines the steps and the kill times.
@@ -82,7 +82,7 @@ impl Config {
     }
 }
 
-/// The results of a campaign.
+/// The results of a crash test.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Number of kills under load.
@@ -97,17 +97,17 @@ pub struct Report {
     pub in_save: u32,
     /// Number of saves and rewrites that succeeded under load.
     pub snapshots: u32,
-    /// Steps acknowledged.
+    /// Number of acknowledged steps (commands, transactions or scripts).
     pub acknowledged: u64,
     /// Number of steps that survived a restart even though the client never received their replies.
     pub beyond: u64,
     /// Number of acknowledged steps that were lost. Such losses are allowed when the server uses only snapshots.
     pub lost: u64,
-    /// Jobs that the couriers moved.
+    /// Number of jobs moved between the two lists of the job queue.
     pub jobs: u64,
 }
 
-/// How a round ends.
+/// How the server is stopped at the end of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ending {
     Kill,
@@ -126,7 +126,7 @@ struct Bounds {
 /// The state known to be durable during a round.
 #[derive(Debug)]
 struct Safe {
-    /// Steps of each writer that are on disk.
+    /// For each writer, the number of its steps (atomic writes) that are on disk.
     steps: Vec<u64>,
     /// True if the AOF is enabled. The fsync policy then determines the durability of acknowledged writes.
     logged: bool,
@@ -143,7 +143,7 @@ struct Campaign {
     report: Report,
 }
 
-/// Runs a campaign in its own directory. Calls `progress` after each round.
+/// Runs a crash test in its own directory. Calls `progress` after each round.
 ///
 /// # Errors
 /// Fails if an acknowledged write is missing, a write is partially applied, or the server does not restart. The files

@@ -33,7 +33,7 @@ pub enum Form {
 /// An atomic unit of a writer's work.
 #[derive(Debug)]
 pub struct Step {
-    /// How it is sent.
+    /// How the commands are sent.
     pub form: Form,
     /// Commands on the writer's own keys.
     pub commands: Vec<Words>,

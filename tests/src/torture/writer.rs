@@ -25,7 +25,7 @@ pub struct Writer {
     pub index: usize,
     /// Number of steps fully or partly sent.
     pub sent: AtomicU64,
-    /// Steps acknowledged.
+    /// Number of steps that the server has acknowledged.
     pub acknowledged: AtomicU64,
 }
 

@@ -1,5 +1,5 @@
 <?php
-// What both clients of PHP do: keys are counted up until the input ends.
+// Shared by both PHP clients: increments keys until stdin is closed.
 
 const KEYS = 30;
 

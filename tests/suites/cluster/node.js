@@ -1,4 +1,4 @@
-// node-redis, createCluster.
+// Tests the cluster client of node-redis.
 
 const { createCluster } = require("redis");
 
@@ -8,7 +8,7 @@ const client = createCluster({
   rootNodes: addresses.map((address) => ({ url: `redis://${address}` })),
   defaults: { socket: { connectTimeout: 1000 } },
 });
-client.on("error", () => {}); // what a command gets is what counts
+client.on("error", () => {}); // ignore connection errors; only command results matter
 let over = false;
 process.stdin.resume();
 process.stdin.on("end", () => (over = true));

@@ -1,5 +1,5 @@
 <?php
-// phpredis, RedisCluster.
+// Tests the RedisCluster class of phpredis.
 
 require __DIR__ . "/count.php";
 

@@ -1,5 +1,5 @@
 <?php
-// Predis, with cluster => redis.
+// Tests Predis in Redis Cluster mode.
 
 require "Predis/Autoloader.php";
 require __DIR__ . "/count.php";

@@ -33,7 +33,7 @@ check($c->zRange('z', 0, -1, true) === ['a' => 1.0, 'b' => 2.5], 'ZRANGE');
 $subscriber = new Redis();
 $subscriber->connect('127.0.0.1', (int) $argv[1]);
 $subscriber->setOption(Redis::OPT_READ_TIMEOUT, 30);
-// Blocks until the connection ends, so that the message has to come from another process, and the end, too.
+// Subscribing blocks until the connection closes, so another process must publish and then end the connection.
 $publisher = proc_open(
     [PHP_BINARY, '-r', '$c = new Redis(); $c->connect("127.0.0.1", (int) $argv[1]);
         while ($c->publish("news", "hello") === 0) { usleep(1000); }

@@ -1,5 +1,5 @@
 <?php
-// Predis, in PHP alone.
+// Tests Predis, the pure PHP client.
 require 'Predis/Autoloader.php';
 Predis\Autoloader::register();
 

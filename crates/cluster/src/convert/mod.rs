@@ -44,8 +44,7 @@ pub struct Conversion {
     /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that the conversion no longer waits for, because an operator gave up on them before this node joined any
-    /// other node.
+    /// Nodes that an operator excluded from the conversion (CLUSTER FORGET) while this node was still alone.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -127,7 +126,7 @@ fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
         .map_err(|_| io::Error::other("a Redis node uses it: stop that node first"))?;
     nodes_conf::parse(&fs::read_to_string(path)?).map_err(io::Error::other)?;
     if to.exists() {
-        // Left over from an unfinished conversion.
+        // An unfinished earlier conversion left a file at `to`. Keep that file under another name.
         fs::rename(to, free(to))?;
     }
     fs::rename(path, to)?;
@@ -197,8 +196,7 @@ impl Conversion {
         nodes.filter(|(id, node)| **id == self.me() || !(node.host.is_empty() || gone.contains(id)))
     }
 
-    /// Returns the nodes that the conversion is waiting for. Until this node has joined another node, the result
-    /// excludes nodes that an operator has given up on.
+    /// Returns the nodes that the conversion from Redis Cluster is still waiting for.
     fn missing(&self, cluster: &Cluster, view: &View) -> Missing<'_> {
         if view.state.nodes.len() > 1 {
             return Missing::Some;
@@ -271,7 +269,7 @@ impl Conversion {
 enum Missing<'a> {
     /// The node that creates the cluster. The other nodes discover each other through this node.
     Founder(NodeId, &'a Named),
-    /// The founding node, identified by its address in `cluster-seeds`.
+    /// The node that creates the cluster, given as the first address in `cluster-seeds`.
     Seed(String),
     /// Nodes that have not reported their former role yet.
     Some,
@@ -315,7 +313,7 @@ pub fn look(cluster: &Arc<Cluster>) {
         cluster.stop_converting(&cluster.engine.config);
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
-        // The node's slots must not be served before its data is loaded.
+        // Do not report this node's former slots yet, because they must not be served before the data is loaded.
     } else if is_told(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());

@@ -19,11 +19,9 @@ use holdfast_consensus::NodeId;
 /// Upper limit on the elapsed time that one step counts, in ms. Without the limit, a suspension of this process would
 /// count as replica lag.
 const MAX_STEP_MS: u64 = 100;
-/// Length of the cooldown, as a multiple of `replica-lag-max`. A replica that failed to keep up must wait this long
-/// before it can be a candidate again.
+/// A replica that fell behind must wait this many times `replica-lag-max` before it may rejoin the in-sync set.
 const COOLDOWN_FACTOR: u64 = 4;
-/// Divisor for the candidate lag limit. A replica can become a candidate if its lag is at most `replica-lag-max`
-/// divided by this value.
+/// A replica may start joining the in-sync set once its lag is at most `replica-lag-max` divided by this value.
 const CANDIDATE_LAG_DIVISOR: u64 = 5;
 
 /// A replica as seen by its primary.
@@ -42,7 +40,7 @@ pub struct Replica {
 /// A change to the in-sync set that should be proposed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Candidates that have every write acknowledged to clients.
+    /// Replicas to add to the in-sync set. They have every write that was acknowledged to clients.
     pub add: Vec<NodeId>,
     /// Replicas that do not keep up.
     pub remove: Vec<NodeId>,
@@ -58,10 +56,10 @@ impl Due {
 #[derive(Debug)]
 struct Candidate {
     since_ms: u64,
-    /// The log offset that the replica must reach to become a member. Writes up to this offset may have been
-    /// acknowledged to clients without waiting for the replica. `None` until the offset is known.
+    /// The log offset that the replica must reach to join the in-sync set, or `None` if not known yet. Writes up to
+    /// this offset may have been acknowledged to clients without waiting for the replica.
     answered_to: Option<u64>,
-    /// True once the candidate has been proposed, so it may already be in the committed set.
+    /// True once adding this replica to the in-sync set has been proposed. The proposal may already be committed.
     is_proposed: bool,
 }
 
@@ -75,7 +73,7 @@ pub struct Rule {
     /// Samples of (time, log end offset), oldest first.
     past: VecDeque<(u64, u64)>,
     candidates: BTreeMap<NodeId, Candidate>,
-    /// The time at which each replica's cooldown ends and it can be a candidate again.
+    /// For each replica that fell behind, the earliest time at which it may start rejoining the in-sync set.
     rests: BTreeMap<NodeId, u64>,
 }
 
@@ -90,12 +88,11 @@ impl Rule {
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
         }
-        // `owed` is the offset that a replica must have reached by now. A replica that has reached `close` counts as
-        // nearly caught up.
+        // A replica below the offset `owed` lags too much. A replica at or above `close` is nearly caught up.
         let owed = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        // Keep tracking a proposed candidate even after it becomes a member. A proposal that timed out may still be
-        // committed later, and add the replica back after it was removed.
+        // Once a replica has been proposed for the in-sync set, keep it in `candidates` even after it joins. A delayed
+        // proposal could add it again after a removal, so replies must keep waiting for it.
         self.candidates.retain(|node, candidate| {
             replicas
                 .iter()
@@ -141,15 +138,13 @@ impl Rule {
         due
     }
 
-    /// Returns the candidates. Client replies wait for these replicas even if they are not in the committed in-sync
-    /// set.
+    /// Returns the replicas that are about to join the in-sync set. Client replies already wait for them.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
 
-    /// Records that client replies wait for all candidates from now on. `answered_to` is the highest log offset that
-    /// any earlier reply can depend on. New candidates must still reach this offset, because the earlier replies did
-    /// not wait for them.
+    /// Sets the log offset that new candidates must reach to join the in-sync set. `answered_to` must cover every write
+    /// that was acknowledged to a client without waiting for these replicas.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);

@@ -29,7 +29,7 @@ const TICK_MS: u64 = 20;
 const MAX_LAG_MS: u64 = 300;
 const PROPOSAL_TIMEOUT_TICKS: u64 = 8;
 
-/// A deliberate violation of one rule.
+/// A bug that is injected on purpose, to check that the simulation detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SeededBug {
     WaitsForQuickestReplica,
@@ -68,7 +68,7 @@ struct ModelPrimary {
     last_write: [usize; KEYS],
     /// Length of the log when this node was promoted.
     inherited: usize,
-    /// The offsets that replies wait for.
+    /// For each delayed client reply, the log offset that the replicas must reach before it is sent.
     replies: Vec<usize>,
     /// The number and content of the pending proposal. The number is the tick at which the proposal was created.
     proposal: Option<(u64, Due)>,

@@ -34,7 +34,7 @@ pub struct Watch(Mutex<Inner>);
 struct Inner {
     /// The node group's epoch while this node is the primary, and 0 otherwise.
     epoch: u64,
-    /// The members of the committed set, plus the candidates.
+    /// The replicas that must acknowledge each write: the in-sync set, plus those about to join it.
     awaited: Vec<Awaited>,
     rule: Rule,
     /// True while a proposal is in flight.
@@ -43,14 +43,14 @@ struct Inner {
     holds_replies: bool,
     /// The value of `min-in-sync-replicas`.
     least: usize,
-    /// True if the reply gate waits for replicas.
+    /// True if client replies are currently delayed until replicas acknowledge.
     is_on: bool,
     messages: HeldMessages,
 }
 
 impl Watch {
-    /// Queues a Pub/Sub message for the other nodes. The message is sent once the in-sync replicas and the candidates
-    /// have received all earlier writes.
+    /// Queues a Pub/Sub message for the other nodes. Like a client reply, it is sent only after the replicas have
+    /// received all earlier writes.
     pub fn send_message(&self, cluster: &Cluster, message: OutgoingMessage) {
         let mut inner = self.0.lock();
         inner.messages.push(cluster.engine.log.changed_to(), message);
@@ -62,7 +62,8 @@ impl Watch {
         self.0.lock().messages.is_crowded()
     }
 
-    /// Returns the offset that a replica has acknowledged, or `None` if replies do not wait for that replica.
+    /// Returns the offset that a replica has acknowledged, or `None` if it is neither in the in-sync set nor joining
+    /// it.
     pub fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
         let inner = self.0.lock();
         Some(
@@ -75,7 +76,7 @@ impl Watch {
     }
 }
 
-/// A replica that replies wait for.
+/// A replica that must acknowledge a write before the client gets its reply.
 #[derive(Debug)]
 struct Awaited {
     node: NodeId,
@@ -94,7 +95,7 @@ impl Awaited {
     }
 }
 
-/// Applies the current view. Does nothing unless this node is already acting as a primary.
+/// Reloads the in-sync set from the cluster state. Does nothing unless this node is acting as a primary.
 pub fn refresh(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     // Read the view while holding the lock, so that an older view never replaces a newer one.
@@ -107,7 +108,7 @@ pub fn refresh(cluster: &Cluster) {
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
-        // Discard anything still queued in client mailboxes: messages, and replies to blocked commands.
+        // Disconnect clients that have undelivered messages or replies, which could reveal unreplicated writes.
         for client in cluster
             .engine
             .clients
@@ -133,7 +134,7 @@ pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
     let is_its = |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
     match inner.awaited.iter_mut().find(is_its) {
         Some(awaited) => awaited.note_acks(),
-        // An awaited replica may have reconnected.
+        // The connection is unknown. An in-sync replica may have reconnected, so look up the connections again.
         None => inner.follow(cluster, &cluster.view()),
     }
     inner.publish(cluster);
@@ -152,9 +153,9 @@ pub fn look(cluster: &Arc<Cluster>) {
         return;
     };
     let due = inner.judge(cluster, node_group);
-    // Make client replies wait for the new candidates first, and only then read the end offset of the log. Any reply
-    // that did not wait for the candidates then depends only on writes before that offset. The log's lock guarantees
-    // this ordering.
+    // Order matters: first make client replies wait for the replicas that are joining the in-sync set, then read the
+    // log's end offset. Every write that was acknowledged without those replicas is then before that offset. The log's
+    // lock guarantees this ordering.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
@@ -215,7 +216,7 @@ impl Inner {
         };
         if self.epoch != node_group.epoch {
             if self.epoch != 0 {
-                // Another node was the primary meanwhile.
+                // The epoch changed, so another node was primary in between. Drop the state of the old epoch.
                 self.end_era(cluster);
             }
             self.epoch = node_group.epoch;
@@ -275,8 +276,8 @@ impl Inner {
             .step(clock_ms, cluster.engine.log.changed_to(), max_lag_ms, &replicas)
     }
 
-    /// Advances the reply gate to the offset that all awaited replicas have reached, and notifies clients waiting for
-    /// acknowledgements.
+    /// Releases the client replies whose writes have reached all replicas in `awaited`. Also notifies clients that are
+    /// waiting for acknowledgements.
     fn publish(&mut self, cluster: &Cluster) {
         if self.epoch == 0 {
             return;
@@ -298,8 +299,7 @@ impl Inner {
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
                 let end = cluster.engine.log.changed_to();
-                // The replicas may still lack earlier writes. Delay all replies until the replicas have reached at
-                // least this offset.
+                // The replicas may still lack earlier writes, so delay every reply until they have reached `end`.
                 gate.set_floor(end);
                 gate.turn_on(
                     GateSource::InSyncReplicas,
@@ -310,8 +310,8 @@ impl Inner {
                     },
                 );
             }
-            // A replica may be promoted even while too few replicas are in sync. A client must not read a value that
-            // such a failover would lose, so allow reads only once the remaining replicas have every write.
+            // With too few in-sync replicas, allow reads only once the remaining ones have every write. One of them
+            // could still be promoted, and a client must not read a value that this failover would lose.
             let may_read = self.awaited.is_empty() || in_sync.received >= cluster.engine.log.changed_to();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {

@@ -51,8 +51,8 @@ const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Lets the handoff start when it is expected to be short, no matter how many bytes remain. The handoff counts as short
-/// if its estimated duration is at most the time since the snapshot divided by this value.
+/// Writes may be paused to finish a migration once sending the remaining changes is estimated to take at most
+/// `1 / HANDOFF_TIME_DIVISOR` of the time spent sending changes so far.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
@@ -352,8 +352,8 @@ impl<'a> ExportAttempt<'a> {
         loop {
             self.check()?;
             let more = self.send_log(&mut rest)?;
-            // Read the log at least twice as fast as it grows. Otherwise a log growing faster than the rate limit would
-            // never be fully sent.
+            // Exceed the rate limit if needed to read the log twice as fast as it grows. Otherwise the migration might
+            // never catch up.
             let done = rest.read_to - from;
             self.keep_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);

@@ -27,8 +27,8 @@ pub enum NotHere {
 /// # Errors
 /// See [`NotHere`].
 pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHere> {
-    // Apply the latest view first. Key expiry and the removal of stray keys both use the last applied view, so that
-    // view must include this migration.
+    // Apply the latest cluster state first. Key expiry and the cleanup of unowned slots must know about this migration,
+    // or they could delete the imported keys.
     react::to_view(cluster);
     let migrations = &cluster.migrations;
     let view = cluster.view();

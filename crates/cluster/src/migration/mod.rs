@@ -76,7 +76,7 @@ impl Migrations {
         self.place.store(place.unwrap_or(u64::MAX), Ordering::Release);
     }
 
-    /// Records a flush, which also discards everything imported so far.
+    /// Records a FLUSHALL or FLUSHDB. A flush also deletes the keys that running migrations have imported.
     pub fn note_flush(&self) {
         self.flushes.fetch_add(1, Ordering::AcqRel);
     }
@@ -98,10 +98,10 @@ pub fn comes_here(view: &View, migration: &Migration) -> bool {
         .is_some_and(|node_group| node_group.id == migration.to)
 }
 
-/// Applies a new view and tells obsolete import sessions to end. Does not wait for these sessions, so one of them may
-/// still be running a command and holding locks afterwards.
+/// Updates the migrations from a new cluster view. Import sessions whose migration is over are told to stop, but may
+/// still be running a command when this function returns.
 ///
-/// Returns the slots whose import was abandoned. The keys already imported into these slots are now orphaned.
+/// Returns the slots whose import was abandoned. The keys already imported into these slots must be removed.
 pub fn to_view(
     engine: &Engine,
     routing: &SlotRouting,

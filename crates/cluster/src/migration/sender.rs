@@ -19,9 +19,9 @@ use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for cancellation while waiting to read from the socket.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Number of bytes sent between marks.
+/// Number of bytes sent between two acknowledgement requests to the migration target.
 const MARK_INTERVAL_BYTES: usize = 256 << 10;
-/// Maximum number of unacknowledged marks.
+/// Maximum number of acknowledgement requests that the target has not answered yet.
 const MAX_MARKS_IN_FLIGHT: usize = 8;
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;

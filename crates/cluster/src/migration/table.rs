@@ -57,7 +57,7 @@ pub struct MigrationStatus {
     pub retries: u64,
     /// The error of the last failed attempt.
     pub last_error: String,
-    /// Duration of the write pause in the last handoff, in ms.
+    /// How long writes were paused during the last attempt to transfer ownership, in ms.
     pub pause_ms: u64,
     /// Peak size of the old values kept for the snapshot, in bytes.
     pub images: u64,

@@ -161,7 +161,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         encode_command(&mut log, &[b"FUNCTION", b"DELETE", name]);
     }
     change.commit(|| {
-        // The role cannot change while this view is being applied.
+        // The role check cannot race: roles change only when a view is applied, and views are applied one at a time.
         if !engine.role.is_replica() && !log.is_empty() {
             engine.log.append(LogRecord {
                 db: 0,
@@ -170,7 +170,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         }
     });
     engine.log.notify();
-    // Libraries present at startup do not count as changes from other nodes.
+    // Remember the changes made through other nodes. Skip the first sync, which only loads existing libraries.
     if seen.is_some() {
         memory.note(&loaded, &deleted);
     }

@@ -22,8 +22,8 @@ pub use sync::{adopt, announce, to_view};
 /// A node's local bookkeeping for cluster-wide state.
 #[derive(Debug, Default)]
 pub struct Wide {
-    /// Serializes the changes of this node's clients. The lock is held until a change is committed, so the next client
-    /// sees the result.
+    /// Lets one local client at a time change cluster-wide state. The lock is held until the change is committed, so
+    /// the next client sees the result.
     pub turn: tokio::sync::Mutex<()>,
     /// The id of the client holding `turn`, or 0 if there is none. `ends_asker` is set if the change requires
     /// disconnecting that client. The client gets its reply before the disconnect.
@@ -34,7 +34,7 @@ pub struct Wide {
 }
 
 impl Wide {
-    /// Records that this client's change is starting.
+    /// Records that `client` is starting to change a cluster-wide user, library or setting.
     pub fn begin(&self, client: u64) {
         self.ends_asker.store(false, Ordering::Release);
         self.asker.store(client, Ordering::Release);

@@ -467,7 +467,7 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult
         (hit.member.to_cow(), score)
     });
     let result = Zset::from_unsorted(scored, &limits);
-    // Count one change per stored member. Subtract 1 here, because `store` adds 1 to the count.
+    // Add one to the dirty counter per stored member. `store` adds 1 itself, so add one less here.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
     let event = match asker {
         GeoCommand::Search | GeoCommand::SearchStore => "geosearchstore",

@@ -168,7 +168,7 @@ struct HashExArgs {
 impl HashExArgs {
     fn parse(ctx: &Ctx<'_, '_>, args: Args<'_>, syntax: &Syntax) -> Result<Self, CmdError> {
         let now_ms = ctx.data.now_ms;
-        // (option, ms per unit, base time)
+        // Each entry is an option name, its unit in ms, and the time that it is relative to.
         let units = [
             ("EX", 1000, now_ms),
             ("PX", 1, now_ms),

@@ -112,9 +112,8 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None => hll::count(text).map(|count| (false, count)),
         }
     })?;
-    // Cache the estimate inside the HyperLogLog string. Caching modifies the string, so log the command to keep
-    // replicas identical. When a replica serves a client, it must not cache the estimate, because its string would then
-    // differ from the primary's.
+    // Cache the estimate in the HyperLogLog header. This modifies the string, so the command is replicated. Reads on a
+    // replica (`OnExpired::Hide`) skip this step, to keep the string identical to the primary's.
     if !cached && ctx.data.on_expired != OnExpired::Hide {
         raw::change_quietly(&mut ctx.data, key, |text| {
             hll::store_count(text, count);
@@ -151,7 +150,7 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
 /// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key is looked up again but merged
 /// only once.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
-    // Merging a value of this size again is cheaper than remembering its key.
+    // Values up to this size are not checked for repeated keys, because merging them twice is cheaper.
     const MAX_REMERGED_BYTES: usize = 64;
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

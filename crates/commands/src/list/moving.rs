@@ -208,7 +208,7 @@ fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEn
         list.pop(from, limits, |_| ());
         list.finish(popped(from), 1);
     }
-    ctx.data.effects.dirty -= 1; // two keys count as one change
+    ctx.data.effects.dirty -= 1; // count the move as one change, not two
     ctx.reply.bulk(&element);
     Ok(true)
 }

@@ -177,8 +177,8 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // `elements` is in the order of popping. Rearrange it into the order that the destination will have. Pushing to the
-    // front one by one reverses the elements, whereas a BULK move keeps the order of the source list.
+    // Put `elements`, now in pop order, into their destination order. BULK keeps the source order, so it reverses pops
+    // from the back. OBO (one by one) reverses pushes to the front.
     let reversed = match what.bulk {
         true => what.from == ListEnd::Back,
         false => what.to == ListEnd::Front,
@@ -200,7 +200,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
             list.pop_many(what.from, count, limits, |_| ());
             list.finish(popped(what.from), 1);
         }
-        ctx.data.effects.dirty -= 1; // two keys count as one change
+        ctx.data.effects.dirty -= 1; // count the move as one change, not two
     }
     ctx.reply.array(count);
     elements.iter().for_each(|element| ctx.reply.bulk(element));

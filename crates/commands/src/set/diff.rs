@@ -73,8 +73,8 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Minimum number of sets that SDIFF subtracts by looking up each member of the first set. Lookups are used for this
-/// many sets even if they are small. Any further small sets are scanned instead.
+/// SDIFF looks up each member of the first set in at least this many of the other sets, largest first. The remaining
+/// sets are scanned instead if they are smaller than the first set.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.

@@ -142,9 +142,7 @@ impl<'a> XaddArgs<'a> {
         let mut rest = args.cursor(2);
         loop {
             parsed.at = rest.at();
-            // If the argument looks like an entry ID, do not compare it with the option names. In practice, an ID is
-            // either `*` or starts with a digit. `*` cannot be an option, because option names have at least four
-            // bytes.
+            // An argument that is `*` or starts with a digit is the entry ID, so skip the option checks for it.
             match rest.peek() {
                 None => break,
                 Some(b"*") => break,

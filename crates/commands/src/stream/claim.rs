@@ -83,7 +83,7 @@ fn option(text: &[u8], error: &'static str) -> Result<i64, CmdError> {
     args::int(text).map_err(|_| CmdError::msg(error))
 }
 
-/// A claim in progress: the consumer, the options and the results so far.
+/// The state of one XCLAIM or XAUTOCLAIM call: the consumer, the options and the results so far.
 struct EntryClaim<'a> {
     place: StreamGroupName<'a>,
     name: &'a [u8],
@@ -201,9 +201,8 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes editing the stream. The claim may have created a consumer or changed the group's last-delivered ID.
-/// Replaying the logged XCLAIM commands normally reproduces these changes. If no logged XCLAIM covers a change, this
-/// function logs the change separately.
+/// Finishes the edit after XCLAIM or XAUTOCLAIM. Logs a new consumer or a changed last-delivered ID, unless a logged
+/// XCLAIM already implies that change.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,

@@ -86,8 +86,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
-        // Only the `$` ID needs the stream here. Look up the key for other IDs too, because a key of the wrong type
-        // must cause an error.
+        // Look up the key even if the ID is not `$`, so that a key of the wrong type causes an error.
         let stream = ctx.data.read::<Stream>(args.get(key))?;
         places.push(match argument {
             b"$" => {

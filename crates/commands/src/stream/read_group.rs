@@ -218,8 +218,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         }
     }
 
-    /// Writes the consumer's pending entries to the reply and increments their delivery counts. This command does not
-    /// log the new counts. An entry's count reaches the log only when that entry is next changed.
+    /// Writes the consumer's pending entries to the reply and increments their delivery counts. The new counts are not
+    /// replicated until another command changes those entries.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {

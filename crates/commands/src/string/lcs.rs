@@ -173,9 +173,8 @@ impl<'t> LcsTable<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Returns `true` if backtracking should move up when the bytes differ, which skips a byte of `a`. Backtracking
-    /// moves up if the cell is larger than its left neighbour. The cell's value must then have come from the cell
-    /// above.
+    /// Returns `true` if cell `(i, j)` is larger than its left neighbour. If the bytes differ, its value then came from
+    /// the cell above, so backtracking moves up and skips a byte of `a`.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }

@@ -14,7 +14,7 @@ use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_AWAITING: usize = 4096;
-/// Maximum number of untried voter addresses to remember. Other nodes report these addresses.
+/// Maximum number of voter addresses that this node has learned from other nodes and not yet contacted.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
@@ -40,8 +40,8 @@ impl ConsensusEngine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // This node may have asked to join the sender's cluster. A Raft message from that cluster then means that
-            // the join succeeded and only the reply was lost.
+            // The sender is in another cluster. If this node has asked to join that cluster, a Raft message from it
+            // proves that the join succeeded, although the reply was lost.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -60,7 +60,7 @@ impl ConsensusEngine {
             return Ok(());
         }
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
-        // A relayed message does not reveal its sender's address.
+        // Learn the sender's address only from direct messages, not from relayed ones.
         if !self.relays.is_handling() {
             self.correct_address(from, &endpoint);
             if room && self.learned.get(&from) != Some(&endpoint) {
@@ -68,9 +68,9 @@ impl ConsensusEngine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // The sender thinks that another member is still at this address. Let the next periodic status message
-            // correct the sender. Do not reply immediately, because nodes that announce wrong addresses could then
-            // reply to each other forever.
+            // The message is for a member that used to have this address. This node's next periodic status message will
+            // tell the sender. An immediate reply could start an endless exchange between two nodes that announce wrong
+            // addresses.
             if room {
                 self.mistaken.insert(from);
             }
@@ -238,7 +238,7 @@ impl ConsensusEngine {
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {
-                // Older versions do not send `fence_ms`. Assume that they use this node's timing.
+                // Older versions send 0 for `fence_ms`, so use this node's own value as the minimum.
                 let fence = envelope.fence_ms.max(self.timing.fence_ms);
                 let left = fence.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
@@ -280,7 +280,7 @@ impl ConsensusEngine {
             let id = self.members.get(&raft_id)?;
             Some(self.state.nodes.get(id)?.endpoint.clone())
         };
-        // Skip a learned endpoint without a host. A node sends only its port until it knows its own address.
+        // Ignore an endpoint that has no host. A node that does not know its own IP yet announces only its port.
         let learned = self
             .learned
             .get(&raft_id)
@@ -334,8 +334,8 @@ impl ConsensusEngine {
         if to == self.meta.raft_id {
             return;
         }
-        // Skip most heartbeats to learners, because the replies to their status messages keep them in contact with the
-        // leader. A lagging learner gets every heartbeat, because heartbeats make Raft send the missing entries.
+        // Learners (non-voters) need few heartbeats, because the leader already replies to their status messages. A
+        // lagging learner still gets every heartbeat, because heartbeats make Raft send the missing entries.
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.leadership.is_some() {
             let round = self.ticks / timing::HEARTBEAT_TICKS as u64;
             let learner = self.raft.raft.prs().conf().learners().contains(&to);
@@ -361,8 +361,8 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // A node with a stuck disk is not ready, because anything it accepts would be lost. A node also has to
-            // persist its start count before it is ready. Otherwise it could reuse the same count after a restart.
+            // Report "not ready" while the disk is stuck, because new data would be lost. Also wait for the first disk
+            // write, which saves `boot`. Otherwise a restart could reuse the same `boot` number.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -394,8 +394,8 @@ impl ConsensusEngine {
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
             former.extend(std::mem::take(&mut self.named));
             if self.state.nodes.is_empty() {
-                // This node has joined but has not received the cluster state yet. It may have been removed in the
-                // meantime, and can find that out only from the peers in `learned`.
+                // This node has just joined and has no member list yet, so contact the peers that it has heard from.
+                // Only they can tell this node if it has already been removed again.
                 others.extend(self.learned.keys());
             }
             others.retain(|raft_id| *raft_id != self.meta.raft_id);
@@ -468,8 +468,8 @@ impl ConsensusEngine {
             self.relays.note_answer(self.clock.patient);
             self.agreed = grant.applied;
         }
-        // A previous leader may still reply before this node has learned of the new leader. A lease in such a reply is
-        // valid, because the new leader waits for the previous leader's leases to expire.
+        // This reply may come from a leader that has just been replaced. The lease in it is still safe to use, because
+        // a new leader waits for the old leader's leases to expire.
         let newer = grant.term > self.contact.term;
         let stamp = if newer { 0 } else { self.contact.stamp };
         if newer || self.contact.leader == from {
@@ -491,8 +491,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // Record the version of the `down` and `readable` lists only if this node knows every member in them. A new
-            // node may not know all members yet. The leader keeps resending the lists until the version is recorded.
+            // The leader resends the `down` and `readable` lists until this node confirms their version (`health`).
+            // Confirm only if all listed members are known here, which may not be the case on a new node.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

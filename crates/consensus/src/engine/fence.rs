@@ -12,18 +12,17 @@ use super::ConsensusEngine;
 /// after its last message. The longest time that may still apply is stored in `NodeMeta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseFence {
-    /// Sequence number of the disk write that last raised the fence time. This node does not reply to any leader until
+    /// Sequence number of the disk write that last increased `fence_ms`. This node does not reply to any leader until
     /// that write completes.
     written: u64,
-    /// Start of the period that `longest_ms` covers, on the `patient` clock. `longest_ms` is the longest fence time
-    /// announced in this period. The fence time on disk covers earlier announcements.
+    /// `longest_ms` is the largest `fence_ms` that any leader has sent since the time `since` (on the `patient` clock).
     since: u64,
     longest_ms: u64,
 }
 
 impl ConsensusEngine {
-    /// Raises the fence time to cover the leases that this node itself grants. Call this at startup, before the node
-    /// metadata is written.
+    /// Raises the stored `fence_ms` (how long leases may remain valid) to at least this node's configured value. Call
+    /// this at startup, before the node metadata is written.
     pub(super) fn begin_fence(&mut self) {
         if self.meta.fence_ms < self.timing.fence_ms {
             self.meta.fence_ms = self.timing.fence_ms;
@@ -44,7 +43,7 @@ impl ConsensusEngine {
             self.persist_meta(false);
             self.fence.written = self.persist_number;
         } else if now.saturating_sub(self.fence.since) >= self.meta.fence_ms {
-            // All leases granted before `since` have expired.
+            // All leases granted before `since` have expired, so the stored value only has to cover newer leases.
             let longest_ms = self.fence.longest_ms.max(told_ms);
             if longest_ms < self.meta.fence_ms {
                 self.meta.fence_ms = longest_ms;

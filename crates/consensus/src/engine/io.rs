@@ -31,7 +31,7 @@ pub struct ConsensusConfig {
 pub struct Seeds {
     /// Bus addresses from `cluster-seeds`. The node that is the first seed creates the cluster.
     pub at: Vec<BusAddress>,
-    /// The nodes expected at these addresses, or `None` to accept any node.
+    /// The IDs of the nodes that may answer at the seed addresses, or `None` to accept any node.
     pub known: Option<BTreeSet<NodeId>>,
 }
 
@@ -65,7 +65,7 @@ impl From<&Endpoint> for BusAddress {
     }
 }
 
-/// The data plane's status, used to choose a replica for promotion.
+/// The state of this node's data set. The leader uses it to choose a replica for promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataPlaneReport {
     /// This node's replication offset.
@@ -97,7 +97,7 @@ pub enum ConsensusInput {
     },
     /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
-    /// The data plane's report.
+    /// The server reports its replication offset and whether its data set is complete.
     Report(DataPlaneReport),
     /// The data files have been loaded.
     Loaded {
@@ -108,10 +108,9 @@ pub enum ConsensusInput {
     Meet(BusAddress),
     /// Replaces the configured seeds.
     Seeds(Seeds),
-    /// CLUSTER RESET: leave the current cluster and form a single-node cluster. The IDs are newly generated; a soft
-    /// reset passes no node ID.
+    /// CLUSTER RESET: leave the current cluster and form a single-node cluster.
     Reset {
-        /// The new node ID.
+        /// The new node ID, or `None` to keep the current ID (CLUSTER RESET SOFT).
         node: Option<NodeId>,
         /// The new node group ID.
         node_group: NodeGroupId,
@@ -161,7 +160,7 @@ pub struct Persist {
     pub hard_state: Option<proto::HardState>,
     /// A snapshot that replaces the previous one. A snapshot from the leader also invalidates the log.
     pub snapshot: Option<proto::Snapshot>,
-    /// True to discard the log entries and continue after the snapshot.
+    /// True to discard all stored log entries. The log then starts right after the snapshot.
     pub clear_log: bool,
     /// Entries before this index may be dropped.
     pub compact_to: u64,
@@ -204,7 +203,7 @@ pub enum ConsensusEvent {
     },
     /// The leader changed. `None` means that no leader is known.
     Leader(Option<NodeId>),
-    /// The target of a meet attempt is in this node's cluster, or the target is this node itself.
+    /// CLUSTER MEET has succeeded: the node at the address is in this node's cluster, or is this node itself.
     Met {
         /// The requested address.
         with: BusAddress,

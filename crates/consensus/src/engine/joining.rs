@@ -26,27 +26,27 @@ pub const NO_ANSWER: &str = "no answer";
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
-/// Maximum number of greetings sent before a meet attempt is abandoned.
+/// Maximum number of times that CLUSTER MEET tries to contact a node before giving up.
 const MAX_GREETINGS: u64 = 20;
 /// Number of join requests to send to an unresponsive node before trying the next node.
 const JOIN_ATTEMPTS_PER_NODE: u64 = 3;
 /// Maximum number of endpoints remembered for the cluster being joined.
 const MAX_JOIN_ENDPOINTS: usize = 8;
-/// Maximum number of concurrent meet attempts.
+/// Maximum number of CLUSTER MEET requests in progress at once.
 const MAX_MEETINGS: usize = 2000;
 
-/// The cluster that this node has asked to join. It is persisted because that cluster may already have admitted this
-/// node.
+/// The cluster that this node has asked to join. It is saved to disk so that the node can finish joining after a
+/// restart, because the cluster may already list the node as a member.
 #[derive(Clone, Debug)]
 pub(super) struct JoinTarget {
     /// The Raft ID that this node will have after joining.
     pub(super) raft_id: RaftId,
     /// The cluster ID, or `None` if an older version did not record it.
     pub(super) cluster: Option<ClusterId>,
-    /// Endpoints of the cluster's nodes. The first is tried next. Never empty.
+    /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
     pub(super) doors: Vec<Endpoint>,
-    /// The only node of the target cluster, or `None` if the cluster had several nodes when the join was requested. If
-    /// this founder later appears in another cluster, the target cluster no longer exists.
+    /// If the target is a single-node cluster, the ID of its node. Should that node move to another cluster, the target
+    /// no longer exists and the join is abandoned.
     pub(super) founder: Option<NodeId>,
     /// True once the target cluster has replied. This node can safely abandon the join only before the first reply,
     /// because afterwards the cluster may have admitted it.
@@ -83,7 +83,7 @@ pub(super) struct Joining {
     /// The challenge number sent by the target cluster, or 0 if it has not arrived yet. The join request echoes this
     /// number to prove that the cluster can reach this node.
     challenge: u64,
-    /// Requests since the last answer.
+    /// Number of join requests sent since the last reply.
     unanswered: u64,
 }
 
@@ -126,8 +126,8 @@ impl ConsensusEngine {
         for address in going {
             self.greet(address, false, true);
         }
-        // Contact the seeds if this cluster has no slots, because the seeds may belong to a cluster that has slots.
-        // Also contact the seeds after losing contact with the leader, because addresses may have changed.
+        // Contact the `cluster-seeds` while this cluster has no slots, in case they are in a cluster that does. Also
+        // contact them while joining or while the leader is unreachable, because addresses may have changed.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -135,8 +135,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if no node is about to join this cluster. While one is joining, this node must not move to
-    /// another cluster, or the new node would be stranded.
+    /// Returns `true` if no proposal or log entry is waiting to be applied. Only then may this node move to another
+    /// cluster, because a pending entry could add a member that would be left behind.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -189,14 +189,15 @@ impl ConsensusEngine {
             host: theirs.host.clone(),
             port,
         };
-        // A reply echoes the address that this node sent its greeting to.
+        // For a request, use the sender's announced address. For a reply, use the address that this node contacted.
         let address = if asks {
             BusAddress::from(endpoint)
         } else {
             greeted.clone()
         };
         if node == self.meta.node {
-            // This node greeted itself. If it did so at the first seed address, it creates the cluster.
+            // This node has reached itself. If the address is the first in `cluster-seeds`, this node creates the
+            // cluster.
             self.founder |= theirs.seed && self.config.seeds.at.first() == Some(&greeted);
             if self.meeting.remove(&greeted).is_some() {
                 self.refused_by(greeted, "this is the node itself");
@@ -235,13 +236,13 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two nodes may each have created a cluster while they could not reach each other. Both sides use the same
-            // rule to decide which cluster dissolves.
+            // Two separate clusters may have formed. The sender's cluster wins if it has slots, or if it has several
+            // nodes, a leader and the higher cluster ID.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // This case also covers nodes that lost their files and formed a new cluster before finding their
-                // original cluster.
+                // Leave this cluster, which has no slots, and join the sender's. This is also how nodes that lost their
+                // files get back into their original cluster.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
@@ -324,7 +325,7 @@ impl ConsensusEngine {
             return;
         };
         if wanted.is(cluster) {
-            // Make the sender the first fallback endpoint, because no other endpoint is known to be reachable.
+            // The sender is evidently reachable, so try its address next if the current address does not answer.
             let known = std::mem::take(&mut wanted.doors);
             let (first, others) = known.split_at(known.len().min(1));
             let doors = [first, std::slice::from_ref(endpoint), others].concat();
@@ -353,7 +354,7 @@ impl ConsensusEngine {
         self.persist_joining();
     }
 
-    /// Persists the join target. No join request is sent until the target is on disk.
+    /// Saves to disk which cluster this node is joining. The join request is sent only after this write completes.
     fn persist_joining(&mut self) {
         self.persist_meta(false);
         if let Some(joining) = &mut self.joining {
@@ -368,7 +369,7 @@ impl ConsensusEngine {
         }
     }
 
-    /// Sends the join request, provided the join target is on disk and this node has applied its entire log.
+    /// Sends the join request, but only once the target cluster is recorded on disk and the whole local log is applied.
     fn request_join(&mut self) {
         let still = self.raft.raft.raft_log.last_index() == self.state.index;
         let (Some(joining), Some(wanted)) = (&mut self.joining, &mut self.meta.joining) else {
@@ -572,8 +573,8 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Abandons the join, leaving this node unchanged. Reports all pending meet attempts as refused, including attempts
-    /// to other addresses.
+    /// Abandons the join, so this node stays in its current cluster. Every pending CLUSTER MEET fails, whatever its
+    /// address.
     fn give_up_joining(&mut self, reason: &str) {
         self.joining = None;
         let Some(wanted) = self.meta.joining.take() else {

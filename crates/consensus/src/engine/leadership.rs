@@ -36,7 +36,7 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch in which the node held a lease as primary. Leases from before the node's last restart are ignored.
+    /// The epoch in which the node has held a primary's lease since it last started, or 0 if it has held none.
     admitted: u64,
     kept: bool,
     loaded: bool,
@@ -45,9 +45,8 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Returns `true` if this leader's messages are not reaching the node. This means that the node had received
-    /// nothing for a full lease period when it sent its latest status. Such a node is not granted a lease, because the
-    /// grant would not arrive either.
+    /// Returns `true` if the node can send but not receive: its latest status says that it has heard nothing from this
+    /// leader for a full lease period.
     fn is_deaf(&self, timing: &Timing) -> bool {
         self.heard.saturating_sub(self.reached) >= timing.lease_ms
     }
@@ -70,8 +69,7 @@ pub(crate) struct Leadership {
     /// Time by which all leases from previous leaders have expired, on the `patient` clock.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// The latest leader message that each voter has acknowledged. A message is identified by its send time on the
-    /// `eager` clock.
+    /// For each voter, the send time of the latest message that it has acknowledged, on this leader's `eager` clock.
     acked: BTreeMap<RaftId, u64>,
     /// Node groups for which a failover has been proposed, each with its epoch at the time of the proposal. The
     /// primaries of these groups get no further leases.
@@ -84,8 +82,8 @@ pub(crate) struct Leadership {
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The highest safe index announced so far. If an entry up to this index took slots from a node, that node has
-    /// stopped serving them.
+    /// The highest log index announced as safe. "Safe" means that every node that lost slots at or before this index
+    /// has stopped serving them.
     told_safe: u64,
 }
 
@@ -104,8 +102,8 @@ impl Leadership {
             evidence: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
-            // Include the term in the health version, so that versions from earlier terms are never reused. A member
-            // that already had the same version number would get no update.
+            // `health` is the version of the `down` and `readable` lists. Put the term in its upper bits, so that a
+            // member cannot mistake an earlier leader's lists for the current ones.
             health: (term << 32) + 1,
             down: Vec::new(),
             readable: Vec::new(),
@@ -140,7 +138,7 @@ impl Leadership {
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // A node that has just come back may not have had time to hear from this leader.
+        // After a restart or a long silence, reset `reached`, so that the node has time to hear from this leader.
         let is_back = status.boot > evidence.boot || now.saturating_sub(evidence.heard) >= timing.lease_ms;
         *evidence = Evidence {
             heard: now,
@@ -164,8 +162,8 @@ impl Leadership {
         true
     }
 
-    /// Records a lease and returns `true` if the sender of this status may serve as a primary. The caller must have
-    /// checked that the leader's own lease is valid.
+    /// Decides whether the primary that sent this status gets a lease. If so, records the lease and returns `true`. The
+    /// caller must have checked that the leader's own lease is valid.
     pub(crate) fn grant(
         &mut self,
         node: &Node,
@@ -236,15 +234,15 @@ impl Leadership {
             && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
-    /// Returns `true` if the primary's current start count is `life` and it holds the node group's data.
+    /// Returns `true` if the primary has its node group's data and has not restarted since its start number `life`.
     pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, life: u64) -> bool {
         let evidence = self.evidence.get(&primary);
         evidence.is_some_and(|e| e.boot == life && e.has_data_of(node_group))
     }
 
-    /// Returns the node's current start count if the node may be promoted, or 0 otherwise. An automatic failover
-    /// requires that the node has not restarted since the leader chose it. A manual failover requires that the node's
-    /// data is complete.
+    /// Checks whether a replica may be promoted. Returns its start count (how often it has started) if so, and 0 if
+    /// not. For an automatic failover, the count must still equal `chosen`. For a manual failover, the replica's data
+    /// must be complete.
     pub(crate) fn life_to_promote(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
@@ -295,9 +293,9 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the nodes to notify that they may serve their new slots, each with its last known start count. These
-    /// nodes gained slots in entries up to `safe_index`, and may still be waiting for the previous owners to stop
-    /// serving. Skips gains that were already announced.
+    /// Returns the nodes that must be told to start serving their new slots, each with its start count. These nodes
+    /// gained slots in entries up to `safe_index`, so the previous owners have stopped serving. Each slot transfer is
+    /// returned only once.
     pub(crate) fn gainers_up_to<'a>(
         &mut self,
         safe_index: u64,

@@ -19,7 +19,7 @@ use crate::state::{ClusterEntry, Node};
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
-/// Maximum lag of a node that is fit to be a voter, in log entries.
+/// Maximum number of log entries that a node may lag behind and still be chosen as a voter.
 const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
 impl ConsensusEngine {
@@ -37,7 +37,7 @@ impl ConsensusEngine {
             let held = |voter: &RaftId| {
                 *voter == self.meta.raft_id || leadership.is_held_by(*voter, self.clock.eager, &self.timing)
             };
-            // A joint configuration needs a quorum in both voter sets.
+            // `has_quorum` checks both the old and the new voter set during a membership change.
             prs.has_quorum(&prs.conf().voters().ids().iter().filter(held).collect())
         })
     }
@@ -285,8 +285,7 @@ impl ConsensusEngine {
         }
         let window = self.state.windows.get(&proposal.origin);
         if window.is_some_and(|window| window.has(proposal.number)) {
-            // The proposal was already applied. The proposer will learn the result from the log, as soon as it can
-            // write its local log again.
+            // Drop the duplicate. The proposer learns the result when it applies the original entry from its own log.
             return;
         }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
@@ -310,9 +309,9 @@ impl ConsensusEngine {
         }
     }
 
-    /// Amends an entry using information that only the leader has. In a failover entry, sets the start count of the
-    /// replica being promoted. In an in-sync entry, removes all changes if the proposing primary has lost its data.
-    /// Returns `true` if the entry was changed.
+    /// Adjusts a proposed entry before the leader appends it. Returns `true` if the entry was changed.
+    ///
+    /// A `Failover` gets the replica's current start count. An `InSync` is emptied if the primary has lost its data.
     fn judge(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;

@@ -18,7 +18,7 @@ pub(super) struct NodeMetadata {
     /// The incarnation number: how many times the node has started.
     pub(super) boot: u64,
     pub(super) created_ms: u64,
-    /// ID of the node's first node group in this cluster.
+    /// ID of the node group that was created for this node when it joined or created the cluster.
     pub(super) node_group: NodeGroupId,
     /// This node's pending request to join another cluster.
     pub(super) joining: Option<JoinTarget>,

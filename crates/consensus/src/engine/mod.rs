@@ -95,13 +95,12 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// The votes that this node has received, by voter. Each value holds the vote's term and the voter's fence time,
-    /// which is how long earlier leases may remain valid.
+    /// The votes received, as voter -> (term, ms until the previous leader's leases expire according to that voter).
     fences: BTreeMap<RaftId, (u64, u64)>,
-    /// The leader according to another node.
+    /// The member that another node has reported to be the leader.
     hint: Option<RaftId>,
     relays: Relays,
-    /// The leader's applied index as of its latest status reply.
+    /// The index up to which the leader has applied the log, as last reported by the leader.
     agreed: u64,
     leadership: Option<Leadership>,
     serving: Serving,
@@ -330,7 +329,7 @@ impl ConsensusEngine {
         };
         let mut endpoint = self.config.endpoint.clone();
         if endpoint.ip.is_empty() {
-            // Keep the IP that peers inferred from the source address of this node's messages.
+            // No IP is configured, so keep the one in the cluster state.
             endpoint.ip.clone_from(&known.ip);
         }
         if known != endpoint && self.joining.is_none() {

@@ -13,8 +13,8 @@ use crate::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
 
 /// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
-/// Maximum number of proposals in flight. This is far fewer proposals than [`crate::state::Window`] remembers for
-/// detecting duplicates.
+/// Maximum number of proposals in flight. It must stay well below 64, because [`crate::state::Window`] can detect
+/// duplicates only among a node's last 64 proposals.
 const MAX_IN_FLIGHT: u64 = 32;
 /// Ticks after which a proposal is sent again.
 const RESEND_TICKS: u64 = 8;
@@ -24,7 +24,7 @@ const RESEND_TICKS: u64 = 8;
 pub(super) enum ProposalOrigin {
     Local(Token),
     Internal,
-    /// A joining node, identified by its future Raft ID.
+    /// A node that has asked to join the cluster.
     Join(Box<proto::JoinRequest>),
 }
 
@@ -42,14 +42,14 @@ pub(super) struct Proposals {
     pending: BTreeMap<u64, PendingProposal>,
 }
 
-/// Extracts the proposer's incarnation (start count) from a proposal number.
+/// Returns the upper 32 bits of a proposal number, which count how many times the proposing node has started.
 pub(super) fn life_of(number: u64) -> u64 {
     number >> 32
 }
 
 impl Proposals {
-    /// Creates an empty queue. The upper half of each proposal number is the start count, so numbers keep increasing
-    /// across restarts.
+    /// Creates an empty queue. `boot` is how many times this node has started. It forms the upper 32 bits of each
+    /// proposal number, so the numbers keep increasing across restarts.
     pub(super) fn new(boot: u64) -> Self {
         Self {
             next: boot << 32,
@@ -217,8 +217,8 @@ impl ConsensusEngine {
     pub(super) fn flush_proposals(&mut self) {
         let leader = self.contact.leader;
         let leads = self.established();
-        // Send no proposals until this node's start count is on disk, because proposal numbers include it. Otherwise a
-        // restarted node could reuse the numbers and match old answers to new proposals.
+        // Proposal numbers include the restart counter `boot`, so send nothing until that counter is on disk. Otherwise
+        // a restarted node could reuse the numbers and match old answers to new proposals.
         let are_new = self.persisted_number > 0;
         if !are_new || self.joining.is_some() || !(leads || (leader != 0 && self.in_contact())) {
             return;

@@ -101,7 +101,7 @@ impl ConsensusEngine {
         }
 
         if writes || !self.awaiting.is_empty() {
-            // A heartbeat response does not depend on anything being on disk.
+            // Send heartbeat responses immediately. The other messages must wait for the disk write.
             let (now, after): (Vec<_>, Vec<_>) = after
                 .into_iter()
                 .partition(|message| message.get_msg_type() == MessageType::MsgHeartbeatResponse);
@@ -227,7 +227,7 @@ impl ConsensusEngine {
                 self.view_stale = true;
                 self.status_due = true;
                 self.out.events.push(ConsensusEvent::Replaced);
-                // The node health reported by the leader also applies to the new state.
+                // The state was replaced, so tell the observer again which nodes are down and which replicas have data.
                 self.out.events.push(ConsensusEvent::Down(self.down.clone()));
                 let readable = self.readable.clone().map(ConsensusEvent::Readable);
                 self.out.events.extend(readable);
@@ -255,7 +255,7 @@ impl ConsensusEngine {
         if data.is_empty() {
             state.index = entry.index;
             if members {
-                // Raft leaves a joint configuration automatically.
+                // Raft appends this empty entry to complete a membership change (leave joint consensus).
                 self.change_members(&ConfChangeV2::default());
             }
             return;

@@ -22,7 +22,7 @@ use crate::state::{ClusterEntry, ClusterState};
 /// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     let (meta, log, mut state) = replayed(&restored)?;
-    // Make the recovered log one entry longer than the old one, so that returning nodes receive the full state.
+    // Use an index past the end of the old log, so that returning nodes are behind and are sent a snapshot.
     let index = state.index + 1;
     state
         .apply(

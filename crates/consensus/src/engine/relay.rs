@@ -34,8 +34,8 @@ const ROUTE_TTL_TICKS: u64 = 12;
 pub(super) struct Relays {
     /// Time at which the leader last answered a status message without a relay, on the `patient` clock.
     answered: u64,
-    /// Relay routes, by original sender. Each value holds the member that relays the messages, and the time of the
-    /// latest message on the `patient` clock.
+    /// For each member that is reached through a relay: the relaying member, and the time of the last relayed message
+    /// (on the `patient` clock).
     ways: BTreeMap<RaftId, (RaftId, u64)>,
     /// The original sender and the forwarder of the relayed message currently being handled.
     handled: Option<(RaftId, RaftId)>,

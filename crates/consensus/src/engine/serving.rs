@@ -35,12 +35,12 @@ pub(crate) struct Serving {
     gains: Vec<(u64, SlotSet)>,
     /// Unconfirmed slot transfers. As far as this node knows, the previous owners may still be serving these slots.
     pub losses: VecDeque<Loss>,
-    /// The log index at which each node last lost slots. Entries before `base` are not tracked individually.
+    /// The log index at which each node last lost slots. For a node that is not listed, `base` is assumed.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
 
-/// Maximum number of `Loss` records. Beyond this, the oldest are merged into one record with an unknown previous owner.
+/// Maximum number of tracked slot transfers. Beyond this, the oldest ones are merged into a single record.
 const MAX_LOSSES: usize = 10_000;
 
 impl Serving {
@@ -59,11 +59,10 @@ impl Serving {
         serving
     }
 
-    /// Resets the tracking of slot transfers after the whole state was replaced.
+    /// Resets the tracking of slot transfers after a snapshot has replaced the state.
     ///
-    /// The new state does not show which nodes lost slots or when. Every node must therefore apply the log up to the
-    /// state's index before serving. This node also waits for the leader to confirm that the previous owners of its
-    /// slots have stopped serving them.
+    /// A snapshot does not show which slots moved recently, so assume that all of them moved at the snapshot's index.
+    /// This node serves again once the leader confirms that all previous owners have stopped serving.
     pub(crate) fn restored(&mut self, state: &ClusterState) {
         let index = state.index;
         self.base = index;

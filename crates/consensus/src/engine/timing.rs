@@ -14,8 +14,8 @@ pub(crate) const HEARTBEAT_TICKS: usize = 2;
 pub(crate) const ELECTION_TICKS: usize = 10;
 /// Range of the random jitter added to the election timeout, in ticks.
 pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
-/// Number of regular heartbeat intervals between two heartbeats to a learner. In between, the learner stays informed
-/// through the replies to its status messages.
+/// A learner (non-voter) gets only one in this many heartbeats. That is enough, because the leader also replies to the
+/// learner's status messages.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
 /// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
@@ -31,8 +31,7 @@ pub struct Timing {
     /// Length of a primary's lease. The leader grants a lease in reply to a status message, and the lease counts from
     /// the time the primary sent that message.
     pub lease_ms: u64,
-    /// Length of the leader's own lease, during which it may grant leases to primaries. The leader's lease is renewed
-    /// when a majority of voters acknowledges a message, and counts from the time that message was sent.
+    /// How long the leader may grant leases after sending a message that a majority of voters acknowledged.
     pub leader_lease_ms: u64,
     /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
     ///
@@ -73,8 +72,8 @@ impl Timing {
     }
 }
 
-/// The engine's two clocks, in milliseconds. Both track the caller's monotonic clock. If that clock jumps, `eager`
-/// ensures that no lease ends too late, and `patient` ensures that no wait ends too early.
+/// Two millisecond clocks that guard against jumps of the system's monotonic clock. `eager` may run fast but never
+/// slow, so a lease never expires late. `patient` may run slow but never fast, so a wait never ends early.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ConsensusClock {
     raw: u64,

@@ -11,7 +11,7 @@ use crate::state::ClusterState;
 pub(crate) enum Health {
     /// The node is responsive and its log is up to date.
     Fit,
-    /// The node is not fit now but may recover.
+    /// The node is lagging or unresponsive, but may recover.
     Doubtful,
     /// The node has been down for a long time or is about to leave.
     Lost,

@@ -293,7 +293,7 @@ impl Drop for Inbound {
     fn drop(&mut self) {
         if let Some(node) = self.node {
             self.shared.peers.note(node, |seen| {
-                // The peer may already have reconnected on another stream.
+                // Clear the record only if it refers to this stream. The peer may already have opened a newer one.
                 seen.inbound = seen.inbound.filter(|since| *since != self.since);
             });
         }

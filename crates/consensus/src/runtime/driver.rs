@@ -165,8 +165,8 @@ impl Driver {
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // On demotion, revoke the lease first and then publish the view. On promotion, publish the view first and
-            // then set the lease.
+            // Shorten the lease before publishing the new view, but extend it only afterwards. A lease is then never
+            // used with the wrong view.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {
@@ -219,7 +219,7 @@ impl Driver {
                 }
             }
             ConsensusEvent::Replaced => {
-                // This node has joined a cluster, so every pending meet request is either complete or obsolete.
+                // This node has joined a cluster, so answer every pending CLUSTER MEET with success.
                 for meeting in std::mem::take(&mut self.meetings) {
                     let _ = meeting.answer.send(Ok(()));
                 }

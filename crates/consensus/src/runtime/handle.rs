@@ -21,7 +21,7 @@ use crate::state::{Applied, ClusterEntry, Endpoint, ViewCell};
 pub(super) struct DriverShared {
     pub view: Arc<ViewCell>,
     pub lease_until: AtomicU64,
-    /// Time of the last contact with a leader, on the lease clock.
+    /// Time of the last contact with a leader, from `monotonic_ms`.
     pub contact_at: AtomicU64,
     /// True if the view may be missing committed changes.
     pub is_behind: AtomicBool,
@@ -165,8 +165,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Reports the data plane's status. Call this several times in each `failover_ms` period, and immediately whenever
-    /// the data set becomes complete or incomplete.
+    /// Reports this node's replication offset and readiness. Call this several times in each `failover_ms` period, and
+    /// immediately whenever the data set becomes complete or incomplete.
     pub fn report(&self, report: DataPlaneReport) {
         // If this report is dropped, the next one makes up for it.
         let _ = self.inputs.try_send(DriverCommand::Report(report));
@@ -178,8 +178,8 @@ impl ClusterHandle {
     ///
     /// Call this once, before the first report with `ready` set.
     pub fn loaded(&self, kept: bool) {
-        // The command is dropped if the queue is full. The leader then does not know whether this node kept its data,
-        // and allows for both cases. It does not rely on the data, but it still waits for this node.
+        // It is safe to drop this command if the queue is full. The leader then does not count on this node's data, but
+        // does not assume that the data is lost either.
         let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
     }
 

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Minimum interval between repeats of the same notice.
+/// Minimum interval between repeats of the same log message.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of distinct log messages that the rate limiter tracks. New messages are suppressed while the table is
 /// full.
 const MAX_TRACKED_NOTICES: usize = 256;
 
-/// The time at which each notice was last logged.
+/// A rate limiter for log messages. It records when each message was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     told: Mutex<BTreeMap<String, Instant>>,

@@ -95,8 +95,7 @@ pub enum ClusterEntry {
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// The expected owner. If set, every listed slot must belong to the given node's group. CLUSTER FLUSHSLOTS
-        /// lists all of that group's slots.
+        /// If set, the entry is rejected unless this node's group owns all the slots (CLUSTER FLUSHSLOTS).
         node: Option<NodeId>,
     },
     /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
@@ -142,7 +141,7 @@ pub enum ClusterEntry {
         /// All nodes that the reporting node knew in the Redis Cluster.
         others: Vec<NodeId>,
     },
-    /// Stops waiting for a node of the former cluster (CLUSTER FORGET).
+    /// Lets the conversion from Redis Cluster proceed without a missing node (CLUSTER FORGET).
     GiveUp {
         /// A node that has not reported its former role.
         node: NodeId,
@@ -179,8 +178,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// The replica's start count when the leader confirmed that the replica has the data, or 0 if unknown. The
-        /// leader sets this field when it appends the entry.
+        /// How many times the replica had started when the leader checked its data, or 0 if unknown. A higher count
+        /// later reveals a restart. The leader sets this field when it appends the entry.
         life: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).

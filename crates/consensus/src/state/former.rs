@@ -29,7 +29,7 @@ pub struct Former {
 pub struct FormerCluster {
     /// The reports received so far, by node.
     pub told: BTreeMap<NodeId, Former>,
-    /// Nodes that appear in another node's report but have not sent their own report yet.
+    /// Members of the former Redis Cluster that have not reported their role yet.
     pub awaited: BTreeSet<NodeId>,
     /// Nodes that the cluster no longer waits for (CLUSTER FORGET).
     pub given_up: BTreeSet<NodeId>,

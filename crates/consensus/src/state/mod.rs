@@ -92,7 +92,7 @@ pub struct ClusterState {
     pub settings: BTreeMap<String, Bytes>,
     /// The nodes' roles in a former Redis Cluster. They are kept until the conversion is complete.
     pub former: FormerCluster,
-    /// The window of applied proposals for each node.
+    /// Each node's recently applied proposal numbers, for detecting duplicates.
     pub windows: BTreeMap<RaftId, Window>,
     /// The owner of each slot, as a node group number. 0 means unassigned.
     owners: Box<[u16]>,

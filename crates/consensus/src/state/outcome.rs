@@ -27,7 +27,7 @@ pub enum ClusterChange {
         /// The new owner.
         to: Option<NodeGroupId>,
     },
-    /// CLUSTER SETSLOT marks changed.
+    /// A slot's MIGRATING or IMPORTING state changed (CLUSTER SETSLOT).
     Marks,
     /// A node group has a new primary.
     Promoted {
@@ -90,7 +90,7 @@ pub enum Rejected {
     /// Slots are already assigned, so an initial layout is not possible.
     #[error("The cluster has slots already")]
     LaidOut,
-    /// The nodes served slots in a Redis Cluster, and that layout is about to be restored.
+    /// A new slot layout is not allowed, because the layout of the nodes' former Redis Cluster is being restored.
     #[error("The nodes had slots in a Redis Cluster, and are waiting for its other nodes")]
     HadSlots,
     /// The slot already has an owner.
@@ -111,7 +111,7 @@ pub enum Rejected {
     /// The node is a replica, but the entry requires a primary.
     #[error("Node {0} is a replica, not a primary")]
     NotPrimary(NodeId),
-    /// The entry requires a replica of the node group, but the given node is not one of the group's replicas.
+    /// The node is not a replica in this node group.
     #[error("Node {0} is not a replica of the shard")]
     NotReplica(NodeId),
     /// The node owns slots.

@@ -72,7 +72,8 @@ impl Acks {
         }
     }
 
-    /// Returns the waiter of this kind with the lowest offset.
+    /// Returns the client that waits for the lowest offset, among those whose `numreplicas` and `numlocal` equal
+    /// `kind`.
     fn first(&self, kind: Kind) -> Option<Arc<Waiter>> {
         let waiters = self.waiters.lock();
         let (_, waiter) = waiters.get(&kind)?.first_key_value()?;

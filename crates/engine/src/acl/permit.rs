@@ -34,8 +34,7 @@ pub fn permit(
     let user = session.login.user();
     let queued = origin == Origin::Client && session.multi.is_some();
     let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
-        // Skip the SORT check for a command that is only being queued. EXEC reports that error when it runs the
-        // command.
+        // SORT needs an extra permission check for BY and GET. Inside MULTI, that check is left to EXEC.
         if queued || !matches!(entry.spec.name, "sort" | "sort_ro") {
             return Ok(());
         }

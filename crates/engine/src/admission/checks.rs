@@ -21,8 +21,8 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Time for which a client is exempt from throttling after it was briefly delayed, in ms. This lets the rest of its
-/// pipeline run.
+/// After a throttled client has waited, it is not delayed again for this many ms, so that the rest of its pipeline can
+/// run.
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
@@ -118,8 +118,9 @@ pub(super) fn slot(
         return Ok(());
     }
     match check::command(session, w, entry, frame, hash) {
-        // Queue the command, because EXEC answers ASK only if all keys have left. The target may hold a copy of
-        // another key that MIGRATE is about to replace, and a write to that copy would be lost.
+        // Inside MULTI, queue the command instead of replying ASK. EXEC replies ASK only if all keys of the transaction
+        // have migrated. An earlier redirect could lose a write to a key that MIGRATE is about to overwrite on the
+        // target.
         Err(Redirect::Ask(..)) if session.multi.is_some() && !runs_inside_multi(entry) => Ok(()),
         routed => Ok(routed?),
     }
@@ -175,13 +176,13 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
 }
 
-/// Evicts keys if needed and sets `out_of_memory`. A script whose flags declare that it writes is refused if memory is
-/// full or the server is rejecting writes.
+/// Evicts keys if needed and sets `out_of_memory`. If memory is still full or the server is rejecting writes, refuses
+/// scripts that have a shebang line without `no-writes`.
 #[inline]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
         && match script.in_exec {
-            // Keys cannot be evicted while shards are held.
+            // Inside EXEC, only check the limit. Eviction is impossible, because EXEC holds shard locks.
             true => w.engine.is_over(w.maxmemory),
             false => !Arc::clone(&w.engine).make_room(w),
         };
@@ -266,7 +267,7 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Check
     )
 }
 
-/// Routes the command again under the lock, if the earlier routing decision may be out of date.
+/// Checks again that this node serves the command's slot, in case that changed during the wait for the locks.
 #[inline]
 pub(super) fn slot_again(
     session: &Session,
@@ -329,7 +330,7 @@ pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
     )
 }
 
-/// Checks that this primary still holds its lease.
+/// Checks that this primary still has its lease, the time-limited right to serve its slots.
 #[inline]
 pub(super) fn lease(w: &Worker, wrote: bool) -> Checked {
     check::late(w, wrote).map_or(Ok(()), |text| Err(text.into()))
@@ -345,7 +346,7 @@ fn declares_writes(script: &ScriptState) -> bool {
     !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES)
 }
 
-/// Refuses a client's write after a disk error or a Sentinel failover. Commands from a log always pass.
+/// Refuses a client's write after a disk error or a Sentinel failover. Writes from the AOF or the primary always pass.
 fn accepts_writes(w: &Worker) -> Checked {
     match w.engine.write_refusal() {
         Some(text) if w.source == Source::Clients => Err(Denial::Error(text)),

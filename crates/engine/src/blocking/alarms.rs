@@ -11,15 +11,15 @@ use parking_lot::Mutex;
 
 use super::{WaitState, Waiter};
 
-/// Waiters scheduled for a retry, keyed by monotonic clock time in ms and by ticket.
+/// Blocked clients scheduled for a retry. The key is (retry time in monotonic ms, order of arrival).
 #[derive(Debug, Default)]
 pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 
 impl Alarms {
     /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // Hold the `wait_state` lock, and set the alarm only if the client is still waiting. The thread that later
-        // unblocks the client is then sure to see the alarm and clear it.
+        // Hold the `wait_state` lock while setting the alarm. Otherwise another thread could unblock the client in
+        // between, and the alarm would not be cleared.
         let wait_state = waiter.wait_state.lock();
         if *wait_state == WaitState::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);
@@ -30,7 +30,7 @@ impl Alarms {
         }
     }
 
-    /// Removes the alarm of a wait that has ended.
+    /// Cancels the scheduled retry of a client that is no longer blocked.
     pub(super) fn clear(&self, waiter: &Waiter) {
         let at_ms = waiter.alarm_ms.load(Ordering::Relaxed);
         if at_ms != 0 {

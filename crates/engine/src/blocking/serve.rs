@@ -34,7 +34,8 @@ use crate::observe;
 use crate::registry::Run;
 use crate::worker::Worker;
 
-/// The next client of each class, by ticket.
+/// The blocked clients to try next, in order of arrival. Of the clients that need the same thing from the key, only the
+/// first is included.
 type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 
 /// The outcome of trying to serve a client.
@@ -42,11 +43,12 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
-    /// The key cannot serve any client of this class. `Some` holds the delay in ms after which a retry may succeed.
+    /// The key cannot serve this client, or any other that needs the same thing. `Some` holds a retry delay in ms.
     StillBlocked(Option<u64>),
 }
 
-/// Serves the clients that wait for the keys in `effects.ready`, until nothing more can be served. No lock may be held.
+/// Serves the clients that wait for the keys in `effects.ready`, until nothing more can be served. The caller must hold
+/// no locks.
 pub fn serve_ready(w: &mut Worker) {
     let mut ready: VecDeque<Key> = w.effects.ready.drain(..).collect();
     while let Some(key) = ready.pop_front() {
@@ -83,7 +85,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     retry_ms
 }
 
-/// Returns the first waiter of each class for a key. The key's shard must be locked.
+/// Returns the oldest waiter of each class (clients that need the same thing from `key`). The key must be locked.
 fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
@@ -93,7 +95,7 @@ fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
         .collect()
 }
 
-/// Returns the next waiter of a class for a key. The key's shard must be locked.
+/// Returns the next client blocked on the key, starting at queue position `from`. The key's shard must be locked.
 fn turn(locked: &Locked<'_>, (db, key): &Key, from: WaitTicket) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
     let shard = locked.keyspace().shard_of(key_slot(key));
     let (place, waiting) = locked.look(shard).queue(*db, key)?.next(from)?;
@@ -191,7 +193,7 @@ fn kind_at(locked: &mut Locked<'_>, (db, key): &Key) -> Option<Kind> {
 /// Default retry delay, in ms. Used if the blocked command does not specify a delay.
 const RETRY_MS: u64 = 1000;
 
-/// Retries the waiters that are due. No lock may be held.
+/// Retries the waiters that are due. The caller must hold no locks.
 pub fn cron(w: &mut Worker) {
     let engine = Arc::clone(&w.engine);
     let due = engine.blocking.alarms.take_due(w.steady_ms);

@@ -33,13 +33,15 @@ impl Blocking {
         self.clients.fetch_add(1, Ordering::Relaxed);
         client.set_flag(flag::BLOCKED, true);
         engine.acks.enter(engine, &need, &waiter);
-        // Do this last, because it lets other threads end the wait.
+        // Store the waiter in the client last, because other threads can unblock the client as soon as they see the
+        // waiter.
         *client.waits.lock() = Arc::downgrade(&waiter);
         waiter
     }
 }
 
-/// Cancels a wait (timeout, CLIENT UNBLOCK, disconnect). Returns `false` if it has already ended. No lock may be held.
+/// Cancels a wait (timeout, CLIENT UNBLOCK, disconnect). Returns `false` if it has already ended. The caller must hold
+/// no locks.
 pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
     unblock(engine, None, waiter, &[])
 }

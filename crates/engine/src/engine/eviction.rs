@@ -57,7 +57,8 @@ impl Engine {
         self.role.is_replica() && self.config.flag(Param::ReplicaIgnoreMaxmemory)
     }
 
-    /// Evicts keys until memory use is within the limit. Returns `false` if that is impossible. No lock may be held.
+    /// Evicts keys until memory use is within the limit. Returns `false` if that is impossible. The caller must hold no
+    /// locks.
     pub fn make_room(&self, w: &mut Worker) -> bool {
         memory::publish();
         if !self.is_over(w.maxmemory) {
@@ -67,8 +68,7 @@ impl Engine {
             return true;
         }
         if w.import_mode || self.is_frozen_at(w.steady_ms) {
-            // Eviction is suspended, so do not refuse the command for lack of memory. The command will either wait for
-            // the pause to end or run as usual.
+            // Eviction is currently not allowed. Report success anyway, so that the command does not fail with OOM.
             return true;
         }
         if w.policy == EvictionPolicy::NoEviction {
@@ -119,7 +119,7 @@ impl Engine {
                 return true;
             }
         }
-        // All candidates were already gone, because other threads are evicting too.
+        // Other threads have already evicted all the candidate keys.
         true
     }
 }

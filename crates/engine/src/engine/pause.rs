@@ -33,8 +33,8 @@ pub enum WritePause {
 }
 
 impl Engine {
-    /// Pauses commands until `until_ms` on the steady clock. If a pause is already active, this call can extend it or
-    /// make it stricter, but never shortens or relaxes it.
+    /// Pauses commands until `until_ms` on the monotonic clock. If a pause is already active, this call can extend it
+    /// or make it stricter, but never shortens or relaxes it.
     pub fn pause(&self, until_ms: i64, mode: PauseMode) {
         if !self.is_paused_by_client() {
             self.pause_all.store(false, Ordering::Relaxed);
@@ -81,15 +81,15 @@ impl Engine {
         until > 0 && self.steady_ms() < until
     }
 
-    /// Returns `true` if a pause is active at the given steady clock time, in ms.
+    /// Returns `true` if a pause is active at the given monotonic time, in ms.
     #[inline]
     pub fn is_paused_at(&self, steady_ms: i64) -> bool {
         steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.holds_writes()
     }
 
-    /// Returns `true` if the server must not expire or evict keys. That is the case while clients are paused, or while
-    /// a cluster node has no lease. A primary without a lease may already have been replaced. If it removed keys, its
-    /// log would diverge from the new primary's, and a partial resynchronization would be impossible.
+    /// Returns `true` if keys must not be expired or evicted: while clients are paused, or while a cluster primary has
+    /// no lease. That primary may have been replaced, and logging deletions would prevent a partial resynchronization
+    /// with the new primary.
     pub fn is_frozen_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
@@ -116,7 +116,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the command must wait. `waited` is set if its client has just been delayed briefly.
+    /// Returns `true` if a pause or write throttling delays the command. `waited` means that the client has just been
+    /// delayed, which exempts it from light throttling.
     #[inline]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.holds_writes()

@@ -33,8 +33,8 @@ mod refuse {
     pub const DATA_LOST: u8 = 128;
 }
 
-/// The error reply of a primary that has lost its data. It must make Sentinel start a failover. LOADING and MASTERDOWN
-/// would not do that, because Sentinel treats them as replies from a healthy server.
+/// The error reply of a primary that has lost its data. It has its own error code so that Sentinel starts a failover;
+/// Sentinel treats LOADING and MASTERDOWN as healthy replies.
 const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
     REPLICAOF NO ONE accepts the loss.";
 /// The error reply for write commands while there are fewer good replicas than `min-replicas-to-write`.
@@ -127,7 +127,8 @@ impl Engine {
         self.refusals.fetch_or(refuse::DEPOSED, Ordering::Relaxed);
     }
 
-    /// Discards earlier sentinel reports, because this server's role has been assigned or confirmed.
+    /// Called when this server's role is assigned or confirmed. Forgets earlier Sentinel messages about another
+    /// primary.
     pub fn note_appointed(&self) {
         self.role.deposed.forget();
         self.role.empty_start.reset();
@@ -143,9 +144,8 @@ impl Engine {
         }
     }
 
-    /// Records that a replica eligible for promotion still has data from before this server started. Returns an error
-    /// reply for the replica if this server is waiting for a failover. The error prevents a full synchronization, which
-    /// would erase the replica's data.
+    /// Called when a promotable replica connects with data from before this server restarted. If this server has lost
+    /// its data and awaits a failover, returns an error for the replica, because a full sync would erase its copy too.
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {

@@ -9,18 +9,18 @@
 
 use std::time::{Duration, Instant};
 
-/// The sync is delayed only if the last round released at least this many clients.
+/// An fsync is delayed only if the previous one allowed replies to at least this many clients.
 const MIN_CLIENTS: u32 = 4;
-/// The delay does not wait for the slowest clients. It ends when all but `1 / STRAGGLER_DIVISOR` of the released
-/// clients have written again.
+/// A delayed fsync does not wait for the slowest clients. With a value of 8, it starts once 7/8 of the clients that
+/// were just answered have written again.
 const STRAGGLER_DIVISOR: u32 = 8;
-/// The sync delay is suspended after this many unproductive waits in a row. A wait is unproductive if fewer than half
-/// of the released clients write again.
+/// Fsyncs stop being delayed after this many useless delays in a row. A delay is useless if fewer than half of the
+/// clients that were just answered write again.
 const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
-/// Number of rounds for which waiting is suspended.
+/// Number of fsyncs that run without a delay after delaying has proved useless.
 const BACKOFF_ROUNDS: u32 = 200;
 
-/// A group of clients that were released together.
+/// A group of clients whose replies were sent after the same fsync.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     number: u32,
@@ -33,12 +33,12 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Records that a client is waiting again. The client is counted only if it was released in the current round.
+    /// Counts a client that has written again, if it belongs to this group. `released_in` is the client's group number.
     pub(super) fn came(&mut self, released_in: u32) {
         self.back += u32::from(released_in == self.number);
     }
 
-    /// Starts a round in which `answered` clients are released. Returns the round number, which is never 0.
+    /// Starts tracking a new group of `answered` clients that are getting their replies. Returns its number, never 0.
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;
@@ -54,8 +54,8 @@ impl Round {
         self.number
     }
 
-    /// Returns `true` if the thread should keep waiting for the released clients to write again. `longest` is the
-    /// maximum wait, measured from their release.
+    /// Returns `true` if the next fsync should still wait for the clients that were just answered to write again.
+    /// `longest` is the maximum wait, measured from their replies.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0
@@ -75,7 +75,7 @@ mod tests {
 
     const LONGEST: Duration = Duration::from_micros(100);
 
-    /// Runs one round in which `answered` clients are released and `back` of them write again.
+    /// Simulates replying to `answered` clients, of which `back` write again.
     fn round(round: &mut Round, answered: usize, back: u32, now: Instant) -> bool {
         let number = round.begin(answered, now);
         let waits = round.waits(now, LONGEST);
@@ -108,7 +108,7 @@ mod tests {
         }
         let without = (0..1000).take_while(|_| !round(&mut r, 10, 4, now)).count();
         assert_eq!(without, BACKOFF_ROUNDS as usize);
-        // A productive wait resets the count of unproductive ones.
+        // Delays stay enabled as long as half of the clients write again.
         for _ in 0..10 {
             assert!(round(&mut r, 10, 5, now));
             assert!(round(&mut r, 10, 4, now));

@@ -56,7 +56,7 @@ pub struct Observe {
 }
 
 impl Observe {
-    /// Creates the state for a server with `rows` threads.
+    /// Creates the state. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             logs: CommandLogs::default(),
@@ -68,13 +68,13 @@ impl Observe {
         }
     }
 
-    /// Returns a counter that changes whenever workers must reload the observation settings.
+    /// Returns a counter that changes when workers must reload their monitoring settings, for example after MONITOR.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Makes each worker reload the observation settings before its next commands.
+    /// Makes each worker reload its monitoring settings before its next commands.
     pub fn changed(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
@@ -111,11 +111,11 @@ pub struct BeganEvent {
 #[derive(Debug)]
 pub struct Meter {
     clock: TickClock,
-    /// Ticks at the end of the last command.
+    /// The clock reading at the end of the last command.
     mark: u64,
     /// The clock reading at the start of the batch, or 0 if the batch has not run a command yet.
     batch: u64,
-    /// Thresholds for calling `record::notice`: durations in ns, sizes in bytes.
+    /// A command that reaches one of these thresholds is checked for SLOWLOG, COMMANDLOG and LATENCY. In ns or bytes.
     notice_ns: u64,
     notice_request: usize,
     notice_reply: usize,
@@ -205,7 +205,7 @@ impl Meter {
         }
     }
 
-    /// Calls [`Self::skip`]. Returns `true` if enough time was skipped that the worker must reread the clocks.
+    /// Calls [`Self::skip`]. Returns `true` if so much time has passed that the worker's cached time is stale.
     fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();

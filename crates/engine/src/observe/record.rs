@@ -75,7 +75,7 @@ pub fn runs_others(entry: &CommandEntry) -> bool {
 
 #[cold]
 fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
-    // Time is frozen for the duration of a transaction or script.
+    // Refresh the cached time after a slow command, except in a transaction or script, where time stands still.
     if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.transaction.is_none() {
         w.read_clocks();
     }
@@ -148,8 +148,7 @@ fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     }
     let frame = ended.args.frame();
     let mut found = KeyRefs::new();
-    // Ignore malformed arguments, which have already produced an error. No cost is charged to keys that cannot be
-    // determined.
+    // Ignore malformed arguments, because the command has already reported them.
     let _misfit = find_keys(ended.entry.spec, &frame, &mut found);
     let keys: SmallVec<[(&[u8], u16); 8]> = found
         .iter()

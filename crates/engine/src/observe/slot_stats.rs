@@ -33,14 +33,14 @@ pub struct SlotStats {
 }
 
 impl SlotStats {
-    /// Creates empty counters for `rows` threads.
+    /// Creates empty counters. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| OnceLock::new()).collect(),
         }
     }
 
-    /// Records a command. Only the thread that owns `row` may call this.
+    /// Adds a command's cost to `slot`. `row` must be the calling thread's own index.
     pub fn add(&self, row: usize, slot: u16, nanos: u64, bytes_in: usize, bytes_out: usize) {
         let cells = self.rows[row].get_or_init(|| (0..SLOTS).map(|_| Cell::default()).collect());
         let cell = &cells[usize::from(slot)];

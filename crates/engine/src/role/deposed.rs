@@ -21,9 +21,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// Writes are refused for this long (in ms) after a sentinel announces another primary. This is five Sentinel hello
-/// intervals. If the announcements stop, no sentinel is left to turn this server into a replica, so it accepts writes
-/// again.
+/// How long writes are refused after each Sentinel message that names another primary, in ms (five hello intervals).
+/// The refusal expires so that this server becomes writable again if the sentinels disappear.
 const WRITE_REFUSAL_MS: i64 = 10_000;
 /// Maximum number of Sentinel primary names to remember. A server can have several names if different operators monitor
 /// it with their own sentinels.
@@ -63,7 +62,7 @@ pub struct Deposed {
     /// For each Sentinel primary name, the latest configuration epoch in which this server was announced as the
     /// primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
-    /// Writes are refused until the steady clock reaches this time, in ms.
+    /// Writes are refused until the monotonic clock reaches this time, in ms.
     until_ms: AtomicI64,
 }
 

@@ -9,14 +9,13 @@
 
 use parking_lot::Mutex;
 
-/// Length of the period after startup in which data loss is detected, in ms. Replicas try to reconnect every second,
-/// and a replica that reconnects after this period does not trigger a failover. The period is short, because a failover
-/// discards all writes accepted since startup.
+/// For this many ms after an empty startup, a reconnecting replica that still has data triggers a failover. The period
+/// is short, because the failover discards all writes accepted since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;
 
-/// Tracks whether this primary has lost its data. Times are milliseconds of the steady clock.
+/// Tracks whether this primary has lost its data. Times are milliseconds of the monotonic clock.
 #[derive(Debug, Default)]
 pub struct EmptyStart(Mutex<EmptyStartPhase>);
 

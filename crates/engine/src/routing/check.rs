@@ -30,17 +30,15 @@ enum RoutedFor {
     Script,
 }
 
-/// Error reply for a write command during which the lease expired. The write stays in effect unless another node takes
-/// over, so a retry could apply it twice. The reply therefore uses an error code that clients do not retry
-/// automatically.
+/// Error reply for a write during which this primary's lease expired. The write may survive, so a retry could apply it
+/// twice. The code is ERR because clients do not retry it automatically.
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Records whether a script may run to completion even if the cluster state changes while it runs. This avoids
-/// half-executed scripts. Called as soon as a script or transaction holds its locks.
+/// Lets the current script ignore later cluster changes, so that it cannot fail halfway. This is granted only if the
+/// cluster is up and no slot is being handed off. Called as soon as a script or transaction holds its locks.
 ///
-/// Finishing the script is safe, because slot handoffs and new views take effect only after these locks are released.
-/// The lease is checked again when the script ends (see [`late`]).
+/// This is safe because cluster changes wait for those locks, and the lease is checked again at the end (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -49,9 +47,8 @@ pub fn mark_admitted(w: &mut Worker) {
     }
 }
 
-/// Returns the error to send if the lease expired while the command ran, or `None` if the command's reply is valid.
-/// This check is needed because a thread may be suspended mid-command until another node has taken over the slot. The
-/// keys must still be locked.
+/// Returns an error reply if this primary's lease expired while the command ran, because another node may own the slot
+/// by now. The keys must still be locked.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if router.holds_lease(&w.engine) {
@@ -64,8 +61,8 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 
-/// Returns `true` if this node's view shows the slot as migrating to this node. The view may be out of date: the
-/// previous owner may already know that the migration is complete.
+/// Returns `true` if the slot is migrating to this node, as far as this node knows. The migration may just have
+/// finished.
 pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
@@ -112,8 +109,8 @@ impl KeyLookup<'_, '_> {
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
-            // The shard is not locked. Either the argument is a channel name, or the caller will lock the shard and
-            // check again.
+            // The key's shard is not locked, so assume that the key exists. The caller checks real keys again under the
+            // lock.
             Some(_) => true,
             None => self
                 .keyspace
@@ -275,7 +272,7 @@ fn decide<'f>(
         is_admitted,
     } = router;
     if let Some(importing) = &session.importing {
-        // Request a second check under the locks, because only then is the import check reliable.
+        // Setting `open` repeats this check once the keys are locked. The import could end before then.
         *open = true;
         return import(engine, importing, commands).map(|()| None);
     }
@@ -313,13 +310,14 @@ fn decide<'f>(
             }
         }
         if matches!(redirect, Redirect::Ask(..)) {
-            // ASK reveals that the key has left. Until the replicas have its deletion, a failover would restore the key.
+            // Delay the ASK reply until the replicas have all writes so far, including the deletion of the migrated
+            // key. Otherwise a failover could bring the key back after the client was redirected.
             w.saw(engine.log.changed_to());
         }
         return Err(redirect);
     }
-    // A write must wait during a role change. There are two cases: a manual failover paused writes after the command
-    // was admitted, or this node has been promoted but has not switched roles yet.
+    // Writes wait while the role is changing: either a manual failover has stopped writes, or the cluster has promoted
+    // this node but it still runs as a replica.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {

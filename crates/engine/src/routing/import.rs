@@ -44,8 +44,8 @@ impl Importing {
         self.failed.as_deref()
     }
 
-    /// Returns the decode limits for an import session. Commands may have any size, for two reasons: the source node
-    /// has already accepted them, and a whole stream is sent as one command, however large it is.
+    /// Returns the protocol limits for a connection that imports slots. Command size is unlimited, because the source
+    /// has already accepted the data, and it sends a whole stream key as one command.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,

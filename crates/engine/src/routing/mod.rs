@@ -37,8 +37,7 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// The time when this primary noticed that it had no lease, in ms on the monotonic clock used for leases. The value
-    /// is 0 while the lease is valid or its loss has not been noticed.
+    /// When this primary noticed that its lease had expired, in monotonic ms. 0 if it has noticed no expiry.
     down_since_ms: AtomicI64,
     /// True if a blocked client was not served because writes were briefly paused.
     pub passed_over: AtomicBool,
@@ -76,7 +75,7 @@ impl SlotRouting {
         &*self.plane
     }
 
-    /// Returns the current view.
+    /// Returns this node's current copy of the cluster state.
     pub fn view(&self) -> Arc<View> {
         self.plane.view().get()
     }
@@ -116,9 +115,8 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary has no lease and commands should wait for one instead of failing. Waiting helps
-    /// because the lease can be missing briefly after a Raft leader change or a promotion. The wait is limited to
-    /// `failover_time`.
+    /// Returns `true` if this primary has been without a lease for less than `failover_time`. Commands then wait
+    /// instead of failing, because short gaps are normal after a Raft election or a promotion.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -146,7 +144,7 @@ impl SlotRouting {
         self.covered.store(covered, Ordering::Relaxed);
     }
 
-    /// Returns the slots migrating to this node group, or `None` if there are none.
+    /// Returns the slots migrating to this node or its primary, or `None` if there are none.
     pub fn coming(&self) -> Option<Arc<SlotSet>> {
         self.has_coming
             .load(Ordering::Acquire)
@@ -185,7 +183,7 @@ impl SlotRouting {
 /// Returns the time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
     let wanted = config.int(Param::ClusterFailoverTime);
-    // Redis operators lower `cluster-node-timeout` to speed up failover, so it has that effect here too.
+    // Cap the time at `cluster-node-timeout`, because Redis operators lower that setting to speed up failover.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
     Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
 }

@@ -43,7 +43,7 @@ pub struct PeerStatus {
     /// True if the peer is a Raft voter that may be down. It has been silent for longer than the failover time, but no
     /// leader is reachable to confirm the failure.
     pub suspected: bool,
-    /// True if the peer is a replica that has not received its node group's data yet. Clients must not read from it.
+    /// True if the peer is a replica that has not received its primary's data yet. Clients must not read from it.
     pub lacks_data: bool,
     /// True if there is a connection to the peer.
     pub linked: bool,
@@ -88,7 +88,7 @@ pub struct GroupStatus {
 
 /// The server's interface to the cluster control plane.
 pub trait ControlPlane: Send + Sync + Debug {
-    /// Returns the cell that holds the current view.
+    /// Returns the cell that holds this node's copy of the cluster state.
     fn view(&self) -> &Arc<ViewCell>;
 
     /// Proposes a change. Completes when it has been committed and applied on this node.
@@ -104,13 +104,13 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Leaves the cluster and starts a new single-node cluster, with a new node id if `hard` is set.
     fn reset(&self, hard: bool) -> Pending<()>;
 
-    /// Returns `true` if this node may currently serve its node group's slots as the primary.
+    /// Returns `true` if this primary has a valid lease, the time-limited right to serve its slots.
     fn lease_holds(&self) -> bool;
 
     /// Returns the time since the last contact with the Raft group, in ms.
     fn silent_ms(&self) -> u64;
 
-    /// Returns `true` if there may be committed changes that the view does not show yet.
+    /// Returns `true` if there may be committed cluster changes that this node has not applied yet.
     fn is_behind(&self) -> bool;
 
     /// Returns the status of another node.

@@ -55,7 +55,7 @@ impl Redirect {
             Self::Unbound => "CLUSTERDOWN Hash slot not served".into(),
             Self::Moved(slot, address) => format!("MOVED {slot} {address}"),
             Self::Ask(slot, address) => format!("ASK {slot} {address}"),
-            // Used only where the command cannot wait.
+            // `Wait` reaches the client as an error only if the command cannot be delayed.
             Self::Wait => "TRYAGAIN The slot is being transferred to another node".into(),
             Self::NotImported(slot) => format!("ERR no migration is importing slot {slot}"),
         }
@@ -240,7 +240,7 @@ impl<'v, 'k> Routing<'v, 'k> {
         match route {
             Route::Mine { .. } if self.view.is_primary() => {
                 if self.view.holds && self.view.held.contains(slot) {
-                    // The previous owner may still be serving the slot for a moment.
+                    // Wait, because the slot's previous owner may not have stopped serving it yet.
                     return Err(Redirect::Wait);
                 }
                 Ok(())

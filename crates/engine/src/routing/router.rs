@@ -14,7 +14,7 @@ pub struct Router {
     pub(super) slot_pause: Arc<SlotPause>,
     /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// True if the current script may run to completion. See [`super::check::mark_admitted`].
+    /// True if the running script ignores cluster changes until it ends. See [`super::check::mark_admitted`].
     pub(super) is_admitted: bool,
 }
 
@@ -30,7 +30,7 @@ impl Router {
         })
     }
 
-    /// Returns `true` if the view has not changed since the last routing decision.
+    /// Returns `true` if the cluster state has not changed since the last routing decision.
     pub fn is_current(&self) -> bool {
         self.reader.is_current()
     }

@@ -20,9 +20,8 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     redirection(engine, &view, is_ok, waiter)
 }
 
-/// Returns `true` if a client must stay blocked even though its key is ready. This applies to a write command while its
-/// slot is being handed off, because the write would be logged too late to reach the new owner. A periodic job serves
-/// the client later. The key's shard must be locked.
+/// Returns `true` if a blocked write, such as BLPOP, must not be served now because its slot is being handed off. The
+/// new owner would miss the write. A periodic job retries later. The key's shard must be locked.
 pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;
@@ -63,7 +62,7 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
     }
 }
 
-/// Returns the channels that hash to slots not owned by this node group.
+/// Returns the shard channels whose slots belong to neither this node nor its primary.
 pub fn foreign_channels<'c>(
     engine: &Engine,
     channels: impl Iterator<Item = &'c Box<[u8]>>,
@@ -78,7 +77,7 @@ pub fn foreign_channels<'c>(
         .collect()
 }
 
-/// Returns `true` if this node group owns the slot.
+/// Returns `true` if this node or its primary owns the slot.
 pub fn has(view: &View, slot: u16) -> bool {
     view.group_owns(slot)
 }

@@ -52,7 +52,7 @@ impl RunningScript {
 pub enum Unkillable {
     /// No script is running.
     None,
-    /// The running script is of the other kind.
+    /// SCRIPT KILL was sent while a function is running, or FUNCTION KILL while a script is running.
     Other(ScriptKind),
     /// The script has already written.
     Wrote,
@@ -69,8 +69,7 @@ pub struct Busy {
     /// Number of *silent* scripts: scripts that exceeded the time limit before the Lua hook could add them to
     /// `running`.
     silent: AtomicUsize,
-    /// One entry per thread: 0 if the thread is not running a silent script (see `silent`), otherwise the script's
-    /// [`ScriptKind`] plus 1.
+    /// For each thread that runs a slow script missing from `running`: the script's [`ScriptKind`] plus 1. Otherwise 0.
     silent_on: Box<[AtomicU8]>,
     /// Set if SCRIPT KILL arrived before the Lua hook had registered the slow script. The next script to be registered
     /// is killed.
@@ -85,7 +84,7 @@ pub const BUSY_FUNCTION: &str =
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.";
 
 impl Busy {
-    /// Creates the registry for `rows` threads.
+    /// Creates the registry. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             running: Mutex::default(),

@@ -68,7 +68,7 @@ impl Script {
         self.alive.load(Ordering::Acquire)
     }
 
-    /// Sets the script's last-used time, in ms on the steady clock.
+    /// Sets the script's last-used time, in ms on the monotonic clock.
     pub fn used(&self, steady_ms: i64) {
         self.used_ms.store(steady_ms, Ordering::Relaxed);
     }

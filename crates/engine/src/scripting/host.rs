@@ -56,9 +56,8 @@ pub(super) struct ScriptRules<'a> {
 pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
     Nothing,
-    /// If the script has had no effects yet, restart it with all shards locked. Otherwise use the `Extender` to lock
-    /// the remaining shards. The value is `None` for scripts that never need an `Extender`: read-only scripts, and
-    /// scripts proven to use only their declared keys.
+    /// Restart the script with all shards locked. If it has already had effects, lock the remaining shards with the
+    /// `Extender` instead. `None` for scripts that are read-only or proven to use only their declared keys.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -67,7 +66,7 @@ pub(super) enum UndeclaredKeys<'e, 'k> {
 pub(super) struct ScriptEffects {
     /// True if the script published a message or wrote a log line.
     pub(super) told: bool,
-    /// True if the script touched an undeclared shard.
+    /// True if the script used a key outside the shards of its declared keys.
     pub(super) strayed: bool,
     /// True if the script was aborted and must run again.
     pub(super) starts_over: bool,
@@ -141,8 +140,8 @@ impl ScriptHost<'_, '_> {
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
-    /// Marks the script as having written, just before a write command runs. If a kill was requested before the first
-    /// write, stops the script instead, because it cannot be killed once it has written.
+    /// Called before each command. A write marks the script as unkillable, unless a kill is already pending, in which
+    /// case the script stops here.
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if !entry.is(Flags::WRITE) {
             return Ok(());
@@ -313,8 +312,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // The final save at shutdown cannot start while this script holds its locks. If the AOF is enabled, the server
-        // can exit without that save (see `watchdog`).
+        // Stop a script whose locks block the final save at shutdown. The exception is a script that has written while
+        // the AOF is on: the watchdog then exits without saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");

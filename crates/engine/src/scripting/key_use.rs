@@ -22,7 +22,7 @@ pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     let call = OwnedFrame::from_args([name]);
     let entry = Registry::get().resolve(&call.frame()?).ok()?;
     if !entry.subs.is_empty() {
-        return None; // its subcommands have keys
+        return None; // a container command: the key positions depend on the subcommand
     }
     let needs_all = match entry.run {
         Run::Data(_) => matches!(entry.keys, KeyPlan::All | KeyPlan::Roam) || entry.is(Flags::ALL_SHARDS),

@@ -26,7 +26,7 @@ pub struct Function {
 /// One library.
 #[derive(Debug)]
 pub struct Library {
-    /// The function name.
+    /// The library name.
     pub name: Vec<u8>,
     /// The source as loaded, including the header line.
     pub code: Vec<u8>,

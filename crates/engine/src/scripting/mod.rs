@@ -42,7 +42,7 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    /// Creates the state for a server with `rows` threads.
+    /// Creates the state. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             cache: ScriptCache::default(),
@@ -53,8 +53,7 @@ impl Scripts {
     }
 }
 
-/// The current knowledge of whether a script uses only its declared keys. Such a script needs to lock only the shards
-/// of those keys.
+/// Records whether a script is known to use only its declared keys. If so, only the shards of those keys are locked.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 

@@ -154,8 +154,8 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // If a script uses an undeclared key after a write, it cannot be restarted and must lock more shards while
-            // running. This requires the extender, which must be acquired before any shard lock.
+            // The `Extender` allows a running script to lock more shards, which it must do if it uses an undeclared key
+            // after a write. It has to be acquired before any shard lock.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extender_unless(&busy.flag);

@@ -27,8 +27,8 @@ impl Session {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
         let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
-        // Do not prefetch the same key twice in a row. Do not prefetch for a batch of one command either, because there
-        // is no other work to do while the memory loads.
+        // `asked` is the last key prefetched, so that a repeated key is prefetched only once. A lone command gains
+        // nothing from prefetching.
         let mut asked = None;
         for i in 0..count {
             let frame = scratch.frame(whole, i).0;

@@ -29,7 +29,7 @@ impl Session {
             Ok(entry) => entry,
             Err(LookupError::Unknown) if is_http(frame.name()) => {
                 self.engine.warn_of_attack(&self.client);
-                // Discard any replies that the request produced. A browser has no use for them.
+                // Close the connection without replying to the HTTP request.
                 w.reply.clear();
                 return Flow::Close;
             }

@@ -24,9 +24,8 @@ impl Session {
     /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Another thread may be deleting the user. That thread first marks the account as deleted and then disconnects
-        // its clients. This client's account was set above, so either that thread finds this client, or this check sees
-        // the mark.
+        // Check for a concurrent ACL DELUSER only after setting the account. DELUSER marks the account and then
+        // disconnects its clients, so either it finds this client or this check sees the mark.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;

@@ -139,9 +139,8 @@ impl Session {
         };
     }
 
-    /// Executes a command sent by the source of a slot migration. The source expects replies only to CLUSTER SYNCSLOTS,
-    /// so other replies are dropped. After an error, all commands except CLUSTER SYNCSLOTS are ignored, and its reply
-    /// reports the error.
+    /// Executes a command from the source node of a slot migration. Only CLUSTER SYNCSLOTS gets a reply. After an
+    /// error, other commands are ignored, and the next CLUSTER SYNCSLOTS reports the error.
     fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
         let asks = plan
             .found
@@ -235,7 +234,7 @@ impl Session {
                 }
                 let mark = w.reply.mark();
                 let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
-                // Check the lease unless the command blocked. For a blocked command, the lease is checked when the
+                // Check that this node is still the primary. For a command that blocked, this is checked when the
                 // client is served.
                 if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
                     admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));

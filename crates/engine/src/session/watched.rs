@@ -67,7 +67,7 @@ impl Session {
         })
     }
 
-    /// Stops watching all keys. No lock may be held.
+    /// Stops watching all keys. The caller must hold no locks.
     pub fn unwatch(&mut self) {
         let Watching { keys, dirty } = std::mem::take(&mut self.watching);
         if let Some(dirty) = dirty {

@@ -86,7 +86,7 @@ impl ChangeListener for Tracking {
 }
 
 impl Tracking {
-    /// Creates an empty table. Each tracking client is registered with `key_interest`.
+    /// Creates an empty table. `key_interest` makes commands report their changed keys while any client uses tracking.
     pub fn new(key_interest: KeyInterest) -> Self {
         Self {
             key_interest,

@@ -175,8 +175,8 @@ fn overlaps_any(set: &BTreeSet<&[u8]>, prefix: &[u8]) -> bool {
         match set.range::<[u8], _>(below).next_back() {
             None => return false,
             Some(other) if prefix.starts_with(other) => return true,
-            // Narrow the search to the common prefix of `other` and `upto`. A longer match would sort between the two,
-            // so the lookup would have returned it instead of `other`.
+            // `other` is not a prefix, so retry with the part that it shares with `upto`. For example, if the search
+            // for "abd" finds "abc", only "ab" or a shorter string can still match.
             Some(other) => {
                 let common = other.iter().zip(upto).take_while(|(a, b)| a == b).count();
                 upto = &upto[..common];

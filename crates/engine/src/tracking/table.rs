@@ -24,9 +24,8 @@ type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 const PARTS: usize = 128;
 /// Largest number of keys that [`TrackingTable::clear`] frees on the calling thread.
 const MAX_KEYS_FREED_INLINE: usize = 10_000;
-/// When a key's list of client ids reaches this length, the clients that have stopped tracking are removed from it.
-/// This is repeated whenever the length reaches a higher power of two. Otherwise a key that never changes would
-/// accumulate ids forever.
+/// When a key has this many readers, and again at each doubling, readers that have stopped tracking are removed.
+/// Otherwise a key that never changes would accumulate client ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
 
 #[repr(align(128))]
@@ -108,7 +107,7 @@ impl TrackingTable {
             if part.is_empty() {
                 continue;
             }
-            // Any index will do, because removals reorder the keys.
+            // Pick an arbitrary key. The keys are in no meaningful order.
             let at = (next / PARTS) % part.len();
             if let Some((key, ids)) = part.swap_remove_index(at) {
                 self.removed(&ids);

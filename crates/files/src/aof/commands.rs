@@ -83,7 +83,7 @@ pub struct Commands {
     open: Option<OpenCollection>,
     /// Arguments of the next command for the collection that is being written.
     words: Vec<Vec<u8>>,
-    /// Expiry times of the open collection's fields.
+    /// Field expiry times of the hash that is being written.
     times: Vec<(Vec<u8>, i64)>,
 }
 

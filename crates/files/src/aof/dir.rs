@@ -46,8 +46,7 @@ pub struct AofDir {
 pub struct Unnamed {
     /// The file's path.
     pub path: PathBuf,
-    /// The line that would add this file to the manifest. Set only for an incremental file whose sequence number is
-    /// higher than any in the manifest.
+    /// The manifest line that would list this file. `None` unless it is an incremental file newer than all listed ones.
     pub line: Option<String>,
 }
 
@@ -278,8 +277,8 @@ impl AofDir {
         &self.fs
     }
 
-    /// Marks the existing files as obsolete. They stay unchanged on disk until [`AofDir::finish_rewrite`]. Incremental
-    /// files created from now on are valid only together with the next base file.
+    /// Starts a new AOF that will replace the existing files. They stay on disk until [`AofDir::finish_rewrite`]. New
+    /// incremental files cannot be loaded until the new base file exists.
     pub fn start_over(&mut self) {
         self.unsaved = true;
     }
@@ -307,7 +306,8 @@ impl AofDir {
         }
         if let Some(path) = self.last_path()
             && !self.unsaved
-            // Continue even if the file is missing or unreadable, because the next rewrite replaces it.
+            // If the file is missing or unreadable, start a new one instead of failing. The next rewrite replaces the
+            // bad file.
             && (self.fs.is_blank(&path).unwrap_or(false) || self.has_only_notes(&path).unwrap_or(false))
         {
             return self.recreate(&path);
@@ -328,8 +328,8 @@ impl AofDir {
         for part in self.manifest.increments.iter().rev() {
             let path = self.dir.join(&part.name);
             bytes += self.fs.len(&path).map_err(at(&path))?;
-            // Stop at a file that still ends in padding. In the middle of the merged file, that padding would be
-            // mistaken for missing data.
+            // Do not merge a file that ends in preallocated padding. The loader treats padding in mid-file as lost
+            // data.
             if bytes > MAX_MERGE_BYTES || ending(&*self.fs, &path).map_err(at(&path))?.is_some() {
                 break;
             }
@@ -424,7 +424,7 @@ impl AofDir {
         // Make the directory entry durable before the manifest refers to it. `save` syncs the directory again.
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
         if !self.unsaved {
-            // Keep the empty file if saving fails, because the manifest on disk may list it despite the error.
+            // If saving the manifest fails, keep the new file, because the manifest may have reached the disk anyway.
             self.save(&manifest)?;
         }
         self.manifest = manifest;
@@ -437,21 +437,20 @@ impl AofDir {
         self.begun
     }
 
-    /// Creates a successor file after a disk error. The successor will replace the tail of the last incremental file.
-    /// It is not loaded on restart unless [`AofDir::finish_successor`] has been called. This function can be retried if
-    /// it fails.
+    /// After a disk error, creates a *successor*: a new file that replaces the damaged end of the last incremental
+    /// file. A restart ignores it until [`AofDir::finish_successor`] is called. This call can be retried.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
     }
 
-    /// Adds the successor file to the manifest as the next incremental file. The successor must already be synced. The
-    /// previous incremental file is truncated to `good` bytes, or removed if `good` is 0.
+    /// Adds the file from `begin_successor`, which must be synced, to the manifest. The damaged incremental file before
+    /// it is truncated to `good` bytes, or removed if `good` is 0.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
         let part = self.free_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
         self.fs.rename(&temporary, &path).map_err(at(&path))?;
-        // Never reuse this number, because the manifest on disk may list the file even after an error.
+        // Never reuse this sequence number. Even a manifest update that reports an error may have reached the disk.
         self.manifest.skip(&part);
         self.abandoned.push(part.clone());
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
@@ -547,8 +546,8 @@ impl AofDir {
         Ok(())
     }
 
-    /// Picks an unused name and sequence number for the next base file. Numbers are not reused even after a failed
-    /// rewrite, because the manifest on disk may list the base file despite the error.
+    /// Picks a name and sequence number for the next base file. A failed rewrite's number is not reused, because the
+    /// manifest on disk may already list that file.
     fn free_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);

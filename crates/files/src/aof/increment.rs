@@ -90,7 +90,7 @@ impl LineTracker {
             .map(|begin| &line[begin..]);
         match text {
             None => self.in_room = true,
-            // Other programs may append after the last padding line.
+            // This line ends the padding. Commands may follow it, because Redis may have appended to the file.
             Some(text) if text.starts_with(&LAST_LINE.as_bytes()[1..]) => self.in_room = false,
             Some(_) => return !self.in_room && !line.starts_with(b"##"),
         }
@@ -225,8 +225,8 @@ impl Increment {
             return Ok(());
         }
         if !self.is_synced {
-            // Sync before truncating. Without the padding, crash recovery could not tell whether the last write was
-            // complete.
+            // Sync before removing the padding, because crash recovery needs the padding to detect an incomplete last
+            // write.
             self.sync()?;
         }
         self.cut()
@@ -270,7 +270,7 @@ impl Increment {
                 // Inflate the average write size, which disables preallocation for the next few hundred writes.
                 self.usual = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
-                // Without this sync, a machine crash could leave partial padding after the next append.
+                // Sync the truncation. Otherwise pieces of the removed padding could reappear after a machine crash.
                 self.file.sync()?;
                 Ok(false)
             }
@@ -311,10 +311,8 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Returns the number of bytes from offset `at` to the end of the padding line if that number is 1 or 2. Otherwise
-/// returns 0.
-///
-/// Such a short remainder is only an LF or CRLF. It has no leading `#`, so it is not a valid annotation.
+/// Returns 1 or 2 if only the LF or CRLF of a padding line remains after offset `at`, and 0 otherwise. Such a remainder
+/// has no leading `#`, so it is not a valid annotation line.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -328,8 +326,8 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
     for line_end in (first..=bytes.len()).step_by(PADDING_LINE_BYTES as usize) {
         if line_end > 2 {
-            // Write the CRLF only if the line is longer than two bytes. A shorter line would have no `#` left, so it
-            // would not be a valid annotation: see `torn_line`.
+            // End each padding line with CRLF. The first line may be too short for `#` plus CRLF; it then joins the
+            // next line.
             bytes[line_end - 2..line_end].copy_from_slice(b"\r\n");
         }
     }
@@ -361,8 +359,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
         return Ok(None);
     };
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
-    // Use the first byte to check that this is a plaintext file of commands. Trailing zeros indicate a lost write only
-    // in such a file. RDB files and encrypted files can legitimately end with a zero byte.
+    // Trailing zeros indicate a lost write, but only in a plaintext file of commands, which the first byte identifies.
+    // RDB files and encrypted files can legitimately end with a zero.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(end_of_zeros(fs, path, len)?.map(IncrementTail::Torn));
     }
@@ -384,9 +382,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     if rest == empty {
         return Ok(Some(IncrementTail::Room(at)));
     }
-    // Distinguish a lost write from corruption. After a lost write, the padding is intact up to the next sector
-    // boundary, because disks and copying programs transfer whole sectors or blocks. If only one byte remains before
-    // that boundary, compare the next sector too, because one byte could match by chance.
+    // Distinguish a lost write from corruption. Disks write whole sectors, so a lost write leaves the original padding
+    // up to the end of the sector. If that is just one byte, it could match by chance, so check the next sector too.
     let sector = match SECTOR - at % SECTOR {
         1 => 1 + SECTOR,
         left => left,

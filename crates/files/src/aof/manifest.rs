@@ -152,8 +152,8 @@ impl Manifest {
         *highest = part.seq.max(*highest);
     }
 
-    /// Allocates the name of the next base file. The new base will replace the current base and all existing
-    /// incremental files. The caller must therefore add a new incremental file first, to receive further writes.
+    /// Allocates the name of the next base file, which will replace all current files. The caller must first add a new
+    /// incremental file to receive further writes.
     pub fn next_base(&mut self, filename: &str, suffix: &str) -> AofPart {
         self.base_seq += 1;
         AofPart {

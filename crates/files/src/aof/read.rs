@@ -44,8 +44,8 @@ const LINE_MAX: usize = 128;
 /// Maximum number of arguments per command. It matches the protocol limit, so every acknowledged command can be read
 /// back.
 const ARGS_MAX: u64 = i32::MAX as u64;
-/// Maximum argument length, in bytes. The limit is huge because Redis allows almost any `proto-max-bulk-len`. This is
-/// safe because memory is allocated only as bytes are read, regardless of the declared length.
+/// Maximum argument length, in bytes. It is huge because `proto-max-bulk-len` can be. A corrupt length cannot exhaust
+/// memory, because the buffer grows only as bytes are read.
 const ARG_MAX: u64 = 1 << 40;
 /// Maximum number of commands decoded per batch.
 const MAX_BATCH_COMMANDS: usize = 256;
@@ -71,7 +71,7 @@ pub struct AofReader<R> {
     scratch: DecodeScratch,
 }
 
-/// An annotation that this crate does not know.
+/// An AOF annotation (a line that starts with `#`) that this crate does not interpret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// Byte offset of the start of the line.

@@ -268,7 +268,7 @@ impl Fs for EncryptedFs {
             Opened::CutOff => Ok(true),
             Opened::Encrypted(mut reader) => match reader.read(&mut [0]) {
                 Ok(read) => Ok(read == 0),
-                // Even the first block is incomplete.
+                // The file ends inside its first encrypted block, so it has no readable content.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(true),
                 Err(error) => Err(error),
             },

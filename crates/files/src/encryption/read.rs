@@ -36,7 +36,7 @@ pub struct DecryptReader<R> {
     segments: Segments,
     /// The cipher, or `None` once the last block has been read.
     cipher: Option<DecryptorBE32<Aes256Gcm>>,
-    /// Number of blocks read in the current segment. A full segment has `segment` blocks.
+    /// Number of blocks decrypted with the current key. The key changes every `segment` blocks.
     blocks: u32,
     segment: u32,
     end: AllowedEnd,
@@ -56,7 +56,7 @@ impl<R: Read> DecryptReader<R> {
         Self::with_segment(file, Some(keys), end, BLOCKS_PER_SEGMENT)
     }
 
-    /// Creates a reader with an optional key ring. `segment` is the number of blocks per segment.
+    /// Creates a reader with an optional key ring. The derived key changes every `segment` blocks.
     pub(super) fn with_segment(
         mut file: R,
         keys: Option<&KeyRing>,
@@ -219,8 +219,7 @@ impl<R: Read> DecryptReader<R> {
 
     /// Decrypts the current block. Returns `false` if authentication fails.
     fn decrypt(&mut self, last: bool) -> bool {
-        // When a segment is full, switch to the next segment's key. The file's last block is an exception, because the
-        // writer never switches keys for that block.
+        // Switch to the next key every `segment` blocks. Like the writer, never switch for the file's last block.
         if self.blocks == self.segment && !last {
             self.cipher = Some(DecryptorBE32::from_aead(
                 self.segments.next(),

@@ -24,7 +24,7 @@ pub struct EncryptWriter<W> {
     segments: Segments,
     /// The cipher, or `None` once the end marker has been written.
     cipher: Option<EncryptorBE32<Aes256Gcm>>,
-    /// Number of blocks written in the current segment. A full segment has `segment` blocks.
+    /// Number of blocks encrypted with the current key. The key changes every `segment` blocks.
     blocks: u32,
     segment: u32,
     /// Plaintext waiting to be encrypted.
@@ -47,7 +47,7 @@ impl<W: Write> EncryptWriter<W> {
         Self::with_segment(file, keys, salt, BLOCKS_PER_SEGMENT)
     }
 
-    /// Starts a file with `segment` blocks per segment.
+    /// Starts a file whose derived key changes every `segment` blocks.
     pub(super) fn with_segment(
         mut file: W,
         keys: &KeyRing,
@@ -152,8 +152,8 @@ fn ended() -> io::Error {
     io::Error::other("the end of the encrypted file has been written")
 }
 
-/// Returns the error for a failed encryption. Encryption never fails in practice, because blocks are small and a
-/// segment ends before its nonces run out.
+/// Returns the error for a failed encryption. It should never occur, because blocks are small and the key changes
+/// before the nonces run out.
 fn unencrypted() -> io::Error {
     io::Error::other("a block could not be encrypted")
 }

@@ -41,7 +41,7 @@ impl FileContent {
             Survives::Synced => {}
             Survives::HalfOfTheRest => {
                 bytes.truncate(half);
-                // A truncated file may still have its old length.
+                // The rest of the file keeps its last synced contents, even if it was truncated since.
                 bytes.extend_from_slice(synced.get(bytes.len()..).unwrap_or_default());
                 std::mem::swap(bytes, synced);
             }

@@ -94,7 +94,7 @@ impl Fs for RealFs {
 
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
-        // The data must reach the disk before the new length does.
+        // Sync first, so that a crash cannot leave the new length with unwritten data.
         file.sync_data()?;
         file.set_len(len)?;
         file.sync_all()

@@ -191,8 +191,8 @@ impl ReplicationLog {
         inner.end()
     }
 
-    /// Marks a starting point for a new reader. Returns the end offset and the database that the reader must select
-    /// first. The database is `None` if the stream will start with a SELECT.
+    /// Prepares the log for a new AOF file or replica that starts at the current end. Returns the end offset and the
+    /// database selected there. The database is `None` if the next write will be preceded by a SELECT.
     pub fn cut(&self) -> (u64, Option<u32>) {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -426,7 +426,7 @@ impl LogBlocks {
         self.write(&bytes[gone..]);
     }
 
-    /// Turns the tail's contents into a block. The tail keeps its spare capacity.
+    /// Moves the bytes in `tail` into a new immutable block. `tail` keeps its unused capacity.
     fn seal(&mut self) {
         if !self.tail.is_empty() {
             let bytes = self.tail.split().freeze();
@@ -459,7 +459,7 @@ impl LogBlocks {
 
     /// Returns up to `max` bytes starting at `offset`, which must still be retained.
     fn pieces(&mut self, mut offset: u64, max: usize) -> Vec<Bytes> {
-        // Copy small reads, because a caught-up reader would otherwise split the tail into tiny blocks.
+        // Copy small reads out of `tail`. Sharing the bytes instead would create a tiny block for every read.
         const COPY_THRESHOLD_BYTES: usize = 4 << 10;
         let mut pieces = Vec::new();
         let mut left = max;

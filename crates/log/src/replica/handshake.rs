@@ -59,8 +59,7 @@ pub struct Greeting {
     pub wanted: ResumePoint,
     /// True during FAILOVER, when this server is the old primary and is connecting to the replica that will replace it.
     pub fails_over: bool,
-    /// True if Sentinel can promote this replica, and the replica's data came from the primary at the address it is
-    /// connecting to.
+    /// True if this replica holds data from the primary that it is reconnecting to, and Sentinel can promote it.
     pub promotable: bool,
 }
 
@@ -121,7 +120,7 @@ pub enum HandshakeRefusal {
 enum ExpectedReply {
     Pong,
     Auth,
-    /// Confirmation that the server is the intended node. Only `+OK` is accepted.
+    /// The reply that confirms the primary's cluster node ID. Only `+OK` is accepted.
     Node,
     Conf,
     /// The reply to `REPLCONF version`, which only some primaries support.

@@ -36,7 +36,7 @@ const MAX_SAMPLE_TIME: Duration = Duration::from_millis(8);
 const AVERAGE_DIVISOR: u32 = 8;
 /// Maximum time that a worker waits for another thread's sync.
 const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
-/// Maximum size of an inline write, in bytes. Larger writes are left to the writer thread.
+/// Maximum number of bytes that a worker writes to the AOF at once. Larger writes are left to the writer thread.
 pub const MAX_INLINE_WRITE_BYTES: u64 = 1 << 20;
 /// If the average write (without its sync) takes longer than this, workers leave writing to the writer thread.
 const MAX_INLINE_WRITE_TIME: Duration = Duration::from_millis(1);
@@ -69,7 +69,7 @@ impl DiskLatency {
         self.0
     }
 
-    /// Returns `true` if syncs are fast enough for workers to do inline.
+    /// Returns `true` if fsync is fast enough for workers to call it directly instead of using the writer thread.
     pub fn is_quick(self) -> bool {
         self.0 < MAX_INLINE_SYNC_TIME
     }
@@ -96,14 +96,14 @@ impl Commits {
         self.progress.notify_all();
     }
 
-    /// Publishes the average sync time. Workers may sync inline while it is low.
+    /// Stores the average fsync time. While it is low, workers call fsync directly instead of using the writer thread.
     pub fn set_pace(&self, pace: DiskLatency) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
         self.usual_ns.store(usual, Ordering::Relaxed);
         self.quick.store(pace.is_quick(), Ordering::Release);
     }
 
-    /// Publishes the average write time, excluding syncs. Workers may write inline while it is low.
+    /// Stores whether writes (excluding fsync) are slow on average. If so, workers leave them to the writer thread.
     pub fn set_write_pace(&self, pace: DiskLatency) {
         let is_slow = pace.usual() > MAX_INLINE_WRITE_TIME;
         if self.slow_writes.load(Ordering::Relaxed) != is_slow {
@@ -111,7 +111,7 @@ impl Commits {
         }
     }
 
-    /// Returns the number of inline sync attempts by workers.
+    /// Returns how many times workers have tried to fsync the AOF directly.
     pub fn visits(&self) -> u64 {
         self.visits.load(Ordering::Acquire)
     }
@@ -138,7 +138,7 @@ impl Aof {
             .wait_while_for(&mut guard, |()| is_behind(), timeout);
     }
 
-    /// Returns the average sync time, or zero if workers do not currently sync inline.
+    /// Returns the average fsync time if workers currently call fsync directly, and zero otherwise.
     pub fn usual_sync(&self, persistence: &Persistence) -> Duration {
         let always = persistence.engine.config.appendfsync() == Appendfsync::Always;
         match always && self.commits.quick.load(Ordering::Acquire) {
@@ -147,8 +147,8 @@ impl Aof {
         }
     }
 
-    /// Writes the pending log and syncs it if required, or hands that work to the writer thread. Called when this
-    /// thread's clients are waiting for the reply gate to reach `offset`.
+    /// Writes the pending log to the AOF and syncs it if required, or asks the writer thread to do so. A worker calls
+    /// this when it cannot reply to its clients until the AOF reaches `offset`.
     pub fn commit(&self, persistence: &Persistence, offset: u64) {
         let in_place = match persistence.engine.config.appendfsync() {
             // There is nothing to do while syncs are slow. The writer thread handles them, and every batch of commands
@@ -196,9 +196,8 @@ impl Writer {
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };
-        // Check for a rotation request only after reading the log, as the writer thread does. The request is made
-        // before any change for the next file is logged. If the chunk contains such a change, this check therefore sees
-        // the request.
+        // Check for a pending switch to a new incremental file only after reading the log. The switch is requested
+        // before any write for the new file is logged, so such a write cannot end up in the old file.
         if chunk.end - self.written.offset > MAX_INLINE_WRITE_BYTES || aof.rotates.load(Ordering::Acquire) {
             return false;
         }

@@ -44,9 +44,9 @@ pub enum StartError {
     /// One of the AOF's files cannot be read.
     #[error("{text} {path}: {error}.{hint}")]
     Part {
-        /// Redis's wording, which external scripts match on.
+        /// The error text that Redis uses. External scripts search for it.
         text: &'static str,
-        /// Path of the part.
+        /// Path of the base or incremental file.
         path: PathBuf,
         /// The error and its position.
         error: AofError,
@@ -56,7 +56,7 @@ pub enum StartError {
     /// A command is invalid, or failed in a way that cannot be ignored.
     #[error("{error} reading the append only file {path} before byte {at}")]
     Command {
-        /// Path of the part.
+        /// Path of the base or incremental file.
         path: PathBuf,
         /// Bytes read.
         at: u64,
@@ -115,8 +115,8 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     // can answer read commands. It refuses writes until space is available.
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
-    // Use the size of the base file as the baseline for automatic rewrites, as Redis does. The total AOF size after the
-    // last rewrite is not known, because the incremental file's size at that time was not recorded.
+    // As in Redis, measure growth for `auto-aof-rewrite-percentage` against the size of the base file. The total size
+    // after the last rewrite is not known after a restart.
     persistence.aof.rewriting.note_base(dir.base_len().unwrap_or(0));
     let (end, selected) = persistence.engine.log.cut();
     let reader = persistence.engine.log.reader(end);
@@ -292,11 +292,11 @@ struct Loader<'a, 'k> {
     teller: ProgressLogger,
     brake: LoadDelay,
     held: Option<Held<'a, 'k>>,
-    /// Total size of the preceding parts, in bytes.
+    /// Total size of the AOF files loaded so far, in bytes.
     before: u64,
     /// Number of commands that failed.
     failed: u64,
-    /// The annotation at the end of the most recently read part.
+    /// The annotation (`#...` line) at the end of the most recently read AOF file.
     last_note: Option<Note>,
 }
 
@@ -373,7 +373,7 @@ impl Loader<'_, '_> {
         }
         self.last_note = reader.last_note().cloned();
         self.applier.flush();
-        // Each part starts in database 0, and transactions do not span parts.
+        // Each AOF file starts in database 0, and a transaction never spans two files.
         self.applier.forget_transaction();
         let _exists = self.applier.select(0);
         Ok(())

@@ -60,7 +60,7 @@ pub enum AofState {
     Off,
     /// Incremental files are being written, but their base does not exist yet.
     Beginning,
-    /// Synced data would survive a crash.
+    /// The base file exists, so a restart can load all synced data.
     On,
 }
 
@@ -87,7 +87,7 @@ struct WriterHandle {
     dir: Arc<Mutex<AofDir>>,
 }
 
-/// Error message for a rotation that is refused because the AOF was turned off.
+/// Error message when a new incremental file is requested after the AOF was turned off.
 const TURNED_OFF: &str = "the append only file has just been turned off";
 
 /// Shared state of the append-only file.
@@ -115,7 +115,7 @@ pub struct Aof {
     late: AtomicBool,
     /// Number of syncs that took too long.
     pub delayed_fsync: AtomicU64,
-    /// State for inline syncs by workers.
+    /// State that lets workers write and sync the AOF directly, without the writer thread.
     commits: commit::Commits,
     /// Rewrite status and statistics.
     pub rewriting: rewrite::Rewriting,
@@ -163,7 +163,7 @@ impl Aof {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Returns the total size of all parts, in bytes.
+    /// Returns the total size of the base and incremental files, in bytes.
     pub fn current_size(&self) -> u64 {
         self.finished.load(Ordering::Relaxed) + self.len.load(Ordering::Relaxed)
     }
@@ -280,7 +280,7 @@ impl Aof {
             self.set_state(AofState::Off);
             asked.take()
         };
-        // Refuse a rotation that was requested after the writer's last check.
+        // Fail any pending request for a new incremental file, because no writer is left to handle it.
         self.refuse(asked, TURNED_OFF);
         persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
         if self.is_owed.load(Ordering::Acquire) {
@@ -325,14 +325,15 @@ impl Aof {
         }
     }
 
-    /// Updates the reply gate and wakes the writer after `appendfsync` or the AOF state has changed.
+    /// Updates which replies must wait for the AOF, and wakes the writer. Call after `appendfsync` or the state
+    /// changes.
     pub fn apply_policy(&self, persistence: &Persistence) {
         if self.state() == AofState::On {
             persistence
                 .engine
                 .gate
                 .turn_on(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
-            // The gate ignored any progress made before it was turned on, so report the current offset again.
+            // Report the offset again. The AOF may have advanced just before `turn_on`, and that update was ignored.
             persistence
                 .engine
                 .gate
@@ -353,11 +354,10 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
-    /// Returns the log offset that the AOF has reached. This is the synced offset with `appendfsync always`, and the
-    /// written offset otherwise.
+    /// Returns the log offset that the AOF has reached: the synced offset with `appendfsync always`, and the written
+    /// offset otherwise.
     ///
-    /// Returns `Some(0)` in any state if a full synchronization has made the files outdated. Apart from that case,
-    /// returns `None` if the AOF is not on.
+    /// Returns `Some(0)` if a full sync has made the files outdated. Otherwise returns `None` if the AOF is not on.
     pub fn stored_to(&self, persistence: &Persistence) -> Option<u64> {
         if self.is_outdated() {
             return Some(0);
@@ -453,7 +453,7 @@ impl Aof {
         self.rotation.lock().take()
     }
 
-    /// Returns the offset of the pending rotation, if any.
+    /// Returns the log offset at which the next incremental file must start, if one has been requested.
     fn rotation_at(&self) -> Option<u64> {
         self.rotation.lock().as_ref().map(|rotation| rotation.at)
     }
@@ -470,7 +470,7 @@ impl Aof {
         }
     }
 
-    /// Wakes the writer to perform the requested rotation, or refuses the request if the writer has stopped.
+    /// Wakes the writer to start the requested incremental file. Fails the request if the writer has stopped.
     fn begin_rotation(&self) {
         self.wake();
         let refused = {
@@ -495,8 +495,9 @@ impl Aof {
         }
     }
 
-    /// Records that the log has been written up to `offset`. `appendfsync` is deliberately read after the write. If the
-    /// policy changed before one of the written commands ran, this function is then sure to see the new policy.
+    /// Records that the log has been written up to `offset`, and releases the replies unless `appendfsync` is `always`.
+    /// The setting is read after the write, so that a switch to `always` covers every command that ran after the
+    /// switch.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -513,7 +514,8 @@ impl Aof {
         self.len.store(len, Ordering::Relaxed);
     }
 
-    /// Updates the total size of all parts except the last. The value is only informational, so errors are harmless.
+    /// Updates the total size of all AOF files except the current one. The value is informational, so errors are
+    /// harmless.
     fn note_finished(&self, dir: &AofDir) {
         match dir.finished_len() {
             Ok(len) => self.finished.store(len, Ordering::Relaxed),
@@ -612,8 +614,7 @@ pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
     }
     tracing::info!("Calling fsync() on the AOF file.");
     let began = Instant::now();
-    // A replica may still be receiving commands from its primary. Lock all shards, so that none is applied after the
-    // position for the last line is read.
+    // Lock all shards, so that no replicated command is applied after the final offset has been read.
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     if persistence.aof.state() == AofState::On {
         *persistence.aof.last_place.lock() = history.place(&all);

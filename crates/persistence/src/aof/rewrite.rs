@@ -48,7 +48,7 @@ pub struct Rewriting {
     not_before_ms: AtomicI64,
     /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
-    /// The handle of a rewrite started by CONFIG SET. CONFIG SET later takes the handle to wait for the snapshot point.
+    /// The rewrite started by `CONFIG SET appendonly yes`. The command uses it to wait until the snapshot has started.
     begun: Mutex<Option<Begun>>,
 }
 
@@ -155,7 +155,7 @@ pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) -> Result<(
     }
 }
 
-/// Starts a rewrite on its own thread and waits for its snapshot point. No lock may be held.
+/// Starts a rewrite on its own thread and waits until its snapshot has started. The caller must hold no locks.
 ///
 /// # Errors
 /// Returns an error if the rewrite could not start.
@@ -163,7 +163,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
     spawn(persistence, claim)?.wait()
 }
 
-/// A rewrite that has not reached its snapshot point yet.
+/// A handle for waiting until a rewrite has started its snapshot.
 #[derive(Debug)]
 pub(super) struct Begun(Receiver<()>);
 
@@ -200,8 +200,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
-    // `claim` must precede `cut` in the tuple, so that it is dropped first. On failure, dropping `cut` wakes the
-    // caller, which must not find the snapshot still marked as running.
+    // Tuple order matters: `claim` (the right to take a snapshot) must be dropped before the channel `cut`. On failure,
+    // closing the channel wakes the caller, which must not find a snapshot still running.
     crash::spawn_job(
         "aofrewrite",
         (Arc::clone(persistence), claim, cut),
@@ -373,7 +373,7 @@ pub(super) fn begin_at_start(persistence: &Arc<Persistence>, mut dir: AofDir) ->
     Ok(())
 }
 
-/// Writes and syncs the data as of the snapshot point. Returns the file name suffix for the base.
+/// Writes the snapshot to a new base file and syncs it. Returns the suffix for the file's name.
 fn write_base(
     persistence: &Persistence,
     cut: SnapshotPoint<'_>,

@@ -53,8 +53,8 @@ fn a_rotation_that_is_asked_for_after_the_end_is_refused() {
     );
 }
 
-/// Some log entries, such as a PING to replicas, are appended without locking a shard. They can therefore land between
-/// a snapshot point and the rotation request.
+/// A PING to replicas is logged without locking a shard. It can therefore be logged after a rewrite has fixed its
+/// snapshot offset, but before the rewrite requests a new incremental file.
 #[test]
 fn what_is_appended_aside_at_a_cut_takes_no_change_to_the_old_increment() {
     let disk = MemoryFs::new();

@@ -48,7 +48,7 @@ const MAX_IDLE_SLEEP: Duration = Duration::from_millis(500);
 /// Interval between log messages about a persistent error.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Error message for a rotation that is refused after a write error.
+/// Error message when a new incremental file is requested after a write error.
 const CANNOT_WRITE: &str = "the append only file cannot be written";
 
 /// A message to the writer thread.
@@ -60,7 +60,7 @@ pub enum Message {
     End(Sender<Result<(), String>>),
     /// Write and sync the pending log.
     Sync(Sender<Result<(), String>>),
-    /// Check for a policy change or a rotation request.
+    /// Check whether `appendfsync` has changed or a new incremental file was requested.
     Look,
 }
 
@@ -103,7 +103,7 @@ pub struct Writer {
     syncer: Syncer,
     pub(super) written: AofPosition,
     pub(super) safe: AofPosition,
-    /// True if some data was marked safe without a sync, because `appendfsync` did not require a sync at the time.
+    /// True if some data was written under `appendfsync no` and has not been synced since.
     is_unsynced: bool,
     /// Start time of the running background sync, and whether it has been counted as late.
     pub(super) syncing: Option<(Instant, bool)>,
@@ -115,7 +115,7 @@ pub struct Writer {
     pub(super) trouble: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// The workers' number of inline sync attempts, as of the last call to [`Self::others_are_at_work`].
+    /// How many times workers had tried to fsync directly, as of the last call to [`Self::others_are_at_work`].
     seen_visits: u64,
     /// The written offset when the thread last slept.
     napped_at: u64,
@@ -189,7 +189,7 @@ impl Writer {
     }
 
     /// Runs the writer thread until it is asked to stop or the log is reset. The thread unlocks `shared` while idle, so
-    /// that workers can write inline.
+    /// that workers can write to the file directly.
     pub fn run(shared: &Mutex<Self>) -> WriterExit {
         loop {
             // The lock is released before the thread sleeps.
@@ -269,13 +269,12 @@ impl Writer {
     /// Writes up to the end of the log, which is always a record boundary.
     fn write_new(&mut self) -> Result<(), WriteFailure> {
         let chunk = self.reader.read_changes(self.written.offset, usize::MAX)?;
-        // Check for a rotation request only after reading the log. The request is made before any change for the next
-        // file is logged. If the chunk contains such a change, this check therefore sees the request.
+        // Check for a pending switch to a new incremental file only after reading the log. The switch is requested
+        // before any write for the new file is logged, so such a write cannot end up in the old file.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // Read again, exactly up to the rotation offset, because the first read may have ended before it. The
-            // length is 0 if the writer is already past that offset. This can happen because `append_aside` locks no
-            // shards, so it can append between the snapshot point and the rotation request.
+            // The old file must end exactly at `rotation.at`, so read again up to that offset. The writer may already
+            // be past it, but only by commands such as PING that are not stored in the AOF. Then nothing is read.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -380,7 +379,7 @@ impl Writer {
     }
 
     pub(super) fn fail(&mut self, failure: &WriteFailure) {
-        // Data after the safe position cannot be trusted and will be written again.
+        // After an I/O error, the file's contents past `self.safe` cannot be trusted. Recovery writes them again.
         self.file = None;
         let now = Instant::now();
         let told = self.trouble.as_ref().map(|trouble| trouble.told_at);
@@ -422,8 +421,8 @@ impl Writer {
         let mut file = Increment::new(self.dir.lock().begin_successor()?);
         let from = self.safe.offset;
         let mut chunk = self.reader.read_changes(from, usize::MAX)?;
-        // Do not write past a pending rotation. Check for it after reading the log, for the reason given in
-        // `write_new`.
+        // Stop at the offset where the next incremental file must start. As in `write_new`, check this only after
+        // reading the log.
         if let Some(at) = self.persistence.aof.rotation_at() {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
@@ -494,7 +493,7 @@ impl Writer {
         self.persistence.aof.balance(&self.persistence);
     }
 
-    /// Returns `true` if workers have synced inline since the last call and will keep doing so.
+    /// Returns `true` if workers have synced the AOF directly since the last call and will keep doing so.
     fn others_are_at_work(&mut self) -> bool {
         let visits = self.persistence.aof.commits.visits();
         let came = std::mem::replace(&mut self.seen_visits, visits) != visits;

@@ -94,7 +94,7 @@ pub struct Loaded {
     pub repl_id: Option<String>,
     /// The `repl-offset` aux field.
     pub repl_offset: Option<i64>,
-    /// True if [`LoadOptions::log`] has resumed from `repl_id` and `repl_offset`.
+    /// True if the replication log ([`LoadOptions::log`]) was restarted at the file's `repl_offset`.
     pub is_logged: bool,
     /// The `repl-stream-db` aux field.
     pub repl_stream_db: Option<i32>,
@@ -233,7 +233,7 @@ fn read_all<R: Read>(
             let full = std::mem::replace(&mut batch, shared.queue.empty());
             shared.send(full, alone, &mut own, &mut effects);
             if shared.failed.load(Ordering::Acquire) {
-                // The caller reports the failure.
+                // A batch failed to load. The caller reports the error stored in `shared`.
                 break;
             }
             if progress.is_cancelled() {

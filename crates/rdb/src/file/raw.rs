@@ -12,8 +12,8 @@ use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
 use crate::value::{EncodingLimits, read_value};
 
-/// Size limit in bytes for copying a key and its value into a batch. Above this combined size, the reader decodes the
-/// value directly, so that it holds only one large value at a time.
+/// Maximum size in bytes of a key plus its value in a batch. A larger value is decoded immediately instead, so that
+/// only one is buffered at a time.
 const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
 /// The result of one call to [`FileReader::next_raw`].

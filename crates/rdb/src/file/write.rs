@@ -219,8 +219,8 @@ impl SnapshotSink for FileWriter {
         self.key(meta, ty);
         self.put(|w| {
             if ty == Type::HashMetadata {
-                // The format stores field expiry times relative to a base, normally the earliest expiry. That time is
-                // not known yet, so use 1 as the base.
+                // Field expiry times are stored as offsets from a base time. Redis uses the earliest expiry, but the
+                // fields have not been read yet, so use 1 ms.
                 w.millis(1)?;
             }
             w.len(len as u64)

@@ -17,7 +17,7 @@ pub enum ReplicaStage {
     Sending,
     /// Streaming the log.
     Online,
-    /// Requested only a snapshot and has received it.
+    /// The replica asked only for a snapshot (`rdb-only`) and has received it.
     Sent,
 }
 

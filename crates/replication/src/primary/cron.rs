@@ -170,9 +170,8 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 /// than a quarter of their memory budget.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. While full syncs use little memory, this rate determines how often the
-/// throttle is updated. The interval is chosen so that clients writing at this rate fill at most a quarter of the
-/// memory budget between two updates.
+/// Assumed peak write rate, in bytes per ms. The throttle is updated often enough that clients writing at this rate
+/// fill at most a quarter of `repl-full-sync-buffer` between two updates.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -209,8 +208,7 @@ fn pace(replication: &Arc<Replication>) {
                 .throttle
                 .set(&replication.engine.clients, Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
-            // Check again before exiting. If a replica arrived since the last check, no new thread was started for it,
-            // because this thread was still running.
+            // Check again before exiting. A replica that has just attached saw this thread running and relies on it.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
                 || migration_place(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
@@ -235,8 +233,8 @@ fn pace(replication: &Arc<Replication>) {
         if look.is_full() {
             drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Writers are also stopped when the snapshot has accumulated too many old values. A replica that reads too
-        // slowly can cause this, so check for stalled replicas.
+        // Whenever writers are blocked, disconnect stalled replicas. A stalled replica can also block writers
+        // indirectly: it stops the snapshot scan, so the old values kept for the snapshot reach their limit.
         if replication.engine.throttle.stops() {
             drop_stopped(replication, &replicas);
         }
@@ -257,8 +255,7 @@ fn migration_place(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
-/// Disconnects the replicas that are catching up and are still at log offset `place`. These are the replicas with the
-/// largest lag.
+/// Disconnects the syncing replicas that are furthest behind. `place` is their log offset.
 fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {

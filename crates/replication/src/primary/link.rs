@@ -325,8 +325,8 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
-                    // Do not send the chunk to a replica that is being disconnected. The cause may be a change of
-                    // replication history, and the chunk may already belong to the new history.
+                    // The replica may have been killed because the replication id changed. Do not send the chunk,
+                    // because the replica would store new data under the old id.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {

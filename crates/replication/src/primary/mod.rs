@@ -156,10 +156,10 @@ impl Primary {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Hold the lock until the backlog is dropped, so that a backlog that has just become necessary again is kept.
-        // This relies on two rules. A thread that attaches a replica or makes this server a replica records that change
-        // first, and checks the backlog afterwards. A thread that detaches a replica holds this lock while it updates
-        // `alone_since_ms`.
+        // Hold the lock from the checks until the backlog is dropped. A thread that attaches a replica or runs
+        // REPLICAOF records that change before it enables the backlog. So either the checks below see the change, or
+        // that thread enables the backlog again. `alone_since_ms` is also updated under this lock when a replica
+        // disconnects.
         let replicas = self.replicas.write();
         if !replicas.is_empty() || replication.engine.role.is_replica() {
             return false;
@@ -187,8 +187,8 @@ impl Primary {
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
-        // Flag the client as a replica before choosing between a full and a partial sync. A concurrent role change can
-        // invalidate the choice, and the flag ensures that the replica is then disconnected.
+        // Set the flag before choosing between a full and a partial sync. A concurrent role change would invalidate the
+        // choice, and it disconnects only clients that have this flag.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);

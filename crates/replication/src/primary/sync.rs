@@ -200,8 +200,8 @@ fn make(
     group: Vec<WaitingReplica>,
 ) -> Result<(), String> {
     let began = Instant::now();
-    // Create a log reader before taking the snapshot. The reader prevents the entries after the snapshot from being
-    // freed until every replica has its own reader.
+    // Pin the log with a temporary reader. It keeps the writes made after the snapshot in memory until every replica
+    // has its own reader.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = HeaderOptions {
         content: kind.content,
@@ -277,7 +277,7 @@ fn mark() -> [u8; 40] {
     let text = holdfast_engine::role::new_id();
     let mut mark = [0; 40];
     mark.copy_from_slice(text.as_str().as_bytes());
-    // Ensure that the marker differs from the replication id, which appears in the snapshot.
+    // Insert a non-hex character, so that the EOF marker cannot match the replication id inside the snapshot.
     mark[rand::rng().random_range(0..40)] = b'x';
     mark
 }

@@ -210,8 +210,8 @@ pub struct Follower {
     is_whole: AtomicBool,
     /// The database that is selected at the current end of the replication stream.
     stream_db: AtomicU32,
-    /// True if this server shares a replication history with a primary or with former replicas. The log's end offset is
-    /// then meaningful even if it is still 0.
+    /// True if this server has synced with a primary or has had replicas. It can then request a partial resync even at
+    /// offset 0.
     pub has_synced: AtomicBool,
     /// Number of replicated commands that failed on this server.
     pub failed_commands: AtomicU64,
@@ -364,7 +364,7 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     if !replication.become_primary(all) {
         return false;
     }
-    // Record the log offset of the old primary's last write in every shard.
+    // Treat every shard as last changed by the old primary's final write, so that replies wait for that offset.
     all.note_logged(replication.engine.log.changed_to());
     let history = replication.history();
     if let Some(second) = history.second() {

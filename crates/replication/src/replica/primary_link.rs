@@ -41,8 +41,8 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // Set to the current replication id when the end of the local log may differ from what the primary sent. A partial
-    // resync is then unsafe, so the replica requests full syncs until one succeeds.
+    // The replication id of a stream that this replica failed to apply correctly, if any. While the replica has this
+    // id, its data may differ from the primary's, so it requests a full sync.
     let mut spoiled = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
@@ -298,7 +298,7 @@ fn resume(replication: &Replication, link: &PrimaryLink, id: Option<ReplId>) -> 
     Ok(())
 }
 
-/// The state for applying the primary's stream to the data and copying it to our log.
+/// The state for applying the primary's stream to the keyspace and copying it to the local replication log.
 struct Mirror<'l> {
     replication: &'l Arc<Replication>,
     link: &'l PrimaryLink,

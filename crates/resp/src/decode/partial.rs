@@ -43,15 +43,15 @@ pub(super) enum DecodeProgress {
 enum DecodeStage {
     #[default]
     Start,
-    /// In the `*` line.
+    /// The decoder is reading the `*<count>` line.
     Count,
-    /// In a `$` line.
+    /// The decoder is reading a `$<length>` line.
     Length,
     /// The decoder is reading a small argument into `text`, or is reading the CRLF after that argument.
     Body,
     /// The decoder is reading a big argument into `big`, or is reading the CRLF after that argument.
     BigBody,
-    /// In the line of an inline command.
+    /// The decoder is reading an inline command.
     Inline,
     /// The command is complete but not yet consumed.
     Complete,

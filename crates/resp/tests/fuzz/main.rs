@@ -67,9 +67,8 @@ fn run(seed: u64, rounds: usize, body: fn(&[u8])) {
 #[test]
 fn commands() {
     run(1, 4000, |stream| {
-        // `bodies::commands` takes its limits and read boundaries from a five-byte prefix. Random mutation would rarely
-        // change that prefix, so build it here. Try each set of limits, and use the stream length to seed the read
-        // boundaries.
+        // `bodies::commands` reads its decoder limits and read sizes from the first five bytes. Set those bytes
+        // explicitly, because random mutation rarely changes them.
         let seed = stream.len() as u8;
         for flags in [0, 1, 6, 14, 15] {
             bodies::commands(&[&[flags, seed, seed ^ 0x55, flags, 7], stream].concat());

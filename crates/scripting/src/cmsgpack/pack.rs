@@ -103,8 +103,8 @@ impl Packer<'_> {
     /// if no precision is lost, and a 64-bit float otherwise.
     fn number(&mut self, number: f64) {
         let integer = number as i64;
-        // 2^63 does not fit in an `i64`, but would pass the round-trip check: the cast saturates to `i64::MAX`, which
-        // rounds back to 2^63. Exclude that case explicitly.
+        // Exclude 2^63, which does not fit in an `i64`. It passes the first test only because the cast saturates to
+        // `i64::MAX`, which rounds back to 2^63.
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(number as f32) == number {

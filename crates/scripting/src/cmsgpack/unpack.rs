@@ -62,13 +62,11 @@ fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue
         match reader.value() {
             Ok(value) => results.push(value),
             Err(UnpackError::Malformed(reason @ MalformedMsgpack::BadKey(_))) => {
-                // An invalid key is an error of the Lua table assignment, not of the library function. The message
-                // therefore has no script location.
+                // Report an invalid table key without a script location, as Lua's own table assignment does.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),
-            // mlua has run out of references. Each returned table or string needs a reference, and the number of
-            // references is limited by the size of the Lua stack.
+            // Too many tables or strings were returned. Each needs an mlua reference, and their number is limited.
             Err(UnpackError::Lua(mlua::Error::StackError)) => {
                 return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
             }

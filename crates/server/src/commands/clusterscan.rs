@@ -66,7 +66,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
 /// The position of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cursor {
-    /// The fingerprint of the process that issued the cursor, or 0 at the start of a slot range.
+    /// Identifies the server process that issued the cursor. 0 at the start of a slot range.
     fingerprint: u64,
     /// The first slot of the range. The cursor's hash tag maps to this slot.
     slot: u16,
@@ -242,7 +242,7 @@ struct Walk<'a> {
     now_ms: i64,
     /// True if the SLOT option limits the range to one slot.
     alone: bool,
-    /// This process's fingerprint.
+    /// The number that identifies this server process in cursors.
     mine: u64,
     at: Cursor,
     found: usize,

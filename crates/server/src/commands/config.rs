@@ -205,8 +205,8 @@ fn set_here(
         Ok(())
     };
     set(pairs)?;
-    // Wait for the AOF to start. This must happen after the configuration lock has been released. Skip the wait inside
-    // EXEC, because the AOF's snapshot may need the locks that EXEC holds.
+    // Wait for the AOF to start, now that the configuration lock is released. Inside EXEC (`may_cut` is false), waiting
+    // would deadlock, because the AOF's first snapshot needs the locks that EXEC holds.
     if may_cut
         && !before.is_empty()
         && let Err(reason) = server.persistence.aof.wait_for_begin()
@@ -286,14 +286,14 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
         tracing::warn!("{e}");
         let text = match param {
             Param::Bind => "Failed to bind to specified addresses.",
-            _ => "Unable to listen on this port. Check server logs.", // only the ports remain
+            _ => "Unable to listen on this port. Check server logs.", // a port directive
         };
         (param, text.to_owned())
     })
 }
 
-/// Applies a changed directive to the running server. Handles only the side effects that cannot fail. Size settings and
-/// limits that workers cache need no action here, because workers reload them whenever the configuration changes.
+/// Applies those side effects of a changed directive that cannot fail. Settings that workers cache need no action here,
+/// because workers reload them automatically.
 fn apply(server: &Server, param: Param) {
     if let Some(reason) = server.engine.config.why_ignored(param) {
         tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());
@@ -337,7 +337,7 @@ fn apply(server: &Server, param: Param) {
             let most = usize::try_from(server.engine.config.int(param)).unwrap_or(0);
             server.engine.acl.log.lock().trim(most);
         }
-        _ => {} // read where it is used
+        _ => {} // the other directives are read each time they are used
     }
 }
 

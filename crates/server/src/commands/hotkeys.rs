@@ -282,7 +282,7 @@ fn write(reply: &mut Reply, report: &Report, local_slots: &[u16]) {
     if *net {
         int(reply, "total-net-bytes", report.all.bytes);
     }
-    let mut lists = 1; // selected-slots
+    let mut lists = 1; // starts at 1 for the `selected-slots` list
     for (wanted, name, keys, unit) in [
         (*cpu, "by-cpu-time-us", &report.by_cpu, 1000),
         (*net, "by-net-bytes", &report.by_net, 1),

@@ -35,7 +35,7 @@ fn monitor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     }
     if !call.session.is_monitor {
         call.session.monitor(true);
-        call.w.refresh(); // later commands in the same pipeline are shown
+        call.w.refresh(); // so that MONITOR also sees the rest of this pipeline
         call.w.reply.ok();
     }
     Ok(Flow::Continue)

@@ -107,7 +107,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     server.engine.stats.add(call.w.id, &mut call.w.counters);
     if tokio::runtime::Handle::try_current().is_err() {
-        // Blocking is safe here, because this thread serves no other clients.
+        // Without an async runtime, this thread serves no other clients, so run the shutdown synchronously.
         let ends = server.shutdown.begin(&server, None) && shutdown::prepare(&server, options);
         if !ends {
             return Err(ServerError::new(SHUTDOWN_FAILED));

@@ -86,8 +86,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
         {
-            // Retry the command later, because the last part of the old primary's stream has not arrived yet. The
-            // replication link closes once all of the stream has arrived.
+            // Postpone the promotion until the link to the old primary has closed. Only then has its whole stream
+            // arrived.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;
@@ -139,8 +139,8 @@ fn is_doubtful(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// If the replica sent the node id of its expected primary, checks that the id belongs to this node. The replica may be
-/// looking for another node that used to have this address.
+/// Checks that this node has the node id that the replica expects, if the replica sent one. The replica may be looking
+/// for another node that used to have this address.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());

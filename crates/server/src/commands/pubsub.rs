@@ -282,9 +282,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check the permissions again after subscribing, in case an ACL change is running concurrently. Such a change
-        // first revokes the permission and then looks for subscribers. If it looked too early to find this
-        // subscription, this check sees the revoked permission.
+        // Check the permissions again after subscribing. A concurrent ACL change may have revoked access and
+        // disconnected the existing subscribers just before this subscription was added.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_listen(name, is_pattern)) {
@@ -320,7 +319,7 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
     }
     send_if_muted(call, from);
     if call.locked.is_none() {
-        call.deliver_mail(from); // EXEC does it before its whole reply
+        call.deliver_mail(from); // inside a transaction, EXEC delivers the pending messages
     }
     call.session.note_subscriptions();
     Ok(Flow::Continue)

@@ -45,8 +45,8 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
             ));
         }
         let flow = subscribe(call, args, &SHARD_CHANNELS);
-        // When a slot moves, clients are unsubscribed from its channels. If the cluster view changed during this
-        // command, that cleanup may have missed the new subscription, so repeat it for this client.
+        // If the cluster state changed during this command, the channel's slot may have just moved away. Make this
+        // client drop any subscriptions that this node no longer serves.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
             react::send_away(&call.session.client);
         }

@@ -147,7 +147,7 @@ fn bgsave(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Err(ServerError::new(IN_PROGRESS));
     }
     let claim = if call.locked.is_some() {
-        None // starting a snapshot needs locks that are held here
+        None // a snapshot cannot start while the caller holds shard locks
     } else {
         server.persistence.snapshots.claim(Purpose::BackgroundSave)
     };
@@ -195,7 +195,7 @@ fn bgrewriteaof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         ));
     }
     let claim = match call.locked {
-        Some(_) => None, // starting a snapshot needs locks that are held here
+        Some(_) => None, // a snapshot cannot start while the caller holds shard locks
         None => server.persistence.snapshots.claim(Purpose::Rewrite),
     };
     match claim {

@@ -183,7 +183,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.session.discard();
             return Err(ServerError(denial.into_text()));
         }
-        observe::locked(call.w); // the first command's time begins here
+        observe::locked(call.w); // start timing the first queued command
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
             call.w.reply.null_array();
         } else {

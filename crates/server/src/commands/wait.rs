@@ -113,7 +113,7 @@ fn wait_for(
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
     let need = AckCondition {
-        // Clamp the offset, because it may belong to a replication history that no longer exists.
+        // `seen_to` can lie beyond the end of the log, for example if a role change has reset the log.
         offset: session.seen_to.min(engine.log.end_offset()),
         replicas,
         local,
@@ -134,8 +134,8 @@ fn wait_for(
         muted: session.replies != Replies::On,
     };
     let waiter = engine.blocking.enter_for_acks(&engine, &session.client, &blocked);
-    // Check the role and the AOF setting again now that the waiter is registered. Changing either of them cancels only
-    // the waiters that are already registered, so a change just before the registration would have missed this waiter.
+    // Check the role and `appendonly` again. A change to either unblocks the waiting clients, but it would have missed
+    // this client if it happened just before the client blocked.
     let gone = if engine.role.is_replica() {
         Some(ON_A_REPLICA)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {

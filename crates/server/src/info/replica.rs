@@ -19,8 +19,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let up = state == LinkState::Connected;
     let ago = |at: Option<i64>| at.map_or(-1, |at| (s.steady_ms - at).max(0) / 1000);
     let heard = link.as_ref().and_then(|link| link.last_io_ms());
-    // Report offset 0 if the primary has refused a partial resync. The real offset is then meaningless. It could
-    // mislead Sentinel, which promotes the replica with the highest offset.
+    // Report offset 0 if this replica needs a full sync. Its stale offset could mislead Sentinel, which promotes the
+    // replica with the highest offset.
     let offset = match link.as_ref().is_some_and(|link| link.lacks_everything()) {
         true => 0,
         false => s.server.engine.log.end_offset(),

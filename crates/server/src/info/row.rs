@@ -62,9 +62,9 @@ pub enum InfoUnit {
     Milliseconds,
     /// Microseconds.
     Microseconds,
-    /// A quotient multiplied by 100.
+    /// A percentage.
     Percent,
-    /// A quotient of two values with the same unit.
+    /// A ratio of two values with the same unit.
     Ratio,
     /// Events per second.
     PerSecond,

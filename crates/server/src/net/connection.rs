@@ -53,11 +53,10 @@ pub struct Connection {
     session: Session,
     /// Output not yet written to the socket.
     out: Output,
-    /// `None` if the worker's reply buffer contains no messages from the client's mailbox. Otherwise, whether those
-    /// messages may depend on a write.
+    /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. `Some(true)` if those
+    /// messages may reveal a write.
     mail: Option<bool>,
-    /// The era in which the waiting replies were produced. The era is a counter in the reply gate that increases with
-    /// each role change.
+    /// The server's count of role changes when the delayed replies were produced. Used to detect a later role change.
     era: u64,
     /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
@@ -175,7 +174,8 @@ impl Connection {
                         cx.waker().wake_by_ref();
                         Poll::Pending
                     }
-                    // The peer has finished sending and is waiting for the reply.
+                    // The client has closed its sending side. Stay open, because a reply is still waiting for the AOF
+                    // or the replicas.
                     Ok(()) if self.out.is_held() => Poll::Pending,
                     Ok(()) | Err(_) => Poll::Ready(()),
                 };
@@ -364,8 +364,8 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Adds a closing connection's counters directly to the server's statistics. Adding them to the worker's counters
-    /// is not enough, because an idle worker does not publish its counters.
+    /// Adds a closing connection's counters directly to the server's statistics. In the worker's local counters, they
+    /// would stay invisible for as long as the worker is idle.
     fn count(&self, mut counters: Counters) {
         let engine = &self.session.engine;
         engine.stats.add(engine.rows.of(RowOwner::Shared), &mut counters);

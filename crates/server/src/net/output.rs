@@ -29,14 +29,13 @@ pub struct Output {
     /// The position in `bytes` up to which output may be sent.
     free: usize,
     marks: VecDeque<Mark>,
-    /// The log offset that this connection has registered with the reply gate, if any. The gate wakes the connection on
-    /// reaching that offset.
+    /// The log offset at which this connection has asked to be woken, if any.
     asked: Option<u64>,
     /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
 }
 
-/// A range of output that waits for the reply gate.
+/// A range of output that may be sent only when the log is durable up to `offset`.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     /// The log offset to wait for.
@@ -67,8 +66,8 @@ impl Output {
         &mut self.bytes
     }
 
-    /// Delays the bytes appended since the last mark until the reply gate reaches the log offset `offset`. If `wrote`
-    /// is `false`, the bytes are also released when the gate is stuck.
+    /// Delays the newly appended bytes until the log is durable up to `offset`. Replies to reads (`wrote` is `false`)
+    /// stop waiting if the AOF or the replicas fail.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
         match self.marks.back_mut() {
@@ -96,12 +95,12 @@ impl Output {
         }
     }
 
-    /// Returns `true` if any output is waiting for the reply gate.
+    /// Returns `true` if any output is waiting for the AOF or the replicas to confirm a write.
     pub fn is_held(&self) -> bool {
         !self.marks.is_empty()
     }
 
-    /// Returns the bytes that may be sent, given the gate state `open`.
+    /// Returns the bytes that may be sent now. `open` holds the log offsets that are confirmed so far.
     pub fn sendable(&mut self, open: Open) -> &[u8] {
         while let Some(mark) = self.marks.front()
             && open.lets_through(mark.offset, mark.wrote)
@@ -124,7 +123,7 @@ impl Output {
         self.asked = None;
     }
 
-    /// Returns the next offset to register with the gate, unless it is already registered.
+    /// Returns the log offset that the next delayed reply waits for, or `None` if it has been returned before.
     pub fn take_offset_to_await(&mut self) -> Option<u64> {
         let next = self.marks.front().map(|mark| mark.offset);
         if self.asked == next {

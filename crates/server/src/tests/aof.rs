@@ -54,7 +54,7 @@ impl Run {
         words.filter_map(|word| word.parse().ok()).collect()
     }
 
-    /// Waits until the reply gate allows all writes so far to be acknowledged. Returns `false` on a disk error.
+    /// Waits until all writes so far are durable enough to be acknowledged. Returns `false` on a disk error.
     fn synced(&self) -> bool {
         let server = &self.desk.server;
         let end = server.engine.log.end_offset();

@@ -26,7 +26,7 @@ struct Node {
     other: NodeId,
     /// Number of remaining lease checks that will succeed.
     lease: Arc<AtomicU64>,
-    /// Number of upcoming checks that will report this node's view as possibly outdated.
+    /// Number of upcoming `is_behind` calls that will report this node's cluster state as outdated.
     behind: Arc<AtomicU64>,
 }
 

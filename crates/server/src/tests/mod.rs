@@ -302,7 +302,7 @@ fn nothing_goes_away_by_itself_while_clients_are_paused() {
     desk.run(&mut s, "CLIENT UNPAUSE");
     assert_eq!(desk.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
     assert!(desk.log().ends_with("$3 DEL $1 k "), "{}", desk.log());
-    // Once a transaction has started, it can still write after running CLIENT PAUSE WRITE.
+    // CLIENT PAUSE WRITE inside a transaction does not stop the transaction's own later writes.
     desk.run(&mut s, "SET k v PX 10");
     desk.ahead_ms = 2_000;
     let reply = desk.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");

@@ -83,8 +83,8 @@ impl Data<'_, '_> {
 
     /// Swaps two databases. All shards must be locked.
     ///
-    /// Notifies clients watching a key if it exists in either database. The exception is a key that was missing
-    /// before the swap and is already expired after it.
+    /// The swap triggers WATCH for each key that exists in either database, unless it only replaces a missing key with
+    /// an expired one.
     ///
     /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
     /// a stream and no longer exists.

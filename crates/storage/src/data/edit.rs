@@ -134,7 +134,7 @@ impl<T: Collection> Edit<'_, T> {
         self.effects.event(self.db, event, self.key);
     }
 
-    /// Wakes the clients that are blocked on this existing key, so that they retry. Normally they are woken only when
+    /// Wakes the clients that are blocked on this key, so that they retry. Without this call, they are woken only when
     /// the key is created.
     pub fn wake(&mut self) {
         if !self.new && self.shard.is_awaited(self.db, self.key) {
@@ -150,8 +150,7 @@ impl<T: Collection> Edit<'_, T> {
             .into_undoable_open()
             .and_then(|big| big.origin().cloned())
         {
-            // The snapshot takes the old value to finish scanning it, so the caller gets a copy. Copying costs about as
-            // much as the replacement itself.
+            // A running snapshot still needs the old value. Give the original to the snapshot and a copy to the caller.
             let copy = value.as_ref().duplicate();
             SnapshotCut::of(&origin).removed(&origin, std::mem::replace(&mut value, copy));
         }

@@ -34,8 +34,8 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Report hidden fields only in `OnExpired::Remove` mode. Another mode may hide fields too, but then the caller
-        // does not write to the hash.
+        // Only `OnExpired::Remove` mode matters, because in the other modes the caller never writes to a hash with
+        // hidden fields.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.hides_some())

@@ -218,8 +218,8 @@ impl EditStr<'_> {
         self.finish_if(Some(event), |text| (true, change(text)))
     }
 
-    /// Calls `change` on the string. `change` returns a pair, and the modification is recorded only if the first
-    /// element is `true`. No keyspace event is emitted if `event` is `None`.
+    /// Calls `change` on the string. `change` returns `(modified, result)`, and the edit is recorded only if `modified`
+    /// is true. No keyspace event is emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
         keep_state(self.shard, self.db, self.pos);
         let entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);

@@ -34,7 +34,7 @@ pub struct BigZset {
     index: MemberIndex,
     tree: ScoreTree,
     hasher: foldhash::quality::RandomState,
-    /// Undo state for a snapshot that has partly scanned the set.
+    /// The scan position of a running snapshot, and the old scores that the snapshot still needs.
     pub(crate) undo: UndoSlot<Seen, f64>,
 }
 
@@ -79,7 +79,7 @@ impl BigZset {
         match stage {
             PrefetchStage::Slot => self.index.prefetch(hash),
             PrefetchStage::Element => {
-                // Prefetch only the first member whose hash bits match, because it is most likely the requested member.
+                // Prefetch only the first candidate, because it is most likely the requested member.
                 self.index.find(hash, |id| {
                     self.slab.prefetch(id);
                     true

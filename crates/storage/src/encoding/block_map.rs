@@ -18,8 +18,7 @@ type Block<K, V> = Arc<Vec<(K, V)>>;
 /// An ordered map made of copy-on-write blocks of at most `N` entries.
 #[derive(Clone, Debug)]
 pub struct BlockMap<K, V, const N: usize> {
-    /// The blocks, indexed by their lower bounds. A block's lower bound is at most its first key, and greater than
-    /// every key in the previous block.
+    /// The blocks, each indexed by a lower bound on its keys. All keys of the previous block are below that bound.
     blocks: BTreeMap<K, Block<K, V>>,
     len: usize,
 }

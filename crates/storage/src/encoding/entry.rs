@@ -47,8 +47,7 @@ const TTL: u8 = 1;
 const LONG: u8 = 2;
 const RAW: u8 = 4;
 
-// Payload kinds, which specify how the value is stored. These numbers are private to this module and are unrelated to
-// the discriminants of `Kind`.
+// The `P_*` constants say how an entry stores its value. They are unrelated to the discriminants of `Kind`.
 const P_INT: u8 = 0;
 const P_INLINE: u8 = 1;
 const P_HEAP: u8 = 2;
@@ -154,8 +153,8 @@ impl Entry {
         }
     }
 
-    /// Creates an entry whose payload is one 8-byte word. `payload` must be the payload kind for the type `T`. This is
-    /// guaranteed because the function is private and only `new` calls it.
+    /// Creates an entry that stores `value` in one 8-byte word. `payload` must be the `P_*` constant for `T`. The only
+    /// caller, `new`, guarantees this.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
         let shape = EntryHeader::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
@@ -277,7 +276,8 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
-    /// Returns the snapshot epoch in which the entry was created or last saved for a snapshot. See [`crate::snapshot`].
+    /// Returns the entry's snapshot generation number. If it differs from the shard's, the running snapshot has not
+    /// saved this entry yet. See [`crate::snapshot`].
     #[inline]
     pub fn epoch(&self) -> u8 {
         (self.word4() >> 24) as u8

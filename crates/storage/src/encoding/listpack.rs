@@ -310,8 +310,8 @@ impl Listpack {
     /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison. To
     /// search only the fields of field/value pairs, start at a field and set `skip` to 1.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
-        // A string that is longer than the whole listpack cannot match, and may even be too long to encode. Do not
-        // reject strings that could be integers, because an encoded integer can be shorter than its text.
+        // A string that is longer than the whole listpack cannot be in it. Integers are the exception, because they are
+        // stored in fewer bytes than their text.
         if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT) {
             return None;
         }

@@ -117,7 +117,7 @@ impl MemberIndex {
         let Some((link, slot)) = self.locate(home, id) else {
             return false;
         };
-        // The chain's last entry fills the gap.
+        // Move the last entry of the bucket chain into the freed slot.
         let (before_last, last) = self.chain_end(home);
         let end = self.bucket(home, last).filled() - 1;
         let tail = self.bucket(home, last);
@@ -166,7 +166,7 @@ impl MemberIndex {
         self.buckets.allocations() + self.overflow.allocations()
     }
 
-    /// Returns the masks for unsplit and split buckets. `high + 1` is the bucket count rounded up to a power of two.
+    /// Returns the hash masks `(low, high)` for unsplit and split buckets. With 6 buckets, they are `(3, 7)`.
     fn masks(&self) -> (u64, u64) {
         let high = (self.buckets.len() as u64).next_power_of_two() - 1;
         (high >> 1, high)
@@ -273,7 +273,7 @@ impl MemberIndex {
         let (low, _) = self.masks();
         let home = (self.buckets.len() - 1) & low as usize;
         if home == self.buckets.len() - 1 {
-            return; // the only bucket
+            return; // the table always keeps one bucket
         }
         if let Some(last) = self.buckets.pop() {
             self.drain(last, |index, bucket| {

@@ -51,20 +51,20 @@ pub(crate) type MemberId = u32;
 #[derive(Debug)]
 pub(crate) struct MemberSlab {
     pages: Chunked<Page>,
-    /// For each class, the first page with a vacant slot.
+    /// For each size class, the first page with a vacant slot.
     open: Box<[u32; CLASSES]>,
     /// Head of the list of unused pages. They have no buffer and are linked through `next`.
     vacant_pages: u32,
     /// Total size in bytes of the page buffers and the large members.
     bytes: usize,
-    /// Heap allocations of pages and large members.
+    /// Number of heap allocations for pages and large members.
     allocations: usize,
 }
 
 #[derive(Debug, Clone)]
 struct Page {
     body: SlabBody,
-    /// Members in the page.
+    /// Number of members in the page.
     used: u16,
     /// Head of the page's list of freed slots.
     vacant: u16,
@@ -375,8 +375,8 @@ fn class_of(member_len: usize) -> usize {
     }
 }
 
-/// Returns the number of slots per page, chosen so that the buffer fills an allocator size class. The allocator has
-/// four classes for each power of two, and the buffer size is rounded down to the nearest class.
+/// Returns the number of slots per page. To avoid wasted memory, the page size is rounded down to an allocator size
+/// class. There are four classes for each power of two.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
     let quarter = (1 << bytes.ilog2()) / 4;

@@ -43,8 +43,8 @@ pub type HashTable = PackedTable<true>;
 
 /// A bucket is split when the average number of entries per bucket exceeds this value.
 const ENTRIES_PER_BUCKET: usize = 8;
-/// A bucket is split when the average bucket size exceeds this many packed bytes. This applies only if the table has
-/// more entries than buckets.
+/// The table grows by one bucket when the average bucket size exceeds this many bytes, provided that it has more
+/// entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
 /// Two buckets are merged when the average entry count and byte size per bucket fall below these values. Both values
 /// are well below the split thresholds, so that small fluctuations in size cause no resizing.
@@ -69,7 +69,7 @@ pub struct PackedTable<const VALUES: bool> {
     sizes: Sizes,
     /// The largest number of entries in any bucket since the table was last empty.
     max_in_bucket: usize,
-    /// Undo state for a snapshot that has partly scanned the table. The scan cursor is a bit-reversed hash.
+    /// The cursor (a bit-reversed hash) of a running snapshot, and the old values that the snapshot still needs.
     pub(crate) undo: UndoSlot<u64, OldEntry>,
 }
 
@@ -130,8 +130,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if found.is_none() {
             self.len += 1;
         }
-        // Inserting a long entry may require more than one split. Two splits per insertion always keep up with the
-        // table's growth.
+        // Split up to two buckets, because one split may not be enough after a long entry is inserted.
         for _ in 0..2 {
             if !self.wants_split() {
                 break;
@@ -391,7 +390,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
                 ..Self::new()
             };
         }
-        // Two merges per removal always keep up as the table shrinks.
+        // Merge at most twice per removal, which is enough to shrink the table as fast as it empties.
         for _ in 0..2 {
             if !self.wants_join() {
                 break;

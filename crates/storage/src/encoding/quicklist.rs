@@ -99,7 +99,7 @@ impl Quicklist {
         all as usize + self.nodes.capacity() * size_of::<ListNode>()
     }
 
-    /// Extracts the listpack from a single-node list, if the node is at most half as large as the limit allows.
+    /// Takes the listpack out of the list if it is the only node and fills at most half of the node size limit.
     pub fn take_if_small(&mut self, limits: ListLimits) -> Option<Listpack> {
         if self.nodes.is_empty() {
             return Some(Listpack::new());

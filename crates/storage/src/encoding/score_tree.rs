@@ -18,7 +18,7 @@ use std::ops::Range;
 /// A tree entry, consisting of a member's score and id.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct ScoreEntry {
-    /// Never NaN.
+    /// The member's score, which is never NaN.
     pub(crate) score: f64,
     pub(crate) id: MemberId,
 }

@@ -21,12 +21,12 @@ const CHUNK: usize = 64;
 const CHUNK_BITS: u32 = CHUNK.trailing_zeros();
 /// Maximum load factor, as a fraction (11/2). The table grows when the average number of entries per bucket exceeds it.
 ///
-/// At this load, about a tenth of the entries overflow into a stash. Buckets and stashes together then take 13.7 bytes
-/// per entry. A higher load would save one byte per entry but double the size of the stashes.
+/// At this load, about a tenth of the entries do not fit in their bucket and go to an overflow list (the stash). The
+/// table then takes 13.7 bytes per entry. A higher load would save one byte but double the overflow.
 const MAX_LOAD_FACTOR: (usize, usize) = (11, 2);
 /// Minimum load factor. The table shrinks when the average number of entries per bucket falls below it.
 const MIN_LOAD_FACTOR: usize = 2;
-/// Buckets by which a chunk's allocation grows.
+/// Number of buckets added to a chunk's capacity each time it grows.
 const GROWTH_STEP_BUCKETS: usize = 8;
 const STASHED: u8 = 0x80;
 
@@ -35,8 +35,8 @@ const STASHED: u8 = 0x80;
 struct Bucket {
     /// Hash tag of each slot; 0 means empty.
     tags: [u8; SLOTS],
-    /// Flag bits. Bit i (0 to 6) is set if the entry in slot i has an expiry. Bit 7 is set if the bucket has overflow
-    /// entries in the chunk's stash.
+    /// Flag bits. Bit i (0 to 6) is set if the entry in slot i has an expiry. Bit 7 is set if some of the bucket's
+    /// entries are in the chunk's overflow list (`stash`).
     marks: u8,
     slots: [Option<Entry>; SLOTS],
 }
@@ -60,7 +60,7 @@ struct BucketChunk {
 pub struct Pos {
     chunk: u32,
     bucket: u8,
-    /// Slot in the bucket, or `SLOTS + i` for index i of the stash.
+    /// The slot in the bucket, or `SLOTS + i` for entry i of the overflow list (`stash`).
     slot: u32,
 }
 
@@ -113,7 +113,7 @@ impl KeyTable {
     /// Returns the bucket index for a hash. The index is the hash's low bits, with one extra bit if the bucket has
     /// already been split.
     fn bucket_of(&self, hash: u64) -> usize {
-        let low = self.buckets.next_power_of_two() >> 1; // number of buckets at the last doubling (or all of them)
+        let low = self.buckets.next_power_of_two() >> 1; // for example, 4 if there are 5 to 8 buckets
         let wide = (hash as usize) & ((low << 1).max(1) - 1);
         if wide < self.buckets {
             wide
@@ -416,14 +416,14 @@ impl KeyTable {
             min = min.min(at);
             if at <= now_ms {
                 if room == 0 {
-                    return false; // the bound is still in the past, so the rest is found by the next visit
+                    return false; // `min_expire_ms` is unchanged, so the next call finds the rest
                 }
                 room -= 1;
                 out.push(entry.key().into());
             }
         }
-        // `min` includes the expiry times of the collected keys, because those keys stay in the table until the caller
-        // removes them. The next call for this chunk recomputes the exact minimum.
+        // `min` still covers the expired keys in `out`, because the caller has not removed them yet. The next call for
+        // this chunk recomputes it.
         chunk.min_expire_ms = min;
         true
     }
@@ -738,7 +738,7 @@ mod tests {
                 }
                 steps += 1;
                 if steps > 3000 {
-                    break; // growth can outrun a scan; only finished scans are checked
+                    break; // the table may grow faster than the scan advances
                 }
             }
             if cursor == 0 {

@@ -241,8 +241,8 @@ macro_rules! tagged {
                 unreachable!("a tagged word holds one of its variants")
             }
 
-            /// Mutably borrows the current variant. The reference points at the tagged word itself. If the variant
-            /// reallocates, its new address is therefore written directly to the word.
+            /// Mutably borrows the current variant. The reference points at `self.word`, so the word stays up to date
+            /// if the variant reallocates.
             pub fn as_mut(&mut self) -> $one_of<$(&mut $variant),+> {
                 let tag = self.tag();
                 $(

@@ -10,9 +10,9 @@
 //!   +-----------------+         +--------------+---------------------------+
 //! ```
 //!
-//! The two low bits of the pointer always hold the format's tag. One word can therefore hold any of several pointer
-//! types, and the tag shows which type the word can be borrowed as (see [`super::tagged`]). Removing the tag costs
-//! nothing, because the compiler folds the constant into the offset of every access.
+//! The two low bits of the pointer hold a tag that identifies the format, so one word can hold any of several pointer
+//! types (see [`super::tagged`]). Removing the tag costs nothing, because the compiler folds the constant into the
+//! offset of every access.
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error, realloc};
@@ -35,8 +35,8 @@ pub(super) unsafe trait ThinFormat {
     const LEAD: usize;
     /// The two low bits of the pointer.
     const TAG: usize;
-    /// Returns the size of the whole buffer in bytes, including the lead. A buffer is never allocated with a size below
-    /// `LEAD`.
+    /// Returns the size of the whole buffer in bytes, given its header `lead`. The size includes the header, so it is
+    /// at least `LEAD` for every allocated buffer.
     fn size(lead: &[u8]) -> usize;
 }
 
@@ -108,7 +108,7 @@ impl<F: ThinFormat> ThinBuf<F> {
         F::size(unsafe { slice::from_raw_parts(self.base().as_ptr(), F::LEAD) })
     }
 
-    /// Returns all bytes, the lead included.
+    /// Returns all bytes, including the header.
     pub(super) fn bytes(&self) -> &[u8] {
         // SAFETY: the allocation has `size()` initialized bytes (invariant), which cannot be written while `self` is
         // borrowed.

@@ -16,17 +16,18 @@ use crate::value::Kind;
 pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
 /// If a collection takes at least this many bytes, a snapshot scans it incrementally, even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Number of bytes per unit of element weight. Each scan step has a weight budget, so it processes fewer elements when
-/// they are large.
+/// Each step of a snapshot scan handles a limited number of elements. A large element counts as one extra element for
+/// each multiple of this many bytes.
 const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
-/// Returns the weight of an element of the given size. The weight is how much of a scan step's budget the element uses.
+/// Returns how much an element of this size counts toward the limit of one snapshot scan step. A small element counts
+/// as 1.
 pub(crate) fn weight(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_WEIGHT_UNIT
 }
 
-/// The interface that a collection uses to access a running snapshot. The concrete snapshot type holds whole values and
-/// tables, which encodings must not depend on. This trait avoids that dependency.
+/// A running snapshot, as seen by a collection. This is a trait so that the encodings do not depend on the concrete
+/// snapshot type.
 pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     /// Returns `true` once the snapshot needs no more old values.
     fn is_over(&self) -> bool;
@@ -40,7 +41,7 @@ pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     fn fail(&self, why: SnapshotError);
 }
 
-/// A collection's identity and metadata at the snapshot point.
+/// A collection's key and metadata at the time the snapshot started.
 #[derive(Debug)]
 pub struct UndoOrigin {
     pub(crate) id: u64,
@@ -76,12 +77,12 @@ pub(crate) trait Undoable {
         let elements = self.elements();
         elements >= BIG_ELEMENTS || (elements > 1 && self.bytes() >= BIG_BYTES)
     }
-    /// Starts keeping pre-images.
+    /// Starts saving the old value of each changed element for a snapshot.
     fn open(&mut self, origin: Arc<UndoOrigin>);
     /// Returns the collection's metadata as of the snapshot point, if a running snapshot is still scanning the
     /// collection. Otherwise returns `None`.
     fn origin(&self) -> Option<&Arc<UndoOrigin>>;
-    /// Calls `each` for the next batch of elements, as they were at the snapshot point. Stops when their total
+    /// Calls `each` for the next batch of elements, as they were when the snapshot started. Stops when their total
     /// [`weight`] reaches about `most`. Returns `true` when the scan is complete.
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
@@ -109,7 +110,7 @@ impl<C, V: UndoPayload> std::fmt::Debug for UndoSlot<C, V> {
 }
 
 impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
-    /// Returns `true` if undo state is present. Its snapshot may already have ended.
+    /// Returns `true` if the slot holds the scan state of a snapshot, even one that has since ended.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
@@ -155,7 +156,7 @@ impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
     }
 }
 
-/// Total [`weight`] of the pre-images (old values) in one batch. Each scan step processes one batch.
+/// Size of one batch of saved old values, as a sum of [`weight`]s. Each scan step processes one batch.
 const BATCH_WEIGHT: usize = 256;
 
 /// The data that belongs to a field or member, such as its value or score.
@@ -164,7 +165,7 @@ pub(crate) trait UndoPayload: Send + 'static {
     fn heap_bytes(&self) -> usize;
 }
 
-/// The pre-image of a table entry.
+/// The old value of a table entry, saved for a snapshot.
 pub(crate) struct OldEntry {
     pub(crate) value: Box<[u8]>,
     /// The field's original expiry time.
@@ -188,13 +189,12 @@ pub(crate) struct Undo<C, V: UndoPayload> {
     origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
-    /// Elements that the scan must skip, because they were modified after the snapshot point. They either changed
-    /// before the scan reached them, or moved into the unscanned part of the collection.
+    /// Elements ahead of the cursor that were added or changed after the snapshot started. The scan skips them.
     changed: BTreeSet<Box<[u8]>>,
-    /// Pre-images of elements that existed at the snapshot point and changed before the scan reached them. They are
-    /// stored in batches to avoid one large reallocation.
+    /// The original values of elements that changed before the scan reached them. They are stored in batches to avoid
+    /// one large reallocation.
     old: Vec<Vec<(Box<[u8]>, V)>>,
-    /// Weight of the last batch.
+    /// Sum of the `weight` of the elements in the last batch of `old`.
     last_weight: usize,
     old_bytes: usize,
     finished: bool,
@@ -231,9 +231,9 @@ impl<C, V: UndoPayload> Undo<C, V> {
         !self.changed.is_empty() && self.changed.contains(name)
     }
 
-    /// Removes and returns a batch of pre-images. The batch is empty if none remain.
+    /// Removes and returns a batch of saved old values. The batch is empty if none remain.
     pub(crate) fn take_old(&mut self) -> Vec<(Box<[u8]>, V)> {
-        self.last_weight = BATCH_WEIGHT; // the previous piece is full
+        self.last_weight = BATCH_WEIGHT; // all remaining batches are full
         self.old.pop().unwrap_or_default()
     }
 }

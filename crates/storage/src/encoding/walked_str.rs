@@ -20,7 +20,7 @@ use crate::value::HeapStr;
 /// each scan step reads one piece.
 pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
-/// A long string being scanned by a snapshot, with pre-images of its changed pieces.
+/// A long string that a snapshot is scanning, plus the old content of the pieces that have changed.
 #[derive(Debug)]
 pub struct WalkedStr {
     pub(crate) text: HeapStr,
@@ -42,7 +42,7 @@ impl WalkedStr {
         }
     }
 
-    /// Saves pre-images for a byte range that is about to change.
+    /// Saves the old content of a byte range that is about to change, if the snapshot still needs it.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
         if self.origin.cut.is_over() {
             return;

@@ -22,7 +22,7 @@ impl Keyspace {
 
 impl Locked<'_> {
     /// Replaces this keyspace's data with the data in `twin`, and queues the old data to be freed. All shards must be
-    /// locked. No snapshot should be running: a running snapshot fails, although the exchange still succeeds.
+    /// locked. If a snapshot is running, that snapshot fails.
     ///
     /// Clients that watch a key are notified if the key exists in the old or new data. Blocked clients are woken if
     /// their key now exists or their stream is gone. Client tracking invalidates all keys.

@@ -176,8 +176,8 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // Wait until the other thread has locked its additional shards, then start over. This is safe because
-                // this thread had not yet used the shards that it released.
+                // This thread released its shards, still unused, so that another thread can finish `extend_to_all`.
+                // Wait for that thread, then retry.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
                 Err(GaveUp::SlowHolder(shard)) => {
                     backoffs += 1;
@@ -299,8 +299,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// If exactly one shard is locked, releases it and locks `shard` instead. Does nothing if this lock set already
-    /// includes `shard` or contains several shards.
+    /// Releases the one locked shard and locks `shard` instead. Does nothing if `self` already holds `shard`, or holds
+    /// several shards.
     pub fn roam(&mut self, shard: u16) {
         if self.holds(shard) {
             return;

@@ -76,7 +76,7 @@ pub struct Shard {
     awaited: BTreeMap<u32, Queues>,
     /// The running snapshot, if it has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
-    /// Current snapshot epoch. The snapshot has not yet visited entries with an older epoch.
+    /// Generation number, incremented when a snapshot starts. An entry gets this number once the snapshot has saved it.
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,

@@ -12,8 +12,8 @@ pub type Waiting = Arc<dyn Any + Send + Sync>;
 /// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitTicket {
-    /// The class of the blocked command. Clients in the same class wait for the same condition. If a key cannot satisfy
-    /// one client, it cannot satisfy any other client in that class.
+    /// Identifies the condition that the client waits for. If a key cannot serve one client, all other clients with the
+    /// same `class` can be skipped.
     pub class: u64,
     /// Sequence number assigned when the client blocked. The client with the lowest number is served first.
     pub ticket: u64,
@@ -45,7 +45,7 @@ impl WaitQueue {
         Some((*place, client))
     }
 
-    /// Returns the position of the first client of each class.
+    /// Returns the ticket of the longest-waiting client for each `WaitTicket::class`.
     pub fn fronts(&self) -> impl Iterator<Item = WaitTicket> {
         let behind = |place: &WaitTicket| {
             let next_class = WaitTicket {

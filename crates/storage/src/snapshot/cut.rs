@@ -17,7 +17,7 @@ use crate::encoding::table::KeyTable;
 use crate::encoding::undo::{UndoLedger, UndoOrigin};
 use crate::value::{HeapStr, Value, ValueMut};
 
-/// A pre-image: a value as it was at the snapshot point. It is queued until the snapshot scan writes it out.
+/// A key's value at the time the snapshot started (its pre-image), waiting to be written to the snapshot.
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) db: u32,
@@ -29,7 +29,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Returns the pre-image's size in bytes, excluding memory shared with the original.
+    /// Returns the size of this saved value in bytes, excluding memory shared with the live value.
     fn cost(&self) -> usize {
         /// Estimated bytes lost to rounding per allocation.
         const ALLOC_OVERHEAD_BYTES: usize = 16;
@@ -57,7 +57,7 @@ impl std::fmt::Debug for Spent {
     }
 }
 
-/// A FIFO queue of pre-images, stored in batches so that a long queue is never reallocated as a whole.
+/// A FIFO queue of old values saved for the snapshot. It uses batches to avoid large reallocations.
 #[derive(Debug, Default)]
 pub(super) struct ImageQueue(Mutex<VecDeque<Vec<Image>>>);
 
@@ -93,7 +93,7 @@ pub struct SnapshotCut {
     /// Collections that were removed from the keyspace while being scanned, indexed by `UndoOrigin::id`.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
     /// Key tables that were flushed before the snapshot finished scanning them. Each is paired with the database number
-    /// that it had at the snapshot point.
+    /// that it had when the snapshot started.
     pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
     /// The current database and key of each big collection that still has to be scanned, indexed by `UndoOrigin::id`.
     pub(super) bigs: Mutex<HashMap<u64, Place>>,
@@ -134,24 +134,23 @@ impl SnapshotCut {
         ledger.downcast_ref().expect("only a `Cut` creates origins")
     }
 
-    /// Returns the size in bytes of the queued pre-images.
+    /// Returns the size in bytes of the old values that are waiting to be written to the snapshot.
     pub fn waiting_bytes(&self) -> usize {
         self.pressure.bytes()
     }
 
-    /// Returns the peak size in bytes of the queued pre-images.
+    /// Returns the highest value that `waiting_bytes` has reached.
     pub fn peak_bytes(&self) -> usize {
         self.pressure.peak()
     }
 
-    /// Registers `watcher` and sets the memory budget for pre-images to `limit` bytes. The watcher is notified when the
-    /// budget fills up and when usage drops again.
+    /// Allows `limit` bytes for the old values saved for the snapshot. `watcher` is notified as usage approaches the
+    /// limit, and when usage drops again.
     pub fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
         self.pressure.watch(limit, watcher);
     }
 
-    /// Aborts the snapshot. Queued pre-images are freed, writers stop saving new ones, and the walker's next step
-    /// fails.
+    /// Aborts the snapshot and frees the old values saved for it. The next `Walker::step` fails.
     pub fn give_up(&self) {
         self.fail(SnapshotError::GivenUp);
         self.over.store(true, Ordering::Release);
@@ -208,8 +207,8 @@ impl SnapshotCut {
         self.bigs.lock().remove(&origin.id);
     }
 
-    /// Takes ownership of a flushed database's key table. `db` is the number that the database had at the snapshot
-    /// point.
+    /// Takes ownership of a flushed database's key table. `db` is the number that the database had when the snapshot
+    /// started.
     pub(crate) fn emptied(&self, db: u32, table: KeyTable) {
         self.tables.lock().push((db, table));
     }
@@ -233,8 +232,8 @@ impl SnapshotCut {
     }
 }
 
-/// Saves an entry's pre-image (old value). Called before a change to an entry that the snapshot has not visited yet.
-/// `db` is the current database number, and `cut_db` is that database's number at the snapshot point.
+/// Saves the value of an entry that is about to change before the snapshot has visited it. `db` is the entry's current
+/// database number. `cut_db` is its number when the snapshot started, which differs after a SWAPDB.
 #[cold]
 pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);

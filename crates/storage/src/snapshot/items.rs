@@ -5,7 +5,7 @@
 /// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyMeta<'a> {
-    /// Database number at the snapshot point.
+    /// Database number when the snapshot started.
     pub db: u32,
     /// Key.
     pub key: &'a [u8],

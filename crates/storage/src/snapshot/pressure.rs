@@ -1,4 +1,4 @@
-//! Tracks the memory used by a snapshot's pre-images, and reports each change of the pressure level to a watcher.
+//! Tracks the memory used by old values saved for a snapshot, and notifies a watcher when it crosses a threshold.
 //!
 //! ```text
 //!   0 ........ limit/2 ........ limit ....
@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// How much of the pre-image memory budget is in use.
+/// How much of the memory budget for a snapshot's saved old values is in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
     /// Less than half of the budget is used.
@@ -89,7 +89,7 @@ impl Gauge {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Checks whether the pressure has dropped. Called by the walker on every step.
+    /// Checks whether the memory pressure has dropped. Called on every step of the snapshot scan.
     pub(super) fn look(&self) {
         if self.pressed.load(Ordering::Relaxed) {
             self.tell();

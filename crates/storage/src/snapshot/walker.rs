@@ -117,7 +117,7 @@ impl<'k> Walker<'k> {
         Ok(WalkProgress::Done)
     }
 
-    /// Scans one slice of the next shard.
+    /// Scans the next batch of keys in the first unfinished shard.
     fn walk_shard(&mut self, sink: &mut impl SnapshotSink) {
         let mut locked = self.keyspace.lock_one(self.next_shard);
         let shard = locked.shard(self.next_shard);
@@ -163,12 +163,12 @@ impl<'k> Walker<'k> {
         }
     }
 
-    /// Returns the epoch of this snapshot.
+    /// Returns this snapshot's generation number, which marks the entries that it has already saved.
     fn keyspace_epoch(&self) -> Option<u8> {
         Some(self.keyspace.lock_one(0).shard(0).epoch)
     }
 
-    /// Starts writing a big collection and scans its first slice. Returns `true` if the collection is finished.
+    /// Starts a big collection and writes its first batch of elements. Returns `true` if none remain.
     fn begin_big(&mut self, id: u64, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
         self.with_big(id, |big| {
             let origin = big.origin().ok_or(SnapshotError::Lost)?;
@@ -178,7 +178,7 @@ impl<'k> Walker<'k> {
         self.walk_big(id, sink)
     }
 
-    /// Scans one slice of a big collection. Returns `true` if the collection is finished.
+    /// Writes the next batch of elements of a big collection. Returns `true` if none remain.
     fn walk_big(&mut self, id: u64, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
         let done = self.with_big(id, |big| {
             Ok(big.walk(SLICE_ENTRIES, &mut |element| sink.element(element)))
@@ -237,12 +237,12 @@ impl Drop for Walker<'_> {
                 .shard(number)
                 .end_snapshot_of(&self.cut);
         }
-        // Writers can no longer add pre-images.
+        // Free the saved old values now that writers can no longer add any.
         self.cut.free();
     }
 }
 
-/// Writes a not yet visited entry (one with an older epoch) to the sink. A large entry is queued to be written later
+/// Writes an entry that the snapshot has not saved yet to the sink. A large entry is queued to be written later
 /// instead.
 fn take(
     cut: &Arc<SnapshotCut>,
@@ -270,7 +270,7 @@ fn take(
     sink.value(&meta_of(entry, cut_db), entry.value());
 }
 
-/// Writes a pre-image. No lock is held.
+/// Writes a saved old value to the sink. No lock is held.
 fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
     let meta = KeyMeta {
         db: image.db,
@@ -283,8 +283,8 @@ fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
 
 impl Shard {
     fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
-        // Aborted snapshots leave entries with a mix of old epochs. Reset all entries to one epoch before the counter
-        // wraps around and reuses an old value. This reset should never be needed in practice.
+        // After many aborted snapshots, the 8-bit `epoch` could wrap around to a value that old entries still have.
+        // They would then look already saved. Prevent this by giving all entries the current epoch.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in &mut self.dbs {

@@ -90,7 +90,7 @@ impl Undoable for Hash {
     }
 
     fn elements(&self) -> usize {
-        // The snapshot includes hidden fields.
+        // Count expired fields too, because the snapshot includes them.
         self.fields().as_table().map_or(0, HashTable::len)
     }
 
@@ -422,7 +422,7 @@ impl Hash {
         }
     }
 
-    /// Returns `true` if any field is hidden.
+    /// Returns `true` if any expired field is still stored but hidden from reads.
     pub fn hides_some(&self) -> bool {
         self.hiding().is_some()
     }

@@ -270,9 +270,8 @@ impl Stream {
             return false;
         };
         let found = node::StreamNodeIter::new(first, pack)
-            // Filter out deleted entries before comparing ids, because their ids may be out of order. XSETID can set
-            // the last id below the id of a deleted entry. Entries added afterwards can then have smaller ids than that
-            // deleted entry.
+            // Skip deleted entries first, because their ids may be out of order. For example, after XDEL of 9-0 and
+            // XSETID to 5-0, a new entry 6-0 is stored after 9-0.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
             .find(|raw| raw.entry.id == id)

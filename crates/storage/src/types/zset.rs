@@ -91,8 +91,8 @@ impl Zset {
         limits: &ZsetLimits,
     ) -> Self {
         let members = members.into_iter();
-        // Use the large encoding from the start if it will be needed. This avoids a conversion and preserves the sign
-        // of -0.
+        // Start with the large encoding if it will be needed. Going through a listpack would cost a conversion and turn
+        // a score of -0 into 0.
         let large = members.size_hint().0 > limits.max_listpack_entries;
         let mut zset = if large {
             Self(Tagged2::from_b(Box::default()))

@@ -37,7 +37,7 @@ pub struct TortureSettings {
     /// The random seed, which determines the faults, their targets and their durations. Process timing still varies
     /// between runs with the same seed.
     pub seed: u64,
-    /// No episode of faults starts after this time.
+    /// How long the run keeps starting new groups of faults.
     pub duration: Duration,
     /// The faults to choose from. Empty means all.
     pub faults: Vec<ClusterFault>,

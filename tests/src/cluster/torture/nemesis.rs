@@ -27,8 +27,8 @@ pub(super) struct Nemesis<'r> {
     counts: BTreeMap<ClusterFault, usize>,
 }
 
-/// The nodes' roles at the start of an episode. An episode mostly targets one node group, because data is at risk only
-/// when faults hit the same group.
+/// The nodes' roles before a group of overlapping faults (an episode). The faults mostly target one primary and its
+/// replicas, because only that combination puts data at risk.
 #[derive(Debug)]
 struct EpisodeRoles {
     primary: usize,
@@ -152,8 +152,8 @@ impl<'r> Nemesis<'r> {
             ClusterFault::RandomLinks => pairs.filter(|_| rng.random_ratio(1, 3)).for_each(cut),
             ClusterFault::SlowLinks => network.slow(target, Duration::from_millis(400).mul_f64(fraction)),
             ClusterFault::ClockStep => match machines.cluster.clock(target) {
-                // Leave this clock offset in place until the next `ClockStep`. A server reads the offset file only once
-                // per second, so it could miss a brief change.
+                // Do not undo the clock jump when the faults are healed. A server reads the clock offset only once per
+                // second, so it could miss a brief change.
                 Ok(clock) => clock.set(3600 * (fraction * 48.0 - 24.0) as i64)?,
                 Err(_) => return Ok(false),
             },

@@ -66,8 +66,7 @@ pub enum ClusterFault {
 pub(super) struct Episode {
     /// The faults in order, each with the time to wait after injecting it.
     pub faults: Vec<(ClusterFault, Duration)>,
-    /// True if the cluster must fully recover before the first fault. Otherwise the faults start while it is still
-    /// recovering from the previous episode.
+    /// True if the cluster must fully recover from earlier faults before these faults start.
     pub starts_healthy: bool,
     /// Determines the targets and the parameters of the faults.
     pub seed: u64,
@@ -126,9 +125,8 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if the fault must not overlap with another fault. This applies to faults that destroy one copy of
-    /// acknowledged writes, and to operations that are not atomic. During these, no configuration is guaranteed to
-    /// survive a second fault.
+    /// Returns `true` if the fault must not overlap with another, because the combination could lose data even on a
+    /// correct server. These faults destroy one copy of the data or are not atomic.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

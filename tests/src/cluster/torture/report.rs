@@ -16,7 +16,7 @@ use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, R
 /// The counts of one or more runs.
 #[derive(Debug, Default)]
 pub struct TortureReport {
-    /// Time from the first to the last episode.
+    /// Time from the first group of faults to the last.
     pub duration: Duration,
     /// Number of injected faults of each kind.
     pub faults: BTreeMap<ClusterFault, usize>,
@@ -32,8 +32,7 @@ pub struct TortureReport {
     pub unknown: usize,
     /// Number of anomalies of each kind.
     pub anomalies: BTreeMap<AnomalyKind, usize>,
-    /// The duration of each window of data loss. A window is a series of appends to one slot that were acknowledged but
-    /// lost. It lasts from the first acknowledgement to the last.
+    /// The length of each period in which appends to one slot were acknowledged but later lost.
     pub loss_windows: Vec<Duration>,
 }
 

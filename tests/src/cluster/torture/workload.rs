@@ -187,7 +187,7 @@ impl ClientControl {
     }
 }
 
-/// Returns the IDs of the two lists that belong to the key group and generation in `id`.
+/// Returns the IDs of the two lists that clients use together with the object `id`.
 fn lists(id: ObjectId) -> [ObjectId; 2] {
     [0, 1].map(|nth| ObjectId {
         number: 2 * id.number + nth,

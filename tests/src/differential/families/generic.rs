@@ -155,8 +155,8 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a command with two keys, usually of the same type. A key's name indicates its type, so frequent mixing would
-/// soon leave keys with the wrong type for their names.
+/// Builds a command with two keys, usually of the same type. Key names indicate types, and frequent renames across
+/// types would make most later commands fail with WRONGTYPE.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());
@@ -177,8 +177,8 @@ fn copy(p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a random SORT. STORE is used only with ALPHA, because the oracle's numeric sort accepts numbers that newer
-/// servers reject. STORE is never used with BY, because the order of ties is then undefined.
+/// Builds a random SORT. To keep the stored data equal on both servers, STORE always comes with ALPHA (Redis 7.0 parses
+/// numbers more leniently) and never with BY (ties have no defined order).
 fn sort(p: &mut Pool) -> Command {
     let name = p.one_of(&["SORT", "SORT", "SORT_RO"]);
     let kind = p.one_of(&[List, Set, Scored, List, Set]);

@@ -1,4 +1,4 @@
-// redisc, a cluster of redigo's connections.
+// Tests redisc, the cluster client built on redigo.
 package main
 
 import (
@@ -49,7 +49,7 @@ func main() {
 			fmt.Println("error", err)
 			unsure[key]++
 			time.Sleep(50 * time.Millisecond)
-			// As its documentation says: it learns of nodes that changed when it is told to.
+			// redisc needs an explicit refresh to learn about changed nodes, as its documentation says.
 			_ = cluster.Refresh()
 			continue
 		}

@@ -18,8 +18,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Length threshold for sharing a BY weight, in bytes. If a weight is at least this long, duplicate elements share one
-/// copy of it to save memory.
+/// If the input has duplicate elements, they share one copy of their BY weight when it is at least this many bytes
+/// long. This saves memory.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.

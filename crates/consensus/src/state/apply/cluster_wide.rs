@@ -10,7 +10,7 @@ use crate::state::{MAX_BLOB, MAX_BLOBS};
 impl ClusterState {
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
         if self.acl.len() >= MAX_BLOBS && rules.is_some() && !self.acl.contains_key(user) {
-            // Evict a deleted user's tombstone to make space for a live user.
+            // Make room for the new user by dropping the record of a deleted user (one with empty rules).
             let deleted = self.acl.iter().find(|(_, rules)| rules.is_empty());
             if let Some(name) = deleted.map(|(name, _)| name.clone()) {
                 self.acl.remove(&name);
@@ -24,8 +24,8 @@ impl ClusterState {
         })
     }
 
-    /// Sets or deletes a function library. Afterwards the cluster's set of libraries is authoritative, even if this
-    /// entry changed nothing. If a node has loaded additional libraries from its own files, it drops them.
+    /// Sets or deletes a function library. From the first such entry on, nodes use only the cluster's libraries, and
+    /// drop any others that they loaded from their own files.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;

@@ -33,7 +33,7 @@ impl ClusterState {
         self.restore_if_all_told()
     }
 
-    /// Stops waiting for `node` to report its former role.
+    /// Lets the conversion from Redis Cluster proceed without waiting for `node`.
     pub(super) fn give_up(&mut self, node: NodeId) -> Outcome {
         if !self.former.awaited.remove(&node) {
             return Err(Rejected::UnknownNode(node));
@@ -67,8 +67,8 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // The former primary had no slots. Do not reattach a replica with keys to an empty primary,
-                        // because that would wipe the only copy of those keys.
+                        // The former primary had no slots. Keep replicating from it, unless it is empty and this
+                        // replica has keys: a sync would then wipe the only copy of those keys.
                         let known = told.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -79,8 +79,7 @@ impl ClusterState {
             }
         }
         for (id, former) in &told {
-            // Find the current primary of this node's group: either the node itself, or a former replica that has
-            // replaced it.
+            // Find the node that now acts as primary for `id`: either `id` itself or one of its former replicas.
             let is_heir =
                 |now: &NodeId| now == id || told.get(now).is_some_and(|heir| heir.primary == Some(*id));
             let Some(now) = self

@@ -113,7 +113,7 @@ impl ClusterState {
 
     /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
     pub(super) fn add_node_group(&mut self, id: crate::ids::NodeGroupId, primary: NodeId) {
-        // The group numbers in use usually have no gaps. In that case, start searching after the highest number.
+        // Fast path: if the numbers in use are exactly 1 to n, the first free number is n + 1.
         let dense = self.numbers.len() as u16;
         let is_dense = self
             .numbers
@@ -158,8 +158,7 @@ impl ClusterState {
         }
     }
 
-    /// Cleans up after a node group is removed. Clears all SETSLOT marks that refer to the group, and cancels its
-    /// migrations.
+    /// Cancels a removed node group's migrations, and clears the MIGRATING and IMPORTING states that refer to it.
     fn forget_marks(&mut self, gone: crate::ids::NodeGroupId) {
         let running: Vec<_> = self
             .migrations

@@ -145,7 +145,7 @@ impl ClusterState {
             .and_then(|id| self.node_groups.get(&id))
             .map_or(0, |node_group| node_group.number);
         if to.is_some() {
-            // The former Redis Cluster's layout is now irrelevant.
+            // Slots are now assigned, so abandon any pending conversion from Redis Cluster.
             self.former = FormerCluster::default();
         }
         let mut lost: BTreeMap<Option<NodeGroupId>, SlotSet> = BTreeMap::new();
@@ -163,8 +163,8 @@ impl ClusterState {
         );
     }
 
-    /// Returns an error if any of these slots is part of a running migration. If such a slot were reassigned, the
-    /// migration target's copy would be discarded or mistaken for the authoritative data.
+    /// Returns an error if any of these slots is being migrated. Reassigning such a slot is unsafe, because the
+    /// migration target holds a partial copy of its keys.
     pub(super) fn none_travels(&self, slots: &SlotSet) -> Result<(), Rejected> {
         let busy = self
             .migrations

@@ -47,7 +47,7 @@ impl Writer {
         }
     }
 
-    /// Marks written data as safe without a sync, for `appendfsync no`.
+    /// Treats the written data as if it had been synced, for `appendfsync no`.
     pub(in crate::aof) fn leave_unsynced(&mut self) {
         self.is_unsynced |= self.written != self.safe;
         self.make_safe(self.written);
@@ -77,8 +77,8 @@ impl Writer {
             .file
             .as_mut()
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
-        // Stop using the preallocated space first. Otherwise an error from writing to that space might be reported to
-        // the background sync.
+        // Sync and trim any preallocated space first, so that its write errors are reported here and not to the
+        // background fsync.
         file.leave_room()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
@@ -133,7 +133,7 @@ impl Writer {
     }
 
     pub(in crate::aof) fn make_safe(&mut self, place: AofPosition) {
-        // After an I/O error, do not trust later syncs of the same file.
+        // `file` is `None` after an I/O error. A later successful fsync does not prove that the data is on disk.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;
         }

@@ -148,7 +148,7 @@ fn memory(server: &Server) -> Option<&LibrarySync> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
 }
 
-/// Commits this node's local libraries to the cluster, if the cluster has not committed any function change yet.
+/// Uploads this node's function libraries to the cluster state, unless the cluster's functions have ever been changed.
 async fn share_local_libraries(server: &Server) -> Result<(), String> {
     match server.cluster.get() {
         Some(cluster) => adopt(cluster).await.map_err(|error| error.to_string()),

@@ -58,8 +58,8 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
     Ok(true)
 }
 
-/// Returns `true` if this cluster node received the command through replication. Such a command is ignored, because the
-/// control plane delivers the same change.
+/// Returns `true` if this cluster node received the command from its primary. The command is then ignored, because the
+/// same change also arrives through Raft.
 pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
     call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
@@ -141,7 +141,7 @@ pub(super) async fn propose(server: &Arc<Server>, change: ClusterEntry) -> Resul
     Ok(())
 }
 
-/// Applies the current view, so that a committed change is in effect before the client gets its reply.
+/// Applies the latest cluster state, so that a committed change is in effect before the client gets its reply.
 pub(super) async fn follow(server: &Server) {
     let Some(cluster) = server.cluster.get().cloned() else {
         return;

@@ -73,8 +73,8 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     Ok(Answer::Ok)
 }
 
-/// Propagates a `requirepass` change if `default` is a cluster-wide user. Otherwise the password stays local to this
-/// node.
+/// Sends a `requirepass` change to all nodes if the `default` user is stored in the cluster state. Otherwise the
+/// password stays local to this node.
 ///
 /// # Errors
 /// Returns the error reply if the proposal fails.

@@ -41,7 +41,7 @@ pub(super) async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<Stri
     Ok("OK".to_owned())
 }
 
-/// Replies OK without proposing anything.
+/// Replies OK without changing the cluster state.
 fn later_ok() -> ClusterReply {
     ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
@@ -163,9 +163,8 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
         // just assigned the slot to another node.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
-        // Do not unassign a slot that another node owns if it is marked as importing here. The local keys of such a
-        // slot are about to be moved to the owner. The caller only wants this node not to own the slot, which is
-        // already the case.
+        // Skip slots that this node is importing from another owner. The caller only wants this node not to own them,
+        // and unassigning them would take them away from the real owner.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -281,7 +280,7 @@ pub fn meet(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     Ok(ok_after(ask.cluster.plane().meet(ip, port, bus_port)))
 }
 
-/// CLUSTER FORGET node-id. A dead node's slots become unassigned if no other member of its node group can take them.
+/// Handles `CLUSTER FORGET node-id`. A dead primary's slots become unassigned if no replica can take them.
 pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let name = ask.args.get(2);
     let Some(node) = ask.node(name).map(|node| node.id) else {
@@ -295,8 +294,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             return Ok(later_ok());
         }
         if id.is_some() && ask.locked.is_none() {
-            // Apply the latest view first, because the node may have just left the cluster and not be recorded as
-            // departed yet.
+            // Apply the latest cluster state first, so that `has_departed` also knows about a node that has only just
+            // left.
             react::to_view(ask.cluster);
         }
         if id.is_some_and(has_departed) {
@@ -471,8 +470,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // Do not reject a node with keys yet, because a flush may be pending. redis-cli removes a replica from its cluster
-    // just before it sends CLUSTER RESET, and that removal triggers a flush.
+    // Do not refuse yet if this node has keys, because they may be about to be flushed. This happens when redis-cli
+    // removes a replica from the cluster and then immediately sends CLUSTER RESET.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {

@@ -31,7 +31,7 @@ pub struct ClusterCall<'a, 'k> {
     pub server: &'a Arc<Server>,
     /// This node's cluster state.
     pub cluster: &'a Arc<Cluster>,
-    /// The view that the reply is based on.
+    /// The copy of the cluster state that the reply is based on.
     pub view: Arc<View>,
     /// The subcommand itself.
     pub entry: &'static CommandEntry,
@@ -73,7 +73,7 @@ impl ClusterReply {
 /// A subcommand handler.
 pub type Handler = fn(&mut ClusterCall<'_, '_>) -> Result<ClusterReply, ServerError>;
 
-/// Subcommands that need a commit or otherwise change state.
+/// Subcommands that change the cluster or this node.
 const ADMINISTRATIVE: &[(&str, Handler)] = &[
     ("addslots", admin::add_slots),
     ("addslotsrange", admin::add_slots_range),
@@ -213,7 +213,7 @@ fn refuse(reply: &mut Reply, text: &str) {
     reply.error(text);
 }
 
-/// Returns `true` if EXEC should run this queue as a job.
+/// Returns `true` if a transaction has only CLUSTER subcommands and changes the cluster. EXEC runs it as a job.
 pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
         && tokio::runtime::Handle::try_current().is_ok()

@@ -156,7 +156,7 @@ fn new_id() -> MigrationId {
     MigrationId::from_bytes(rand::rng().random())
 }
 
-/// Returns the node group that this node is the primary of. Returns an error if this node is not a primary.
+/// Returns this primary's group (itself and its replicas), or an error if this node is not a primary.
 fn as_primary<'a>(ask: &'a ClusterCall<'_, '_>) -> Result<&'a NodeGroup, ServerError> {
     let node_group = ask.view.my_node_group().filter(|_| ask.view.is_primary());
     node_group.ok_or_else(|| ServerError::new("ERR Slot migration can only be used on primary nodes."))
@@ -367,8 +367,7 @@ fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Returns the migrations that match the arguments `ID id` or `ALL`. Considers only migrations to or from this node
-/// group.
+/// Returns the migrations selected by `ID id` or `ALL`, among those to or from this node or its primary.
 fn named(ask: &ClusterCall<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     let state = &ask.view.state;
     let all = state.migrations.values().chain(&state.finished_migrations);

@@ -117,7 +117,7 @@ pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let voters: Vec<String> = state.voters().map(|node| node.id.to_string()).collect();
     line("cluster_raft_voters", &voters.len());
     line("cluster_raft_voter_ids", &voters.join(","));
-    // The number of nodes that could replace this one automatically.
+    // Count the in-sync replicas, which are the candidates for an automatic failover.
     let in_sync = ask
         .view
         .my_node_group()

@@ -14,7 +14,7 @@ use holdfast_storage::value::ValueRef;
 use super::DONE;
 use crate::commands::{Call, ServerError, ServerResult};
 
-/// Looks up the key in argument 2. Calls `f` with the key's entry and the current time of the key access clock, in ms.
+/// Looks up the key in argument 2. Calls `f` with the key's entry and the current time of the LRU clock, in ms.
 fn with_entry<R>(
     call: &mut Call<'_, '_>,
     args: Args<'_>,

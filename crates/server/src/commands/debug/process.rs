@@ -41,7 +41,7 @@ pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRe
     let server = call.server;
     server.engine.skip_checksum.store(on, Ordering::Relaxed);
     server.engine.config.renew();
-    // Update the worker's copy too, because later commands in the pipeline run in the same batch.
+    // Update the worker's cached setting too, so that it applies to the rest of this pipeline.
     call.w.limits.skip_checksum = on;
     call.ok()
 }

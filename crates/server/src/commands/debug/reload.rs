@@ -78,7 +78,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     server.engine.set_loading(true);
     let loaded = call.with_all(|locked, w| {
         server.engine.stats.add(w.id, &mut w.counters);
-        // Nothing has been flushed yet, so a failure here loses no data.
+        // Finish writing the AOF before emptying the databases, so that a failure loses no data.
         server.persistence.aof.settle(&server.persistence)?;
         Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
         let mut libraries = server.engine.scripts.libraries.change();

@@ -259,8 +259,8 @@ fn pack_first(
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
-    // Refuse keys that another MIGRATE is already sending. Moving such a key would remove it locally. The other MIGRATE
-    // would then assume that a client had deleted the key, and would delete it on the target too.
+    // Refuse to move a key that another MIGRATE is sending. That MIGRATE would find the key gone, assume that a client
+    // had deleted it, and delete it on the target too.
     if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
         return Err(MigrateError::Travels);
     }
@@ -297,7 +297,7 @@ fn pack(
             format,
         });
     }
-    // The lookups above may have removed expired keys.
+    // Log the deletion of any expired keys that the lookups above removed.
     execute::log_removals(w);
     execute::report_changes(w, locked);
     dumps
@@ -373,8 +373,7 @@ fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sen
 struct BackgroundMigrate {
     server: Arc<Server>,
     plan: MigrateRequest,
-    /// Serialized keys whose transfer is unfinished: they are either unsent, or the target's reply has not been
-    /// processed yet. Unless COPY was given, their shards mark these keys as in flight.
+    /// Serialized keys that the target has not confirmed yet. Unless COPY was given, they are marked as being migrated.
     dumps: Vec<DumpedKey>,
 }
 
@@ -428,7 +427,7 @@ impl BackgroundMigrate {
             let mut sent = send(target, &self.dumps, replace).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
             if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {
-                // The target had closed the cached connection, but we had not noticed yet.
+                // Reconnect and retry, because the target had probably closed the cached connection.
                 *target = MigrateTarget::open(&self.plan.address).await?;
                 sent = send(target, &self.dumps, replace).await;
             }
@@ -439,7 +438,7 @@ impl BackgroundMigrate {
                     .or(sent.ended.err())
                     .map_or(Ok(()), |error| Err(error.into()));
             }
-            // Use REPLACE from now on. The next round only overwrites the copies that this command has already sent.
+            // Keys that changed during the transfer are sent again, and need REPLACE to overwrite their earlier copies.
             replace = true;
         }
         // Give up, because the keys keep changing. They stay on this server, so delete their stale copies on the
@@ -494,7 +493,7 @@ impl BackgroundMigrate {
 }
 
 impl Drop for BackgroundMigrate {
-    /// Clears the keys' in-flight marks, whatever the outcome.
+    /// Marks the keys as no longer being migrated, whether or not MIGRATE succeeded.
     fn drop(&mut self) {
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
             let shard = shard_of(&self.server.engine.keyspace, &dump.key);

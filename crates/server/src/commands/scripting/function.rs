@@ -319,8 +319,8 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-/// Locks the function libraries for a change. The server's role cannot change while the returned guard exists. The role
-/// may have changed since the command passed the admission checks, so it is checked again here.
+/// Locks the function libraries for a change, and checks again that this server is not a replica. The role cannot
+/// change while the returned guard exists.
 ///
 /// # Errors
 /// Returns an error if this server has become a replica in the meantime.

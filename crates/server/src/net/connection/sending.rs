@@ -31,8 +31,7 @@ const MAX_WRITE_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
     Nothing,
-    /// The reply must wait until the reply gate reaches the log offset `offset`. `wrote` is `true` if the reply reports
-    /// a write.
+    /// The reply must wait until the log is durable up to `offset`. `wrote` is `true` if the reply reports a write.
     Offset {
         offset: u64,
         wrote: bool,
@@ -43,8 +42,8 @@ enum Awaits {
 }
 
 impl Awaits {
-    /// Determines when a reply that depends on the log offset `offset` may be sent. `open` is the current state of the
-    /// reply gate for this client.
+    /// Determines when a reply that depends on log offset `offset` may be sent. `open` holds the offsets that the AOF
+    /// and the replicas have confirmed so far.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.lets_through(offset, wrote) {
             true => Self::Nothing,
@@ -114,9 +113,8 @@ impl Connection {
             .store(self.pending(), Ordering::Relaxed);
     }
 
-    /// Determines when the replies in the worker's buffer may be sent. They must wait until this client's own writes
-    /// are confirmed. If the client has read data that other clients wrote, those writes must be confirmed too. `saw`
-    /// is the log offset of such writes (see [`Worker::saw`]).
+    /// Determines when the replies in the worker's buffer may be sent. The AOF and the replicas must first confirm
+    /// every write that this client made or read. `saw` is the log offset of the last such write (see [`Worker::saw`]).
     #[inline]
     fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
@@ -125,9 +123,8 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match saw {
-            // The exact offset that this reply depends on is unknown, so wait for the latest write in the log. There
-            // are two such cases: a mailbox message may depend on any write, and a replica does not track write offsets
-            // per shard.
+            // Wait for the latest write in the log, because the exact offset is unknown. A message from another thread
+            // may depend on any write, and a replica does not record write offsets per shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -167,8 +164,7 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// Delays output that came from other threads until the reply gate releases it. Such output may reveal data that
-    /// those threads have just written or read.
+    /// Delays output from other threads, such as Pub/Sub messages, until the writes that it may reveal are durable.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -218,12 +214,13 @@ impl Connection {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
-                // The gate may have closed again since it released this client, so register again.
+                // The gate has woken this client and removed it from its wait list. Output is still waiting, so
+                // register again.
                 self.out.ask_again();
             }
             match self.out.take_offset_to_await() {
-                // Register first, and then check whether the era has changed, which indicates a role change. The order
-                // matters because a role change wakes only the clients that are already registered.
+                // Register first and check for a role change (`era`) second, because a role change wakes only
+                // registered clients.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -233,8 +230,7 @@ impl Connection {
         }
     }
 
-    /// Asks the reply gate to wake this connection when it reaches `offset`. Returns `false` if the gate has already
-    /// reached that offset.
+    /// Asks to be woken when the log is durable up to `offset`. Returns `false` if there is no need to wait.
     fn wait_at_gate(&self, offset: u64) -> bool {
         let engine = &self.session.engine;
         let lane = usize::from(self.lane);
@@ -299,14 +295,13 @@ impl Connection {
 /// Commits the AOF up to the offset that this worker's clients are waiting for. Does nothing if another thread performs
 /// the commits. Called when the worker is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
-    // Delay the AOF commit, so that it can include the writes of more clients. The delay can be as long as two typical
-    // fsyncs, because a client that shares this thread's CPU core needs extra time to send its next command.
+    // Delay the AOF commit by up to the duration of two fsyncs, so that it can include the writes of more clients.
     if server
         .engine
         .gate
         .lingers(lane, 2 * server.persistence.aof.usual_sync(&server.persistence))
     {
-        // Yield, because those clients may need this core to send their commands.
+        // Yield the CPU, because clients on this machine may need it to send their next writes.
         std::thread::yield_now();
     } else {
         commit_asked(server, lane);

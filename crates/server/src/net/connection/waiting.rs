@@ -64,8 +64,7 @@ impl Connection {
             Waiting::Nothing => true,
             Waiting::Keys { waiter, timer } => {
                 if waiter.is_done() {
-                    // The blocked command has been served. Its reply is already in the mailbox, because the serving
-                    // thread stored the reply before releasing its locks.
+                    // Another thread has served the blocked command and put the reply in this client's mailbox.
                     self.take_mail();
                     self.waiting = Waiting::Nothing;
                     cx.waker().wake_by_ref();

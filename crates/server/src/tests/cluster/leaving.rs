@@ -176,7 +176,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
     node.cron();
     assert_eq!(mail(&waits), "");
     node.check(&mut s, &[("LLEN a", ":1 ")]);
-    // The slot stays on this node after all.
+    // Cancel the handoff, so that the slot stays on this node.
     drop(hold);
     node.cron();
     assert_eq!(mail(&waits), "*2 $1 a $1 1 ");

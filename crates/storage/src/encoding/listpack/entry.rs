@@ -350,9 +350,8 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     Some((span, canonical.span() == span && canonical.first() == first))
 }
 
-/// Returns the size of the `backlen` field for an entry whose head and body take `data_len` bytes. Except at the first
-/// threshold, the field grows one length earlier than necessary (for example, at 16383 instead of 16384). This matches
-/// the files that Redis writes.
+/// Returns the size of the `backlen` field for an entry whose head and body take `data_len` bytes. The thresholds match
+/// Redis, which switches to 3 bytes at 16383, for example, although that value fits in 2.
 const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,

@@ -39,14 +39,14 @@ pub(super) enum PackedBucket {
     Mixed(Box<Mixed>),
 }
 
-/// A blob with some large entries. `large[k]` holds the field and value of the k-th large entry.
+/// A bucket whose large entries are stored outside `blob`. `large[k]` is the k-th one's field and value.
 #[derive(Clone, Default)]
 pub(super) struct Mixed {
     blob: Box<[u8]>,
     large: Vec<Box<[u8]>>,
 }
 
-/// An entry's location as offsets into the blob. Valid until the next edit.
+/// An entry's byte offsets within its bucket. Valid until the bucket changes.
 #[derive(Clone, Copy)]
 pub(super) struct BucketPosition {
     index: usize,
@@ -56,7 +56,7 @@ pub(super) struct BucketPosition {
     lengths: Lengths,
 }
 
-/// A decoded record.
+/// The decoded length header of one bucket entry.
 #[derive(Clone, Copy)]
 struct Lengths {
     record: usize,
@@ -248,7 +248,7 @@ impl PackedBucket {
         *self = PackedBucket::from_parts(blob, large);
     }
 
-    /// Returns the blob's size in bytes, the total size of the large entries in bytes, and the number of large entries.
+    /// Returns the sizes of the bucket's allocations, and the number of large entries.
     pub(super) fn sizes(&self) -> Sizes {
         match self {
             PackedBucket::Packed(blob) => Sizes {
@@ -313,8 +313,8 @@ impl<'a, const VALUES: bool> BucketView<'a, VALUES> {
 
     /// Finds the entry with this field. Compares tags eight at a time, then lengths, then bytes.
     pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<BucketPosition> {
-        // Start loading the cache line that probably holds the entry's data. This overlaps with loading the blob's
-        // first cache line.
+        // Start loading the middle of the bucket now, because the entry's data is probably there. This cache miss then
+        // overlaps with the one for the tags.
         black_box(self.blob.get(self.blob.len() / 2 + 32).copied());
         let count = self.len();
         let mut places = self.places();
@@ -428,7 +428,7 @@ impl<const VALUES: bool> Iterator for BucketPositions<'_, VALUES> {
 
 type Parts<'a, const VALUES: bool> = SmallVec<[(BucketView<'a, VALUES>, BucketPosition); 32]>;
 
-/// Builds a blob from the given entries, in order.
+/// Packs the given entries, in order, into the bytes of one bucket.
 fn assemble<const VALUES: bool>(parts: &[(BucketView<'_, VALUES>, BucketPosition)]) -> Box<[u8]> {
     if parts.is_empty() {
         return Box::default();
@@ -545,7 +545,7 @@ fn read_varint(bytes: &[u8]) -> (u64, usize) {
 
 #[cfg(test)]
 pub(super) mod tests_support {
-    /// Returns a record's lengths after encoding and decoding.
+    /// Encodes and decodes an entry's length header, and returns the decoded values.
     pub(in super::super) fn round_trip(field: usize, value: usize, large: bool) -> (usize, usize, bool) {
         let record = super::encode_record::<true>(field, value, large);
         let lengths = super::decode_record::<true>(&record);

@@ -301,8 +301,8 @@ impl ListNode {
 
     /// Tries to merge the following node, `next`, into this one. Returns `next` if the nodes were not merged.
     ///
-    /// The merged node may fill at most three quarters of the size limit, so that another insert does not immediately
-    /// split it again.
+    /// Nodes are merged only if the result fills at most three quarters of the size limit. Otherwise, the next insert
+    /// could split it again.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
         let (NodeRef::Packed(pack), NodeRef::Packed(tail)) = (self.view(), next.view()) else {
             return Some(next);

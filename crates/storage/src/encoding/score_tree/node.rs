@@ -34,9 +34,9 @@ impl NodeCounts {
     }
 }
 
-/// Whether a node is the first or the last on its level. If an insertion at either end of the tree splits a node, the
-/// existing entries stay together instead of being divided in half. This keeps leaves full when members are added in
-/// score order (timestamps, counters).
+/// Whether a node is the first or the last on its tree level. When an insertion at the very start or end splits a node,
+/// the old entries stay together in one full node. This saves memory when members are added in score order, as with
+/// timestamps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
@@ -51,7 +51,7 @@ pub(super) enum TreeNode {
 
 #[derive(Debug, Clone)]
 pub(super) struct Leaf {
-    /// Vacant slots hold NaN, which fails every comparison.
+    /// The entries' scores. Vacant slots hold NaN, so that every comparison with them is false.
     scores: [f64; LEAF_SCORES],
     ids: [u32; LEAF_CAPACITY],
     len: u16,

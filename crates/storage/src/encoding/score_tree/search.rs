@@ -19,7 +19,7 @@ pub(crate) trait TreeSearch {
 /// `true` for its id.
 #[derive(Debug)]
 pub(crate) struct ByScore<F> {
-    /// Not NaN.
+    /// The score to search for. Must not be NaN.
     pub(crate) score: f64,
     /// The tie-breaker for equal scores. It must return `true` for the entries before the target and `false` for the
     /// rest.

@@ -65,8 +65,8 @@ proptest! {
                 }
                 8 if !model.is_empty() => {
                     let rank = pick as usize % model.len();
-                    // The entry's rank must not change, so keep the new score strictly below the next entry's score.
-                    // With equal scores, the ids would decide the order and the two entries could swap.
+                    // Keep the new score strictly below the next entry's score, because `set_score` must not change the
+                    // order.
                     let next = model.get(rank + 1).map_or(f64::INFINITY, |entry| entry.score);
                     let score = (model[rank].score + 0.25).min(next);
                     if score < next {

@@ -10,9 +10,9 @@ use crate::types::zset::{ScoreRange, Zset, ZsetLimits};
 #[derive(Clone)]
 pub(super) struct FieldTimes {
     by_time: Zset,
-    /// Fields that expire at or before this time are hidden.
+    /// Fields that expire at or before this time (Unix ms) are hidden from reads.
     hidden_until_ms: i64,
-    /// Number of hidden fields.
+    /// Number of expired fields that are hidden from reads.
     hidden: usize,
 }
 
@@ -97,12 +97,12 @@ impl FieldTimes {
         self.hidden = self.due_len(now_ms);
     }
 
-    /// Returns the number of fields that are hidden.
+    /// Returns the number of expired fields that are hidden from reads.
     pub(super) fn hidden(&self) -> usize {
         self.hidden
     }
 
-    /// Returns `true` if a field is hidden.
+    /// Returns `true` if the field has expired and is hidden from reads.
     pub(super) fn hides(&self, field: &[u8]) -> bool {
         self.hidden > 0 && self.get(field).is_some_and(|at_ms| at_ms <= self.hidden_until_ms)
     }

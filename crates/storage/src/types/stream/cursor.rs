@@ -59,7 +59,7 @@ impl<'a> Iterator for Range<'a> {
             {
                 self.front = Some(StreamNodeIter::new(first, pack));
             }
-            // If the front has no node left, continue with the node that backward iteration has already opened, if any.
+            // When no other node is left, read the remaining entries of the node that `next_back` opened.
             let node = self.front.as_mut().or(self.back.as_mut())?;
             match node.find(|raw| !raw.deleted && raw.entry.id >= self.from) {
                 Some(raw) if raw.entry.id <= self.to => return Some(raw.entry),

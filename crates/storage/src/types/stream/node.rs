@@ -142,8 +142,7 @@ pub(super) fn mark(pack: &mut Listpack, position: Position) {
     pack.replace_int(position, flags | DELETED);
 }
 
-/// Updates the node's live and deleted counts after some entries have been marked as deleted. `marked` is the number of
-/// those entries.
+/// Subtracts `marked` from the node's count of live entries, and adds it to the count of deleted entries.
 pub(super) fn count_deleted(pack: &mut Listpack, marked: u64) {
     let counts = counts(pack);
     set_count(pack, 1, counts.deleted + marked);

@@ -7,8 +7,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeSet;
 
-/// Three limit settings. A set never converts to the large encoding with the first, converts early with the second, and
-/// converts immediately with the third.
+/// Limits under which a sorted set leaves the listpack encoding never, early and immediately, in that order.
 const LIMITS: [ZsetLimits; 3] = [
     ZsetLimits {
         max_listpack_entries: 100_000,

@@ -59,7 +59,7 @@ pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// CLUSTER GETSLOTMIGRATIONS
 pub fn get_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let state = &ask.view.state;
-    // List the newest first, because those are of most interest.
+    // List the newest migration first.
     let all = state
         .migrations
         .values()

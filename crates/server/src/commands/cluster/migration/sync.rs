@@ -101,7 +101,7 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
     })
 }
 
-/// Turns the connection into an import session for a migration. Replies once the keys from earlier attempts are
+/// Prepares this connection to receive the slots of migration `id`. Replies once the keys left by earlier attempts are
 /// removed.
 fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> ServerResult {
     let cluster = server.cluster.get().ok_or_else(off)?;
