@@ -225,7 +225,7 @@ impl Client {
     /// Reads once. Returns the number of bytes, or `None` if nothing arrived within `wait`.
     fn fill(&mut self, wait: Duration) -> Result<Option<usize>> {
         const CHUNK: usize = 64 * 1024;
-        const BIG_CHUNK: usize = 4 * 1024 * 1024;
+        const BIG_CHUNK_BYTES: usize = 4 * 1024 * 1024;
         if self.read_at > 0 {
             self.buffer.drain(..self.read_at);
             self.read_at = 0;
@@ -233,7 +233,11 @@ impl Client {
         let old = self.buffer.len();
         // Read large replies in larger chunks. Otherwise decoding a half-gigabyte reply would be retried after every 64
         // KB.
-        let chunk = if old > BIG_CHUNK { BIG_CHUNK } else { CHUNK };
+        let chunk = if old > BIG_CHUNK_BYTES {
+            BIG_CHUNK_BYTES
+        } else {
+            CHUNK
+        };
         // `resize` would write one byte at a time in an unoptimized build.
         self.buffer.append(&mut vec![0; chunk]);
         self.stream

@@ -8,7 +8,7 @@ use crate::client::Client;
 
 /// Commands that need special handling in the replication log: they are either rewritten, or more than a plain
 /// single-key write.
-pub const LOGGED_OTHERWISE: &[&str] = &[
+pub const REWRITTEN_COMMANDS: &[&str] = &[
     "SET relative v EX 100000",
     "SETEX also 100000 v",
     "EXPIRE int 200000",
@@ -168,7 +168,7 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
 ///
 /// The result does not depend on when the commands run, because stream timestamps are in the past and all others are
 /// far in the future. The commands need 16 databases and leave database 0 selected.
-pub fn borders() -> Vec<Vec<Vec<u8>>> {
+pub fn edge_cases() -> Vec<Vec<Vec<u8>>> {
     let mut commands = every_encoding();
     strings(&mut commands);
     collections(&mut commands);
@@ -456,13 +456,13 @@ pub fn send<A: AsRef<[u8]> + Debug>(client: &mut Client, commands: &[Vec<A>]) ->
     Ok(())
 }
 
-/// Runs [`LOGGED_OTHERWISE`].
+/// Runs [`REWRITTEN_COMMANDS`].
 ///
 /// # Errors
 /// Fails if the server rejects a command. An error from RESTORE is ignored, because its payload may be from another
 /// version.
-pub fn send_logged_otherwise(client: &mut Client) -> Result<()> {
-    for line in LOGGED_OTHERWISE {
+pub fn send_rewritten_commands(client: &mut Client) -> Result<()> {
+    for line in REWRITTEN_COMMANDS {
         let reply = client.command(line)?;
         ensure!(
             !reply.is_error() || line.starts_with("RESTORE"),

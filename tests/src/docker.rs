@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use crate::server::{Binary, Role, tool};
 use crate::wait::wait_until;
 
-const REMEDY: &str = "apt-get install docker.io docker-compose busybox-static, and start the engine";
+const INSTALL_HINT: &str = "apt-get install docker.io docker-compose busybox-static, and start the engine";
 
 /// Returns the repository root.
 pub fn repository() -> PathBuf {
@@ -38,7 +38,7 @@ pub fn run(command: &mut Command) -> Result<String> {
 /// # Errors
 /// Fails if the command fails or Docker is missing, in which case the error says how to install it.
 pub fn docker(words: &[&str]) -> Result<String> {
-    run(Command::new(tool("docker", REMEDY)?).args(words))
+    run(Command::new(tool("docker", INSTALL_HINT)?).args(words))
 }
 
 /// Two Docker images: the server under test, and its base image. The base image contains a shell and redis-cli.
@@ -63,7 +63,7 @@ impl Images {
 
     fn make() -> Result<Self> {
         let root = repository();
-        docker(&["version", "--format", "{{.Server.Version}}"]).context(REMEDY)?;
+        docker(&["version", "--format", "{{.Server.Version}}"]).context(INSTALL_HINT)?;
         // Derive the tag from the repository path, so that each checkout on this machine has its own images.
         let mut hasher = DefaultHasher::new();
         root.canonicalize()?.hash(&mut hasher);
@@ -83,7 +83,7 @@ impl Images {
         std::fs::create_dir_all(context.path().join("target/image"))?;
         std::fs::copy(binary.path(), context.path().join("target/image/holdfast"))?;
         let base = &images.base;
-        run(Command::new(tool("docker", REMEDY)?)
+        run(Command::new(tool("docker", INSTALL_HINT)?)
             .env("DOCKER_BUILDKIT", "0")
             .args(["build", "-q", "-t", &images.server])
             .args(["--build-arg", &format!("BUILD_IMAGE={base}")])

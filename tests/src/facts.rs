@@ -133,7 +133,7 @@ fn sorted_set_digest(client: &mut Client, key: &[u8]) -> Result<String> {
 
 /// Formats XINFO STREAM FULL, omitting fields that Redis 7.0 lacks or that describe its internal structures.
 fn stream(info: &Reply, seen_times: bool) -> String {
-    const LEFT_OUT: [&str; 8] = [
+    const EXCLUDED: [&str; 8] = [
         "radix-tree-keys",
         "radix-tree-nodes",
         "active-time",
@@ -151,7 +151,7 @@ fn stream(info: &Reply, seen_times: bool) -> String {
     while let Some(element) = elements.next() {
         let name = element.bytes().and_then(|b| std::str::from_utf8(b).ok());
         let left_out =
-            |n: &str| LEFT_OUT.contains(&n) || n.starts_with("iids-") || (n == "seen-time" && !seen_times);
+            |n: &str| EXCLUDED.contains(&n) || n.starts_with("iids-") || (n == "seen-time" && !seen_times);
         if name.is_some_and(left_out) {
             elements.next();
             continue;

@@ -202,10 +202,10 @@ impl Failing {
     /// # Errors
     /// Fails if the tracer does not detach.
     pub fn end(mut self) -> Result<()> {
-        self.let_go()
+        self.detach()
     }
 
-    fn let_go(&mut self) -> Result<()> {
+    fn detach(&mut self) -> Result<()> {
         // strace detaches on SIGTERM. SIGKILL would leave the server stopped.
         if self.tracer.try_wait()?.is_none() {
             signal(self.tracer.id(), Signal::SIGTERM)?;
@@ -217,6 +217,6 @@ impl Failing {
 
 impl Drop for Failing {
     fn drop(&mut self) {
-        let _gone_already = self.let_go();
+        let _gone_already = self.detach();
     }
 }

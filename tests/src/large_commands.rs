@@ -97,7 +97,7 @@ fn all_lines(server: &Server, every_command: bool) -> Result<Vec<String>> {
     for line in known.clone() {
         names.remove(line.split_whitespace().next().unwrap_or_default());
     }
-    for name in lines::LEFT_OUT {
+    for name in lines::EXCLUDED {
         names.remove(*name);
     }
     let generic = names

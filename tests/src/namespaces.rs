@@ -103,7 +103,7 @@ impl Wire {
     }
 
     /// Delivers delayed packets when they are due, until shutdown.
-    fn carry_late(&self) {
+    fn forward_delayed(&self) {
         let mut links = self.links();
         while !links.over {
             let now = Instant::now();
@@ -177,7 +177,7 @@ impl Network {
             threads.push(std::thread::spawn(move || wire.carry(number)));
         }
         let late = Arc::clone(&wire);
-        threads.push(std::thread::spawn(move || late.carry_late()));
+        threads.push(std::thread::spawn(move || late.forward_delayed()));
         Ok(Network {
             hosts: made,
             wire,
@@ -199,7 +199,7 @@ impl Network {
     }
 
     /// Starts dropping all packets from `from` to `to`. The other direction is unaffected.
-    pub fn cut_way(&self, from: usize, to: usize) {
+    pub fn cut_one_way(&self, from: usize, to: usize) {
         let mut links = self.wire.links();
         if !links.cut.contains(&(from, to)) {
             links.cut.push((from, to));
@@ -208,8 +208,8 @@ impl Network {
 
     /// Cuts both directions between two hosts.
     pub fn cut(&self, one: usize, other: usize) {
-        self.cut_way(one, other);
-        self.cut_way(other, one);
+        self.cut_one_way(one, other);
+        self.cut_one_way(other, one);
     }
 
     /// Cuts all links between two groups of hosts.
@@ -370,7 +370,7 @@ mod tests {
         ping(&mut one)?;
         ping(&mut two)?;
         // Requests get through, but replies do not.
-        network.cut_way(0, 1);
+        network.cut_one_way(0, 1);
         one.send(&["SET", "a", "1"])?;
         wait_until("the command came through", || {
             Ok(two.command("GET a")?.text() == Some("1"))

@@ -84,7 +84,7 @@ pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result
             shell.args(["-c", &command]).current_dir(dir).env("TERM", "dumb");
             let output = shell.output()?;
             printed = String::from_utf8_lossy(&output.stdout).replace('\r', "");
-            Ok(is_as_said(&printed, expected))
+            Ok(matches_expected(&printed, expected))
         })
         .with_context(|| format!("it prints {printed:?}, and the page says {expected:?}"))?;
     }
@@ -93,7 +93,7 @@ pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result
 
 /// Returns `true` if the output matches, ignoring leading and trailing blank lines. In `expected`, `...` is a wildcard
 /// for a number or a digest. The wildcard matches only one word, so an error message cannot match by accident.
-fn is_as_said(printed: &str, expected: &str) -> bool {
+fn matches_expected(printed: &str, expected: &str) -> bool {
     let (printed, expected) = (printed.trim(), expected.trim());
     printed.lines().count() == expected.lines().count()
         && printed

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn both_bands_lie_below_outgoing_connections() {
+    fn both_bands_are_below_the_ephemeral_range() {
         let first = first_of_band("32768\t60999\n").unwrap();
         assert_eq!(first + 2 * PORTS_PER_BAND, 32768);
         assert_eq!(first_of_band("1024 65535").unwrap(), FIRST_UNPRIVILEGED_PORT);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_is_passed_over() {
+    fn port_in_use_is_skipped() {
         let used = free_port().unwrap();
         let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, used)).unwrap();
         assert!(!can_be_bound(used));

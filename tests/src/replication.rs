@@ -152,7 +152,7 @@ impl Link {
     }
 
     /// Plays the primary's side of the handshake and returns the PSYNC arguments.
-    pub fn shake_hands(&mut self) -> Option<Asked> {
+    pub fn perform_handshake(&mut self) -> Option<Asked> {
         loop {
             let words = self.command()?;
             match words[0].to_ascii_uppercase().as_str() {
@@ -231,7 +231,7 @@ impl FakePrimary {
     ///
     /// # Errors
     /// Fails if the wait times out.
-    pub fn wait_for_questions(&self, count: usize) -> Result<Vec<Asked>> {
+    pub fn wait_for_psyncs(&self, count: usize) -> Result<Vec<Asked>> {
         wait_until("questions", || Ok(self.asked().len() >= count))?;
         Ok(self.asked())
     }

@@ -22,7 +22,7 @@ const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
 /// After a stall, a rate-limited client catches up only on writes that are overdue by less than this.
-const CATCH_UP: Duration = Duration::from_millis(200);
+const MAX_CATCH_UP_TIME: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;
 
@@ -162,7 +162,7 @@ impl Load {
             self.writes.fetch_add(BATCH_COMMANDS as u64, Ordering::Relaxed);
             if let Some(pause) = pause {
                 // Catch up after a stall, but limit the burst.
-                due = (due + pause).max(Instant::now().checked_sub(CATCH_UP).unwrap_or(due));
+                due = (due + pause).max(Instant::now().checked_sub(MAX_CATCH_UP_TIME).unwrap_or(due));
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
             }
         }

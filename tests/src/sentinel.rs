@@ -156,7 +156,7 @@ impl Deployment {
             sentinels,
             _dir: dir,
         };
-        deployment.wait_until_whole()?;
+        deployment.wait_until_healthy()?;
         Ok(deployment)
     }
 
@@ -178,7 +178,7 @@ impl Deployment {
     ///
     /// # Errors
     /// Fails if the wait times out. The error includes the logs.
-    pub fn wait_until_whole(&self) -> Result<()> {
+    pub fn wait_until_healthy(&self) -> Result<()> {
         // Retry on errors. When a sentinel changes a server's role, it closes all of that server's client connections,
         // including the test's.
         wait_until("the deployment is whole", || Ok(self.is_whole().unwrap_or(false)))
@@ -249,7 +249,7 @@ impl Deployment {
             Failure::Kill => self.nodes[failed].start()?,
             Failure::Stop => self.nodes[failed].signal(Signal::SIGCONT)?,
         }
-        self.wait_until_whole()?;
+        self.wait_until_healthy()?;
         Ok(outage)
     }
 

@@ -402,14 +402,14 @@ impl Drop for Server {
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
     if signal == Signal::SIGSTOP {
-        wait_until("the process stands", || stands(pid))?;
+        wait_until("the process stands", || is_suspended(pid))?;
     }
     Ok(())
 }
 
 /// Returns `true` if all threads of a process are stopped. SIGSTOP stops a thread only when the thread next enters the
 /// kernel. On a busy machine, a thread can therefore still be running after `kill` returns.
-fn stands(pid: u32) -> Result<bool> {
+fn is_suspended(pid: u32) -> Result<bool> {
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         // Ignore threads that have exited in the meantime.
         let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat")) else {

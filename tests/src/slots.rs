@@ -114,10 +114,10 @@ impl Nodes {
     ///
     /// # Errors
     /// Fails if the node does not start.
-    pub fn add_behind(&mut self, relay: &relay::Relay, own: &[(String, String)]) -> Result<usize> {
+    pub fn add_behind_relay(&mut self, relay: &relay::Relay, own: &[(String, String)]) -> Result<usize> {
         let dir = self.dirs.path().join(self.nodes.len().to_string());
         let node = node(dir, &[], own)?;
-        relay.lead_to(node.server()?.address());
+        relay.set_target(node.server()?.address());
         self.nodes.push(node);
         self.meet()?;
         Ok(self.nodes.len() - 1)

@@ -52,7 +52,7 @@ use anyhow::{Context, Result};
 use crate::client::{Client, REPLY_TIMEOUT};
 use crate::reply::Reply;
 use crate::server::Server;
-use crate::wait::{look_for, wait_within};
+use crate::wait::{poll_until, wait_within};
 pub use file::Transcript;
 use file::{Action, Step};
 
@@ -194,7 +194,7 @@ fn perform(step: &Step, endpoint: &mut dyn Endpoint, timeout: Duration) -> Resul
         Duration::ZERO
     };
     let mut actual = Vec::new();
-    look_for(retry_for, || {
+    poll_until(retry_for, || {
         endpoint.send(step.connection, args)?;
         actual = read_replies(step, endpoint, timeout)?;
         Ok(matching::matches(&step.expected, &actual).then_some(()))

@@ -31,7 +31,7 @@ pub fn wait_for<T>(what: &str, look: impl FnMut() -> Result<Option<T>>) -> Resul
 /// # Errors
 /// Fails if `look` fails or the wait times out.
 pub fn wait_within<T>(patience: Duration, what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    look_for(patience, look)
+    poll_until(patience, look)
         .with_context(|| what.to_owned())?
         .with_context(|| format!("waited in vain for {patience:?}: {what}"))
 }
@@ -56,7 +56,7 @@ pub fn time_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result
 ///
 /// # Errors
 /// Fails if `look` fails.
-pub fn look_for<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
+pub fn poll_until<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
     let deadline = Instant::now() + patience;
     let mut pauses = Pauses::default();
     loop {
@@ -68,7 +68,7 @@ pub fn look_for<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T
     }
 }
 
-/// Exponential backoff for polling loops that cannot use [`look_for`].
+/// Exponential backoff for polling loops that cannot use [`poll_until`].
 #[derive(Debug, Default)]
 pub struct Pauses {
     taken: u32,
@@ -101,8 +101,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_found_at_once_and_what_never_comes_is_named() {
-        let found = look_for(Duration::ZERO, || Ok(Some(7)));
+    fn returns_immediately_or_reports_the_timeout() {
+        let found = poll_until(Duration::ZERO, || Ok(Some(7)));
         assert_eq!(found.unwrap(), Some(7));
         let mut looks = 0;
         let error = wait_within(Duration::from_millis(50), "the moon falls", || {

@@ -54,7 +54,7 @@ fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
 }
 
 #[test]
-fn a_primary_that_is_cut_off_answers_nothing_that_is_lost() -> Result<()> {
+fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
     let _one = alone();
     let cluster = Cluster::start(setup())?;
     let (primary, _, key) = follower(&cluster)?;
@@ -64,7 +64,7 @@ fn a_primary_that_is_cut_off_answers_nothing_that_is_lost() -> Result<()> {
         cluster.network()?.isolate(primary);
         wait_until_writable(&cluster, &PROBES, Instant::now())?;
         cluster.network()?.heal_all();
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         let (told, there) = counting.finish(&cluster)?;
         ensure!(
             told <= there,
@@ -76,7 +76,7 @@ fn a_primary_that_is_cut_off_answers_nothing_that_is_lost() -> Result<()> {
         wait_until("it is the primary again", || {
             Ok(cluster.primaries().contains(&primary))
         })?;
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
     }
     Ok(())
 }
@@ -107,8 +107,8 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
             .any(|line| line.starts_with(&id) && line.contains("fail")))
     })?;
     ensure!(info(&mut cluster.connect(replica)?, "replication", "role")? == "slave");
-    cluster.start_again(primary)?;
-    cluster.wait_until_whole()?;
+    cluster.restart_node(primary)?;
+    cluster.wait_until_healthy()?;
     let (told, there) = counting.finish(&cluster)?;
     ensure!(
         told <= there,
@@ -137,7 +137,7 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
     cluster.network()?.part(&minority, &majority);
     wait_until_writable(&cluster, &PROBES, Instant::now())?;
     cluster.network()?.heal_all();
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     for counting in [waits, plain] {
         let (told, there) = counting.finish(&cluster)?;
         ensure!(
@@ -150,7 +150,7 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
 }
 
 #[test]
-fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()> {
+fn primary_without_in_sync_replica_refuses_writes_if_configured() -> Result<()> {
     let _one = alone();
     let mut cluster = Cluster::start(setup().directive("min-in-sync-replicas", "1"))?;
     let (primary, replicas, key) = follower(&cluster)?;
@@ -167,7 +167,7 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
         Ok(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOREPLICAS")))
     })?;
     ensure!(client.call(&["GET", &key])?.text() == Some("1"), "reads go on");
-    cluster.start_again(replicas[0])?;
+    cluster.restart_node(replicas[0])?;
     wait_until("writes are taken again", || {
         Ok(cluster.connect(primary)?.call(&["SET", &key, "3"])? == Reply::ok())
     })?;
@@ -175,11 +175,12 @@ fn a_primary_without_a_replica_in_sync_refuses_writes_if_it_is_to() -> Result<()
 }
 
 /// Starts a cluster with timeouts long enough that no replica is removed from the in-sync set.
-fn start_patient(setup: Setup) -> Result<Cluster> {
+fn start_with_long_timeouts(setup: Setup) -> Result<Cluster> {
     let cluster = Cluster::start(setup.directive("cluster-failover-time", "10000"))?;
     for node in 0..cluster.count() {
         ensure!(
-            connect_patiently(&cluster, node)?.command("CONFIG SET replica-lag-max 600000")? == Reply::ok()
+            connect_with_long_timeout(&cluster, node)?.command("CONFIG SET replica-lag-max 600000")?
+                == Reply::ok()
         );
     }
     Ok(cluster)
@@ -196,26 +197,26 @@ fn ensure_silent(client: &mut Client, what: &str) -> Result<()> {
     Ok(())
 }
 
-fn connect_patiently(cluster: &Cluster, node: usize) -> Result<Client> {
+fn connect_with_long_timeout(cluster: &Cluster, node: usize) -> Result<Client> {
     cluster.connect_from(node, WAIT_TIMEOUT)(cluster.addresses()[node])
 }
 
 #[test]
 fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
     let _one = alone();
-    let mut cluster = start_patient(setup().directive("notify-keyspace-events", "E$"))?;
+    let mut cluster = start_with_long_timeouts(setup().directive("notify-keyspace-events", "E$"))?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
         .primaries()
         .into_iter()
         .find(|node| *node != primary)
         .context("another primary")?;
-    let mut opted_out = connect_patiently(&cluster, primary)?;
+    let mut opted_out = connect_with_long_timeout(&cluster, primary)?;
     opted_out.command("CLIENT REPLICATION-ACKS none")?;
     cluster.stop(replicas[0])?;
     // Each client runs its commands, but sends the last one without waiting for the reply.
     let start = |node, lines: String| -> Result<(String, Client)> {
-        let mut client = connect_patiently(&cluster, node)?;
+        let mut client = connect_with_long_timeout(&cluster, node)?;
         let mut commands: Vec<&str> = lines.split("; ").collect();
         let last = commands.pop_if(|line| !line.starts_with("SUBSCRIBE"));
         commands
@@ -261,14 +262,14 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
 #[test]
 fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
     let _one = alone();
-    let mut cluster = start_patient(setup())?;
+    let mut cluster = start_with_long_timeouts(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
         .primaries()
         .into_iter()
         .find(|node| *node != primary)
         .context("another primary")?;
-    let mut operator = connect_patiently(&cluster, primary)?;
+    let mut operator = connect_with_long_timeout(&cluster, primary)?;
     operator.call(&["SET", &key, "1"])?;
     let mark = format!(
         "CLUSTER SETSLOT {} MIGRATING {}",
@@ -279,7 +280,7 @@ fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
     cluster.stop(replicas[0])?;
     operator.command("CLIENT REPLICATION-ACKS none")?;
     operator.call(&["DEL", &key])?;
-    let mut reader = connect_patiently(&cluster, primary)?;
+    let mut reader = connect_with_long_timeout(&cluster, primary)?;
     reader.send(&["GET", &key])?;
     ensure_silent(&mut reader, "GET")?;
     cluster.resume(replicas[0])?;
@@ -290,13 +291,13 @@ fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
 #[test]
 fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result<()> {
     let _one = alone();
-    let cluster = start_patient(
+    let cluster = start_with_long_timeouts(
         setup()
             .directive("appendonly", "yes")
             .directive("appendfsync", "always"),
     )?;
     let (primary, replicas, key) = follower(&cluster)?;
-    let mut writer = connect_patiently(&cluster, primary)?;
+    let mut writer = connect_with_long_timeout(&cluster, primary)?;
     ensure!(writer.call(&["SET", &key, "1"])? == Reply::ok());
     let failing = Failing::begin(cluster.server(replicas[0])?, "fsync,fdatasync", None, "error=EIO")?;
     writer.send(&["SET", &key, "2"])?;
@@ -309,16 +310,16 @@ fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result
 #[test]
 fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
     let _one = alone();
-    let mut cluster = start_patient(setup())?;
+    let mut cluster = start_with_long_timeouts(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
-    let mut writer = connect_patiently(&cluster, primary)?;
+    let mut writer = connect_with_long_timeout(&cluster, primary)?;
     writer.call(&["SET", &key, "1"])?;
-    ensure!(connect_patiently(&cluster, replicas[0])?.command("SAVE")? == Reply::ok());
+    ensure!(connect_with_long_timeout(&cluster, replicas[0])?.command("SAVE")? == Reply::ok());
     writer.call(&["SET", &key, "2"])?;
     let before = info(&mut writer, "stats", "sync_full")?;
     cluster.kill(replicas[0]);
-    cluster.start_again(replicas[0])?;
-    cluster.wait_until_whole()?;
+    cluster.restart_node(replicas[0])?;
+    cluster.wait_until_healthy()?;
     ensure!(
         info(&mut writer, "stats", "sync_full")? != before,
         "it could have been promoted with the old value"

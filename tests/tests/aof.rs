@@ -157,7 +157,7 @@ fn directories_are_read_by_both() -> Result<()> {
 }
 
 #[test]
-fn what_was_acknowledged_is_there_after_a_kill() -> Result<()> {
+fn acknowledged_writes_survive_a_kill() -> Result<()> {
     let dir = TempDir::new()?;
     let mut total = 0;
     for _ in 0..3 {
@@ -210,7 +210,7 @@ fn holdfast_check(dir: &Path, option: &[&str]) -> Result<(bool, String)> {
 
 /// Simulates a power loss during the last AOF write, in which the middle of the data never reaches the disk.
 #[test]
-fn a_group_that_is_half_there_is_cut_off_and_one_that_has_changed_is_not() -> Result<()> {
+fn torn_group_is_truncated_but_corrupt_group_is_not() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(
         Role::Subject,
@@ -265,7 +265,7 @@ fn a_group_that_is_half_there_is_cut_off_and_one_that_has_changed_is_not() -> Re
 }
 
 #[test]
-fn a_reader_learns_nothing_that_a_crash_could_take_back() -> Result<()> {
+fn reads_return_only_durable_data() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(
         Role::Subject,
@@ -290,7 +290,7 @@ fn a_reader_learns_nothing_that_a_crash_could_take_back() -> Result<()> {
 }
 
 #[test]
-fn it_is_turned_on_and_off_while_the_server_runs() -> Result<()> {
+fn aof_is_toggled_at_runtime() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
@@ -333,7 +333,7 @@ fn it_is_turned_on_and_off_while_the_server_runs() -> Result<()> {
 }
 
 #[test]
-fn the_server_does_not_end_before_its_first_base_is_there() -> Result<()> {
+fn no_shutdown_before_the_first_base_exists() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
     let mut client = server.connect()?;
@@ -372,7 +372,7 @@ fn the_append_only_file_wins_and_a_snapshot_alone_is_its_first_base() -> Result<
 }
 
 #[test]
-fn a_torn_end_is_cut_off_and_writing_goes_on() -> Result<()> {
+fn torn_tail_is_truncated_and_writing_resumes() -> Result<()> {
     let dir = TempDir::new()?;
     let server = start(Role::Subject, dir.path())?;
     let mut client = server.connect()?;
@@ -408,7 +408,7 @@ fn a_torn_end_is_cut_off_and_writing_goes_on() -> Result<()> {
 }
 
 #[test]
-fn what_cannot_be_loaded_is_named_and_left_alone() -> Result<()> {
+fn unloadable_files_are_reported_and_left_unchanged() -> Result<()> {
     let make = || -> Result<TempDir> {
         let dir = TempDir::new()?;
         let server = start(Role::Subject, dir.path())?;
@@ -458,7 +458,7 @@ fn what_cannot_be_loaded_is_named_and_left_alone() -> Result<()> {
 }
 
 #[test]
-fn the_single_file_of_older_servers_is_taken_over() -> Result<()> {
+fn legacy_single_file_aof_is_adopted() -> Result<()> {
     let dir = TempDir::new()?;
     let source = start(Role::Subject, dir.path())?;
     source.connect()?.command("RPUSH l a b")?;
@@ -481,7 +481,7 @@ fn the_single_file_of_older_servers_is_taken_over() -> Result<()> {
 }
 
 #[test]
-fn it_is_rewritten_when_it_has_grown_and_after_a_save() -> Result<()> {
+fn aof_is_rewritten_on_growth_and_after_a_save() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(
         Role::Subject,
@@ -555,7 +555,7 @@ fn the_data_are_loaded_again_from_the_file() -> Result<()> {
 }
 
 #[test]
-fn a_file_that_is_not_there_does_not_take_the_place_of_the_data() -> Result<()> {
+fn missing_file_does_not_replace_the_data() -> Result<()> {
     let server = Server::subject()?;
     let mut client = server.connect()?;
     client.command("SET k v")?;

@@ -20,7 +20,7 @@ fn with_file(dir: &Path, policy: &str) -> Options {
 }
 
 /// Waits until the replica has caught up and has written the synced data to a new AOF base file.
-fn in_step(primary: &mut Client, replica: &mut Client) -> Result<()> {
+fn wait_until_synced(primary: &mut Client, replica: &mut Client) -> Result<()> {
     wait_until("the replica is in step", || {
         Ok(info(replica, "replication", "master_link_status")? == "up"
             && info(replica, "replication", "slave_repl_offset")?
@@ -51,11 +51,11 @@ fn a_restart_after_a_full_synchronization_finds_the_new_data() -> Result<()> {
             ensure!(!client.command(line)?.is_error(), "{line}");
         }
         client.command(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()))?;
-        in_step(&mut source, &mut client)?;
+        wait_until_synced(&mut source, &mut client)?;
         for line in ["SET behind the-base", "SELECT 3", "INCR elsewhere", "SELECT 0"] {
             ensure!(!source.command(line)?.is_error(), "{line}");
         }
-        in_step(&mut source, &mut client)?;
+        wait_until_synced(&mut source, &mut client)?;
         let digest = text(&mut source, "DEBUG DIGEST")?;
         assert_eq!(text(&mut client, "DEBUG DIGEST")?, digest, "{role:?} {policy}");
         if role == Role::Subject {
@@ -86,7 +86,7 @@ fn found(dir: &Path, policy: &str, digest: &str) -> Result<()> {
 }
 
 #[test]
-fn who_is_killed_while_it_synchronizes_finds_the_old_data_or_the_new() -> Result<()> {
+fn replica_killed_during_sync_has_old_or_new_data() -> Result<()> {
     let primary = Server::start(Role::Subject, &Options::new().directive("save", ""))?;
     let mut source = primary.connect()?;
     source.command("DEBUG POPULATE 20000 new 100")?;

@@ -17,11 +17,11 @@ use rand::{Rng, SeedableRng};
 const KEYS: &str = "one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
 
 fn ours(args: &[&str]) -> Result<Output> {
-    ours_asked(args, "")
+    ours_with_stdin(args, "")
 }
 
 /// Runs a tool with `answer` on its standard input.
-fn ours_asked(args: &[&str], answer: &str) -> Result<Output> {
+fn ours_with_stdin(args: &[&str], answer: &str) -> Result<Output> {
     let mut child = Command::new(Binary::find(Role::Subject)?.path())
         .args(args)
         .stdin(Stdio::piped())
@@ -88,14 +88,14 @@ fn increment(dir: &Path) -> Result<PathBuf> {
         .context("there is an increment")
 }
 
-fn number_behind(words: &str, name: &str) -> Option<u64> {
+fn number_after(words: &str, name: &str) -> Option<u64> {
     let (_, rest) = words.rsplit_once(name)?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().ok()
 }
 
 #[test]
-fn both_say_the_same_of_good_files() -> Result<()> {
+fn both_tools_agree_on_valid_files() -> Result<()> {
     let dir = redis_files()?;
     let dump = dir.path().join("dump.rdb");
     let (mine, redis) = (
@@ -120,8 +120,8 @@ fn both_say_the_same_of_good_files() -> Result<()> {
     let (mine_said, redis_said) = (said(&mine), said(&redis));
     for name in ["size=", "ok_up_to=", "diff="] {
         assert_eq!(
-            number_behind(&mine_said, name),
-            number_behind(&redis_said, name),
+            number_after(&mine_said, name),
+            number_after(&redis_said, name),
             "{name}: {mine_said}"
         );
     }
@@ -187,7 +187,7 @@ fn is_protocol(bytes: &[u8], at: usize) -> bool {
 }
 
 #[test]
-fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
+fn both_tools_find_the_same_valid_prefix() -> Result<()> {
     let dir = redis_files()?;
     let whole = fs::read(increment(dir.path())?)?;
     let file = dir.path().join("damaged.aof");
@@ -206,8 +206,8 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
             let redis = theirs("redis-check-aof", &[text(&file)])?;
             let (mine_said, redis_said) = (said(&mine), said(&redis));
             let (mine_to, redis_to) = (
-                number_behind(&mine_said, "ok_up_to="),
-                number_behind(&redis_said, "ok_up_to="),
+                number_after(&mine_said, "ok_up_to="),
+                number_after(&redis_said, "ok_up_to="),
             );
             if mine.status.code() == redis.status.code() && mine_to == redis_to {
                 same += 1;
@@ -230,7 +230,7 @@ fn both_find_the_same_whole_part_of_damaged_logs() -> Result<()> {
 }
 
 #[test]
-fn a_cut_log_is_mended_behind_its_last_whole_transaction() -> Result<()> {
+fn truncated_log_is_repaired_after_its_last_complete_transaction() -> Result<()> {
     let dir = redis_files()?;
     let manifest = dir.path().join("appendonlydir/appendonly.aof.manifest");
     let part = increment(dir.path())?;
@@ -247,7 +247,7 @@ fn a_cut_log_is_mended_behind_its_last_whole_transaction() -> Result<()> {
         assert_eq!(checked.status.code(), Some(1), "{len}: {}", said(&checked));
         // Answering no, or not answering, leaves the file unchanged.
         for answer in ["n\n", "", "\n"] {
-            let asked = ours_asked(&["check-aof", "--fix", text(&manifest)], answer)?;
+            let asked = ours_with_stdin(&["check-aof", "--fix", text(&manifest)], answer)?;
             assert_eq!(asked.status.code(), Some(1));
             assert!(said(&asked).contains("Aborting..."), "{}", said(&asked));
             assert_eq!(fs::read(&part)?, &whole[..len]);
@@ -258,7 +258,7 @@ fn a_cut_log_is_mended_behind_its_last_whole_transaction() -> Result<()> {
         let fixed = if len % 2 == 0 {
             ours(&["check-aof", "--fix", "--yes", text(&manifest)])?
         } else {
-            ours_asked(&["check-aof", "--fix", text(&manifest)], "y\n")?
+            ours_with_stdin(&["check-aof", "--fix", text(&manifest)], "y\n")?
         };
         assert!(fixed.status.success(), "{}", said(&fixed));
         assert_eq!(fs::read(&part)?, &whole[..begin]);
@@ -272,7 +272,7 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
 }
 
 #[test]
-fn only_the_last_part_is_cut() -> Result<()> {
+fn only_the_last_part_is_truncated() -> Result<()> {
     let dir = redis_files()?;
     let folder = dir.path().join("appendonlydir");
     let part = increment(dir.path())?;
@@ -299,7 +299,7 @@ fn only_the_last_part_is_cut() -> Result<()> {
 }
 
 #[test]
-fn a_log_is_cut_at_a_time() -> Result<()> {
+fn log_is_truncated_to_a_timestamp() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("times.aof");
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
@@ -333,7 +333,7 @@ fn a_log_is_cut_at_a_time() -> Result<()> {
 }
 
 #[test]
-fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
+fn file_encryption_round_trips() -> Result<()> {
     let dir = redis_files()?;
     let path = |name: &str| dir.path().join(name);
     fs::write(path("keys"), KEYS)?;
@@ -408,7 +408,7 @@ fn files_are_encrypted_and_decrypted_into_what_they_were() -> Result<()> {
 }
 
 #[test]
-fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
+fn encrypted_log_with_torn_tail_is_repaired() -> Result<()> {
     let dir = redis_files()?;
     let path = |name: &str| dir.path().join(name);
     fs::write(path("keys"), KEYS)?;
@@ -440,7 +440,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
         assert!(fixed.status.success(), "{}", said(&fixed));
         let checked = ours(&[&args[..], &[text(&encrypted)]].concat())?;
         assert!(checked.status.success(), "{}", said(&checked));
-        let size = number_behind(&said(&checked), "size=").unwrap_or(0);
+        let size = number_after(&said(&checked), "size=").unwrap_or(0);
         match left {
             Some(left) => assert_eq!(size, left),
             None => assert!(size > plain.len() as u64 / 2 && size < plain.len() as u64),
@@ -465,7 +465,7 @@ fn an_encrypted_log_with_a_torn_end_is_mended() -> Result<()> {
 /// Runs the tools on files whose length fields are far too large. The tools must exit with status 1 and must not
 /// allocate anywhere near those lengths.
 #[test]
-fn lengths_that_lie_take_no_memory() -> Result<()> {
+fn bogus_lengths_allocate_no_memory() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("hostile");
     let huge = b"\x81\0\0\0\0\xff\xff\xff\xff";
@@ -497,7 +497,7 @@ fn lengths_that_lie_take_no_memory() -> Result<()> {
 }
 
 #[test]
-fn keys_are_made_and_taken() -> Result<()> {
+fn generated_keys_are_accepted() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = |name: &str| dir.path().join(name);
     let made = ours(&["generate-key", "--id", "mine"])?;
@@ -532,7 +532,7 @@ fn keys_are_made_and_taken() -> Result<()> {
 }
 
 #[test]
-fn nothing_is_cut_under_a_running_server() -> Result<()> {
+fn files_of_a_running_server_are_not_truncated() -> Result<()> {
     let options = Options::new().directive("appendonly", "yes");
     let server = Server::start(Role::Subject, &options)?;
     let file = server.dir().join("appendonlydir/damaged.aof");

@@ -17,7 +17,7 @@ fn field(client: &mut Client, name: &str) -> Result<u64> {
 }
 
 /// Sends all but the last bytes of a command, so the server has to buffer it.
-fn send_in_part(client: &mut Client, bytes: usize) -> Result<()> {
+fn send_partial(client: &mut Client, bytes: usize) -> Result<()> {
     let head = format!("*2\r\n$4\r\nECHO\r\n${}\r\n", bytes + 10);
     client.send_raw(head.as_bytes())?;
     client.send_raw(&vec![b'x'; bytes])
@@ -28,7 +28,7 @@ fn is_closed(client: &mut Client) -> bool {
 }
 
 #[test]
-fn over_maxmemory_clients_the_largest_connection_is_ended() -> Result<()> {
+fn maxmemory_clients_evicts_the_largest_connection() -> Result<()> {
     let server = Server::start(
         Role::Subject,
         &Options::new().threads(2).directive("maxmemory-clients", "4mb"),
@@ -36,9 +36,9 @@ fn over_maxmemory_clients_the_largest_connection_is_ended() -> Result<()> {
     let mut watcher = server.connect()?;
     let (mut protected, mut large, mut small) = (server.connect()?, server.connect()?, server.connect()?);
     protected.command("CLIENT NO-EVICT on")?;
-    send_in_part(&mut protected, 1_600_000)?;
-    send_in_part(&mut large, 1_500_000)?;
-    send_in_part(&mut small, 1_400_000)?;
+    send_partial(&mut protected, 1_600_000)?;
+    send_partial(&mut large, 1_500_000)?;
+    send_partial(&mut small, 1_400_000)?;
     assert!(is_closed(&mut large), "the largest of those that may be ended");
     assert_eq!(field(&mut watcher, "evicted_clients")?, 1);
     assert_eq!(field(&mut watcher, "connected_clients")?, 3);
@@ -51,14 +51,14 @@ fn over_maxmemory_clients_the_largest_connection_is_ended() -> Result<()> {
     watcher.command("CONFIG SET maxmemory-clients 2mb")?;
     assert!(is_closed(&mut small));
     assert_eq!(field(&mut watcher, "evicted_clients")?, 2);
-    send_in_part(&mut protected, 1)?;
+    send_partial(&mut protected, 1)?;
     watcher.command("CONFIG RESETSTAT")?;
     assert_eq!(field(&mut watcher, "evicted_clients")?, 0);
     Ok(())
 }
 
 #[test]
-fn a_new_limit_of_output_holds_for_those_who_are_connected() -> Result<()> {
+fn new_output_limit_applies_to_existing_clients() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut publisher = server.connect()?;
     let mut slow = server.connect()?;
@@ -85,7 +85,7 @@ fn a_query_that_is_too_large_is_counted() -> Result<()> {
         &Options::new().directive("client-query-buffer-limit", "1mb"),
     )?;
     let (mut watcher, mut large) = (server.connect()?, server.connect()?);
-    let _closed_meanwhile = send_in_part(&mut large, 1_500_000);
+    let _closed_meanwhile = send_partial(&mut large, 1_500_000);
     assert!(is_closed(&mut large));
     assert_eq!(
         field(&mut watcher, "client_query_buffer_limit_disconnections")?,

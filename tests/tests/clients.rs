@@ -71,7 +71,7 @@ fn redis_benchmark_runs_its_tests() -> Result<()> {
 }
 
 #[test]
-fn redis_cli_speaks_with_it() -> Result<()> {
+fn redis_cli_works() -> Result<()> {
     let cli = tool("redis-cli", "apt-get install redis-tools")?;
     let server = server()?;
     let run = |words: &[&str]| output(Command::new(&cli).args(["-p", &port(&server)]).args(words));

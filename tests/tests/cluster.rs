@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{ask_redis_cli, redis_cli};
+use holdfast_tests::cluster::{redis_cli, run_redis_cli};
 use holdfast_tests::ports::free_cluster_ports;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
@@ -121,7 +121,7 @@ fn a_hard_reset_gives_another_name_and_a_soft_one_does_not() -> Result<()> {
 
 /// WAIT does not count a replica outside the cluster, because such a replica can never be promoted.
 #[test]
-fn a_replica_that_is_no_node_does_not_count_for_wait() -> Result<()> {
+fn non_member_replica_does_not_count_for_wait() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = node(dir.path())?;
     let mut client = server.connect()?;
@@ -172,7 +172,7 @@ fn a_node_takes_the_slots_of_the_keys_that_it_has() -> Result<()> {
 }
 
 #[test]
-fn redis_cli_checks_and_mends_a_node() -> Result<()> {
+fn redis_cli_checks_and_fixes_a_node() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = node(dir.path())?;
     let mut client = server.connect()?;
@@ -184,13 +184,13 @@ fn redis_cli_checks_and_mends_a_node() -> Result<()> {
         "16383"
     ])?));
     let address = server.address().to_string();
-    let (found, _) = ask_redis_cli(&["--cluster", "check", &address])?;
+    let (found, _) = run_redis_cli(&["--cluster", "check", &address])?;
     assert!(
         found.contains("Not all 16384 slots are covered by nodes"),
         "{found}"
     );
     // redis-cli assigns the empty slot to the node, using a transaction.
-    ask_redis_cli(&["--cluster", "fix", &address])?;
+    run_redis_cli(&["--cluster", "fix", &address])?;
     let found = redis_cli(&["--cluster", "check", &address])?;
     assert!(found.contains("[OK] All 16384 slots covered."), "{found}");
     let called = redis_cli(&["--cluster", "call", &address, "PING"])?;

@@ -58,7 +58,7 @@ fn meet_fails(first: &Node, other: &Node) -> Result<String> {
 }
 
 /// Sends `text` to a node's bus port and checks that the node closes the connection. Any reply is ignored.
-fn is_sent_away(node: &Node, text: &[u8]) -> Result<()> {
+fn check_disconnected(node: &Node, text: &[u8]) -> Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", node.bus_port()))?;
     stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     stream.write_all(text)?;
@@ -71,7 +71,7 @@ fn is_sent_away(node: &Node, text: &[u8]) -> Result<()> {
 }
 
 #[test]
-fn garbage_on_the_bus_is_sent_away_and_an_open_bus_says_so() -> Result<()> {
+fn bus_rejects_garbage_and_warns_if_unauthenticated() -> Result<()> {
     let nodes = nodes::start(2, &[])?;
     wait_for_log(&nodes[0], "set cluster-bus-secret or tls-cluster")?;
     for garbage in [
@@ -81,7 +81,7 @@ fn garbage_on_the_bus_is_sent_away_and_an_open_bus_says_so() -> Result<()> {
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nand then nonsense that is no frame at all, for a while",
         b"PRI * ",
     ] {
-        is_sent_away(&nodes[0], garbage)?;
+        check_disconnected(&nodes[0], garbage)?;
     }
     wait_for_log(
         &nodes[0],
@@ -119,7 +119,7 @@ fn another_secret_and_another_cluster_are_refused() -> Result<()> {
 }
 
 #[test]
-fn strangers_cannot_keep_peers_out() -> Result<()> {
+fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
     let nodes = nodes::start(2, &secret)?;
     let connect = |_| Ok(TcpStream::connect(("127.0.0.1", nodes[0].bus_port()))?);
@@ -189,11 +189,11 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
 }
 
 #[test]
-fn who_begins_tls_and_says_nothing_more_is_not_waited_for() -> Result<()> {
+fn stalled_tls_handshake_times_out() -> Result<()> {
     let authority = Authority::new()?;
     let own = sign(&authority)?;
     let node = Node::start(&secured(&authority.path("ca.crt"), &own))?;
-    is_sent_away(&node, &[0x16])?;
+    check_disconnected(&node, &[0x16])?;
     // Simulate a hung node whose kernel still accepts connections.
     let hangs = TcpListener::bind("127.0.0.1:0")?;
     let port = hangs.local_addr()?.port().to_string();
@@ -219,7 +219,7 @@ fn recover(node: &Node, words: &[&str]) -> Result<(bool, String)> {
 }
 
 #[test]
-fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
+fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     ensure!(nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])? == "OK");
     wait_until("three nodes vote", || {
@@ -282,7 +282,7 @@ fn one_node_is_made_the_truth_when_a_majority_is_lost() -> Result<()> {
 }
 
 #[test]
-fn who_joins_by_seeds_and_is_refused_says_so() -> Result<()> {
+fn refused_seed_join_is_logged() -> Result<()> {
     let mut nodes = nodes::start(2, &[])?;
     let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
     nodes[1].set("cluster-seeds", &seed);

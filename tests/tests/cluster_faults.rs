@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::cluster::kills::campaign;
 use holdfast_tests::cluster::moved;
 use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
-use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, slow_links, stand_still};
+use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
 
@@ -29,7 +29,7 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "3000")
 }
 
-fn nothing_lost(outcome: Outcome) -> Result<()> {
+fn check_no_loss(outcome: Outcome) -> Result<()> {
     ensure!(outcome.acked > 60, "{outcome:?}");
     ensure!(outcome.lost.is_empty(), "{outcome:?}");
     ensure!(outcome.late == 0, "{outcome:?}");
@@ -48,7 +48,7 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
 /// The primary restarts without its data files. The restart is so quick that the cluster has not yet detected the
 /// failure or promoted a replica.
 #[test]
-fn a_primary_that_comes_back_with_nothing_gives_way_to_who_has_the_data() -> Result<()> {
+fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
     let _one = alone();
     let mut cluster = Cluster::start(setup())?;
     let writers = load::writers(&cluster);
@@ -64,9 +64,9 @@ fn a_primary_that_comes_back_with_nothing_gives_way_to_who_has_the_data() -> Res
             bail!("no primaries");
         };
         cluster.kill(primary);
-        cluster.start_again(primary)?;
+        cluster.restart_node(primary)?;
         load::wait_until_writable(&cluster, &load::PROBES, Instant::now())?;
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
     }
     let (count, lost) = load::check(&cluster, writers)?;
     ensure!(count > 100 && lost.is_empty(), "{count} writes, lost: {lost:?}");
@@ -76,7 +76,7 @@ fn a_primary_that_comes_back_with_nothing_gives_way_to_who_has_the_data() -> Res
 #[test]
 fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Result<()> {
     let _one = alone();
-    nothing_lost(cut_off(setup(), Cut::Both)?)
+    check_no_loss(cut_off(setup(), Cut::Both)?)
 }
 
 /// Cuts only the link between a primary and the Raft leader, for longer than the failover time. The primary must keep
@@ -103,34 +103,34 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
         );
     }
     cluster.network()?.heal_all();
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let (count, lost) = load::check(&cluster, writers)?;
     ensure!(count > 60 && lost.is_empty(), "{count} writes, lost: {lost:?}");
     Ok(())
 }
 
 #[test]
-fn a_primary_that_hears_nothing_or_is_not_heard_is_replaced() -> Result<()> {
+fn primary_with_one_way_partition_is_replaced() -> Result<()> {
     let _one = alone();
-    nothing_lost(cut_off(setup(), Cut::Deaf)?)?;
-    nothing_lost(cut_off(setup(), Cut::Mute)?)
+    check_no_loss(cut_off(setup(), Cut::Deaf)?)?;
+    check_no_loss(cut_off(setup(), Cut::Mute)?)
 }
 
 #[test]
-fn a_primary_that_stood_still_takes_no_write_that_waited_for_it() -> Result<()> {
+fn resumed_primary_rejects_queued_writes() -> Result<()> {
     let _one = alone();
-    nothing_lost(stand_still(setup())?)
+    check_no_loss(freeze_primary(setup())?)
 }
 
 #[test]
-fn slow_links_cost_nobody_his_role() -> Result<()> {
+fn slow_links_cause_no_failover() -> Result<()> {
     let _one = alone();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
-    nothing_lost(slow_links(patient, Duration::from_millis(20))?)
+    check_no_loss(slow_links(patient, Duration::from_millis(20))?)
 }
 
 #[test]
-fn wall_clocks_that_jump_cost_nobody_his_role() -> Result<()> {
+fn wall_clock_jumps_cause_no_failover() -> Result<()> {
     let _one = alone();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
     let (acked, lost) = clocks_jump(patient)?;
@@ -144,11 +144,11 @@ fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = alone();
     let report = campaign(setup().clocks(&CLOCKS), 3)?;
     ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
-    nothing_lost(stand_still(setup().clocks(&CLOCKS))?)
+    check_no_loss(freeze_primary(setup().clocks(&CLOCKS))?)
 }
 
 #[test]
-fn a_node_whose_log_does_not_fit_on_its_disk_says_so_gives_way_and_comes_back() -> Result<()> {
+fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
     let _one = alone();
     let (acked, lost) = log_on_a_full_disk(setup())?;
     ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");

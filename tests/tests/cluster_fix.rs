@@ -1,13 +1,13 @@
 //! `redis-cli --cluster fix` repairs an interrupted slot migration without losing keys.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::cluster::{ask_redis_cli, redis_cli};
+use holdfast_tests::cluster::{redis_cli, run_redis_cli};
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::wait::wait_until;
 
 /// The slot's keys are split between two nodes. The node with more keys becomes the owner and receives the rest.
 #[test]
-fn redis_cli_mends_a_reshard_that_stopped_in_the_middle_of_a_slot() -> Result<()> {
+fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
     const KEYS: usize = 10;
     let nodes = nodes::start(2, &[])?;
     let ok = |node: &Node, words: &[&str]| -> Result<()> {
@@ -45,7 +45,7 @@ fn redis_cli_mends_a_reshard_that_stopped_in_the_middle_of_a_slot() -> Result<()
                 &["MIGRATE", "127.0.0.1", &port, &key(number), "0", "5000"],
             )?;
         }
-        let (said, _) = ask_redis_cli(&["--cluster", "fix", &address])?;
+        let (said, _) = run_redis_cli(&["--cluster", "fix", &address])?;
         let owner = nodes.iter().find(|node| {
             let found = node.text(&["GET", &key(0)]);
             found.is_ok_and(|found| found == "0")

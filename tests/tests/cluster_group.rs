@@ -68,7 +68,7 @@ impl Nodes {
     fn one_shard(count: usize, failover_ms: u32) -> Result<Self> {
         let nodes = Self::start(count, failover_ms)?;
         nodes.ok(0, "CLUSTER ADDSLOTSRANGE 0 16383")?;
-        let meet = nodes.meet_words(0);
+        let meet = nodes.meet_command(0);
         for node in 1..count {
             nodes.ok(node, &meet)?;
         }
@@ -96,7 +96,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    fn meet_words(&self, node: usize) -> String {
+    fn meet_command(&self, node: usize) -> String {
         let port = self.nodes[node].address.port();
         // Pass the bus port explicitly.
         let bus = self.bus_port(node).unwrap_or_default();
@@ -168,7 +168,7 @@ impl Nodes {
         drop(self.nodes[node].server.take());
     }
 
-    fn start_again(&mut self, node: usize) -> Result<()> {
+    fn restart_node(&mut self, node: usize) -> Result<()> {
         let server = Server::start(Role::Subject, &self.nodes[node].options)?;
         self.nodes[node].server = Some(server);
         Ok(())
@@ -226,7 +226,7 @@ impl Follower {
 }
 
 #[test]
-fn a_primary_gives_way_under_load_and_nothing_is_lost() -> Result<()> {
+fn manual_failover_under_load_loses_nothing() -> Result<()> {
     let nodes = Nodes::one_shard(2, 10_000)?;
     let stop = AtomicBool::new(false);
     let counted = std::thread::scope(|scope| -> Result<i64> {
@@ -306,7 +306,7 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
         let found = client.call(&["GET", &format!("key:{number}")])?;
         assert_eq!(found.text(), Some(&number.to_string()[..]), "key:{number}");
     }
-    nodes.start_again(0)?;
+    nodes.restart_node(0)?;
     wait_until("the deposed one follows", || {
         let mut client = nodes.connect(0)?;
         Ok(info(&mut client, "replication", "role")? == "slave"
@@ -330,14 +330,14 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
     assert_eq!(nodes.ask(1, "GET after")?, "1");
     nodes.kill(1);
     for node in 0..3 {
-        nodes.start_again(node)?;
+        nodes.restart_node(node)?;
     }
     ensure!(client.call(&["SET", "again", "1"])?.text() == Some("OK"));
     Ok(())
 }
 
 #[test]
-fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
+fn graceful_shutdown_fails_over_first() -> Result<()> {
     // Use a long failover time, so that a failover by lease expiry would take seconds. A prompt promotion then shows
     // that the primary handed over its role.
     let mut nodes = Nodes::one_shard(3, 10_000)?;
@@ -353,7 +353,7 @@ fn a_node_that_ends_in_order_has_given_way_before() -> Result<()> {
 
 /// Stops and restarts the primary while clients write. The restarted node must become a replica of the new primary, and
 /// resume from the offset saved in its own files.
-fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
+fn run_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 2_000)?;
     // Make the backlog large enough for all writes during the restart, however fast the clients are.
     nodes.ok(1, "CONFIG SET repl-backlog-size 256mb")?;
@@ -394,7 +394,7 @@ fn a_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Resu
             wait_until("its replica has taken over", || Ok(nodes.role(1)? == "master"))?;
             let before = number(&mut nodes.connect(1)?, "stats", "sync_partial_ok")?;
             wait_until("the time of some keys is over", || Ok(SystemTime::now() > over))?;
-            nodes.start_again(0)?;
+            nodes.restart_node(0)?;
             wait_until("the old primary follows", || {
                 let mut client = nodes.connect(0)?;
                 Ok(info(&mut client, "replication", "role")? == "slave"
@@ -429,18 +429,18 @@ fn a_planned_restart_of_a_primary_copies_nothing() -> Result<()> {
         server.connect()?.send(&["SHUTDOWN", "SAVE"])?;
         server.wait_for_end()
     };
-    a_restart(end, &[])?;
-    a_restart(end, &[("appendonly", "yes")])
+    run_restart(end, &[])?;
+    run_restart(end, &[("appendonly", "yes")])
 }
 
 /// The restarted node initially acts as a primary, and learns only later that another node has replaced it.
 #[test]
-fn a_primary_that_was_replaced_while_it_was_away_goes_on_from_its_files() -> Result<()> {
+fn primary_replaced_while_down_resumes_from_its_files() -> Result<()> {
     let killed = |server: Server| {
         ensure!(server.connect()?.command("SAVE")? == Reply::ok());
         server.kill()
     };
-    a_restart(killed, &[])?;
+    run_restart(killed, &[])?;
     let without_a_successor = |server: Server| {
         let mut client = server.connect()?;
         for command in [
@@ -457,7 +457,7 @@ fn a_primary_that_was_replaced_while_it_was_away_goes_on_from_its_files() -> Res
         client.send(&["SHUTDOWN", "NOW"])?;
         server.wait_for_end()
     };
-    a_restart(without_a_successor, &[("appendonly", "yes")])
+    run_restart(without_a_successor, &[("appendonly", "yes")])
 }
 
 #[test]
@@ -481,14 +481,14 @@ fn slots_whose_owner_is_gone_for_long_are_not_covered() -> Result<()> {
         Ok(nodes.connect(0)?.command("SET bar 1")?.text() == Some("OK"))
     })?;
     nodes.ok(0, "CONFIG SET cluster-require-full-coverage yes")?;
-    nodes.start_again(2)?;
+    nodes.restart_node(2)?;
     wait_until("the cluster is well", || {
         Ok(nodes.field(0, "cluster_state")? == "ok")
     })
 }
 
 /// Backs up every primary with redis-cli and returns the total key count reported by redis-check-rdb.
-fn keys_of_a_backup(node: &str) -> Result<usize> {
+fn backup_key_count(node: &str) -> Result<usize> {
     let dir = tempfile::tempdir()?;
     let folder = dir.path().to_str().context("a path of letters")?;
     redis_cli(&["--cluster", "backup", node, folder])?;
@@ -559,7 +559,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     let said = redis_cli(&["--cluster", "info", &first])?;
     ensure!(said.matches("| 546").count() == 3, "{said}");
     has_all(&mut client)?;
-    assert_eq!(keys_of_a_backup(&first)?, KEYS);
+    assert_eq!(backup_key_count(&first)?, KEYS);
     // Add a fourth primary and give it slots. Then add a replica for that primary and remove the replica again.
     let fourth = nodes.add(10_000)?;
     redis_cli(&["--cluster", "add-node", &nodes.address(fourth), &first])?;
@@ -638,7 +638,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
 }
 
 #[test]
-fn who_cannot_be_met_is_told_so() -> Result<()> {
+fn failed_meet_is_reported() -> Result<()> {
     let nodes = Nodes::start(4, 2_000)?;
     let refused = |node: usize, words: &str, why: &str| -> Result<()> {
         let reply = nodes.connect(node)?.command(words)?;
@@ -648,22 +648,22 @@ fn who_cannot_be_met_is_told_so() -> Result<()> {
         );
         Ok(())
     };
-    refused(0, &nodes.meet_words(0), "this is the node itself")?;
+    refused(0, &nodes.meet_command(0), "this is the node itself")?;
     let nobody = format!("CLUSTER MEET 127.0.0.1 {} {}", free_port()?, free_port()?);
     refused(0, &nobody, "no answer")?;
     // Make both nodes claim slot 7.
     nodes.ok(0, "CLUSTER ADDSLOTS 7")?;
     nodes.ok(1, "CLUSTER ADDSLOTS 7 8")?;
-    refused(1, &nodes.meet_words(0), "Slot 7")?;
+    refused(1, &nodes.meet_command(0), "Slot 7")?;
     nodes.ok(1, "CLUSTER DELSLOTS 7")?;
-    nodes.ok(0, &nodes.meet_words(1))?;
-    nodes.ok(2, &nodes.meet_words(3))?;
+    nodes.ok(0, &nodes.meet_command(1))?;
+    nodes.ok(2, &nodes.meet_command(3))?;
     for node in 0..4 {
         wait_until("the two know each other", || {
             Ok(nodes.field(node, "cluster_known_nodes")? == "2")
         })?;
     }
-    refused(0, &nodes.meet_words(2), "several nodes")?;
+    refused(0, &nodes.meet_command(2), "several nodes")?;
     let stranger = "0".repeat(40);
     refused(0, &format!("CLUSTER FORGET {stranger}"), "Unknown node")?;
     refused(

@@ -28,7 +28,7 @@ fn heard(client: &mut Client) -> Result<String> {
 }
 
 #[test]
-fn what_is_published_on_one_node_is_heard_on_all() -> Result<()> {
+fn publish_reaches_all_nodes() -> Result<()> {
     let nodes = one_shard(1)?;
     let mut listeners: Vec<Client> = nodes
         .iter()
@@ -62,7 +62,7 @@ fn what_is_published_on_one_node_is_heard_on_all() -> Result<()> {
 }
 
 #[test]
-fn what_is_published_to_a_shard_is_heard_on_its_replicas_alone() -> Result<()> {
+fn spublish_reaches_only_the_shard_replicas() -> Result<()> {
     let nodes = one_shard(0)?;
     let mut by_replica = listener(&nodes[1], "SSUBSCRIBE")?;
     let mut others = listener(&nodes[1], "SUBSCRIBE")?;

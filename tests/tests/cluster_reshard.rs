@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{ask_redis_cli, redis_cli, tags};
+use holdfast_tests::cluster::{redis_cli, run_redis_cli, tags};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::slots::{Nodes, reshard};
@@ -129,8 +129,8 @@ fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
     ensure_readable(&nodes, &keys)?;
     let address = nodes.nodes[TARGET].address.to_string();
     wait_until("no slot is open", || {
-        ask_redis_cli(&["--cluster", "fix", &address])?;
-        Ok(ask_redis_cli(&["--cluster", "check", &address])?.1)
+        run_redis_cli(&["--cluster", "fix", &address])?;
+        Ok(run_redis_cli(&["--cluster", "check", &address])?.1)
     })?;
     ensure_readable(&nodes, &keys)
 }

@@ -14,7 +14,7 @@ fn shown(by: &Node, id: &str) -> Result<String> {
 }
 
 #[test]
-fn who_is_dead_is_shown_so_by_all_and_by_newcomers() -> Result<()> {
+fn all_nodes_including_new_ones_report_a_dead_node() -> Result<()> {
     let mut nodes = nodes::start(4, &[])?;
     let id = nodes[3].text(&["CLUSTER", "MYID"])?;
     nodes[3].kill();
@@ -33,7 +33,7 @@ fn who_is_dead_is_shown_so_by_all_and_by_newcomers() -> Result<()> {
 }
 
 #[test]
-fn redis_cli_takes_out_a_replica_that_has_data() -> Result<()> {
+fn redis_cli_removes_a_replica_with_data() -> Result<()> {
     let nodes = one_shard(1)?;
     let address = nodes[0].address()?.to_string();
     let id = nodes[1].text(&["CLUSTER", "MYID"])?;

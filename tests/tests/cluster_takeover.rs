@@ -6,12 +6,12 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
 
 #[test]
-fn a_replica_is_made_the_primary_of_a_dead_one() -> Result<()> {
+fn replica_takes_over_from_a_dead_primary() -> Result<()> {
     let mut nodes = nodes::one_shard(1)?;
     for node in &nodes {
         ensure!(node.text(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"])? == "OK");
     }
-    for (dead, heir, how) in [(0, 1, "FORCE"), (1, 0, "TAKEOVER")] {
+    for (dead, successor, how) in [(0, 1, "FORCE"), (1, 0, "TAKEOVER")] {
         let old = nodes[dead].text(&["CLUSTER", "MYID"])?;
         nodes[dead].kill();
         wait_until("it is taken for dead", || {
@@ -20,24 +20,31 @@ fn a_replica_is_made_the_primary_of_a_dead_one() -> Result<()> {
                 .lines()
                 .any(|line| line.starts_with(&old) && line.contains("fail")))
         })?;
-        ensure!(nodes[heir].text(&["INFO", "replication"])?.contains("role:slave"));
-        let Reply::Error(refused) = nodes[heir].call(&["CLUSTER", "FAILOVER"])? else {
+        ensure!(
+            nodes[successor]
+                .text(&["INFO", "replication"])?
+                .contains("role:slave")
+        );
+        let Reply::Error(refused) = nodes[successor].call(&["CLUSTER", "FAILOVER"])? else {
             anyhow::bail!("nobody hands over");
         };
         let refused = String::from_utf8_lossy(&refused).into_owned();
         ensure!(refused.contains("FORCE"), "{refused}");
-        ensure!(nodes[heir].text(&["CLUSTER", "FAILOVER", how])? == "OK", "{how}");
+        ensure!(
+            nodes[successor].text(&["CLUSTER", "FAILOVER", how])? == "OK",
+            "{how}"
+        );
         wait_until("it serves", || {
-            Ok(nodes[heir].call(&["SET", how, "1"])? == Reply::ok())
+            Ok(nodes[successor].call(&["SET", how, "1"])? == Reply::ok())
         })?;
-        ensure!(nodes[heir].text(&["GET", "a"])? == "1");
+        ensure!(nodes[successor].text(&["GET", "a"])? == "1");
         nodes[dead].restart()?;
         wait_until("the old primary follows", || {
             let info = nodes[dead].text(&["INFO", "replication"])?;
             Ok(info.contains("role:slave") && info.contains("master_link_status:up"))
         })?;
         wait_until("it has what came meanwhile", || {
-            Ok(nodes[dead].call(&["DBSIZE"])? == nodes[heir].call(&["DBSIZE"])?)
+            Ok(nodes[dead].call(&["DBSIZE"])? == nodes[successor].call(&["DBSIZE"])?)
         })?;
     }
     Ok(())

@@ -130,7 +130,7 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
 }
 
 #[test]
-fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() -> Result<()> {
+fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     for node in &mut nodes {
         std::fs::write(node.dir().join("users.acl"), "")?;
@@ -166,7 +166,7 @@ fn what_was_deleted_stays_so_where_a_file_has_it_and_files_are_read_for_all() ->
 }
 
 #[test]
-fn functions_are_the_same_on_all_nodes_and_clients_that_load_on_each_are_welcome() -> Result<()> {
+fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     for node in &nodes {
         // Load the library on each node in turn, as existing clients do.
@@ -253,7 +253,7 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
 }
 
 #[test]
-fn chosen_settings_hold_on_all_nodes_and_others_stay_each_nodes_own() -> Result<()> {
+fn only_selected_settings_are_cluster_wide() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     nodes[2].kill();
     let set = [

@@ -99,7 +99,7 @@ impl Project {
     }
 
     /// Waits until `node` reports that every slot is served and every primary has an in-sync replica.
-    fn wait_until_whole(&self, node: usize) -> Result<()> {
+    fn wait_until_healthy(&self, node: usize) -> Result<()> {
         let mut seen = String::new();
         wait_within(STEP_TIMEOUT, "the cluster is whole", || {
             let state = self.ask(node, "CLUSTER INFO\n")?;
@@ -150,7 +150,7 @@ impl Project {
     }
 
     /// Finds a primary and returns its node number. The node given in `but` is excluded.
-    fn a_primary(&self, but: usize) -> Result<usize> {
+    fn find_primary(&self, but: usize) -> Result<usize> {
         for node in (1..=NODES).filter(|node| *node != but) {
             if self.ask(node, "ROLE\n")?.starts_with("master") {
                 return Ok(node);
@@ -231,23 +231,23 @@ impl Drop for Helper {
 #[test]
 fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Result<()> {
     let project = Project::up()?;
-    project.wait_until_whole(1)?;
+    project.wait_until_healthy(1)?;
     let writer = Helper::start(&project, "writer", WRITER)?;
     writer.wait_for(50)?;
 
     // A primary's container is stopped.
-    let stopped = project.a_primary(0)?;
+    let stopped = project.find_primary(0)?;
     let other = stopped % NODES + 1;
     let id = project.id(stopped)?;
     docker(&["stop", "-t", "10", &project.container(stopped)?])?;
     project.wait_until_replaced(other, &id)?;
     writer.wait_for(50)?;
     project.compose(&["start", &format!("node-{stopped}")])?;
-    project.wait_until_whole(other)?;
+    project.wait_until_healthy(other)?;
     assert_eq!(project.id(stopped)?, id, "it is the same node");
 
     // Another primary is disconnected and returns with a new address.
-    let cut = project.a_primary(stopped)?;
+    let cut = project.find_primary(stopped)?;
     let other = cut % NODES + 1;
     let id = project.id(cut)?;
     let container = project.container(cut)?;
@@ -264,7 +264,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
         &project.network(),
         &container,
     ])?;
-    project.wait_until_whole(other)?;
+    project.wait_until_healthy(other)?;
 
     // Recreate all containers with new addresses and the same volumes.
     docker(&["exec", &writer.0, "touch", "/tmp/stop"])?;
@@ -282,7 +282,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
         .collect::<Result<_>>()?;
     drop(filler);
     project.compose(&["up", "-d", "--no-build"])?;
-    project.wait_until_whole(2)?;
+    project.wait_until_healthy(2)?;
     let after: BTreeSet<String> = project
         .nodes(1)?
         .into_iter()

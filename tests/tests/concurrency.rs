@@ -122,7 +122,7 @@ fn counters_give_every_value_once() -> Result<()> {
 }
 
 #[test]
-fn a_transaction_is_seen_as_a_whole() -> Result<()> {
+fn transaction_is_atomic() -> Result<()> {
     const ROUNDS: usize = 400;
     let server = server()?;
     race(&server, CONNECTIONS, |index, client| {
@@ -161,7 +161,7 @@ fn a_transaction_is_seen_as_a_whole() -> Result<()> {
 }
 
 #[test]
-fn mset_is_seen_as_a_whole() -> Result<()> {
+fn mset_is_atomic() -> Result<()> {
     const ROUNDS: usize = 400;
     const KEYS: usize = 10;
     let server = server()?;
@@ -194,7 +194,7 @@ fn mset_is_seen_as_a_whole() -> Result<()> {
 }
 
 #[test]
-fn a_renamed_key_is_never_absent_nor_double() -> Result<()> {
+fn rename_is_atomic() -> Result<()> {
     const ROUNDS: usize = 500;
     const NAMES: usize = 6;
     let server = server()?;
@@ -440,7 +440,7 @@ fn transfer(client: &mut Client, from: usize, to: usize) -> Result<bool> {
 }
 
 #[test]
-fn swapdb_and_flushall_are_seen_as_a_whole() -> Result<()> {
+fn swapdb_and_flushall_are_atomic() -> Result<()> {
     const ROUNDS: usize = 300;
     let server = server()?;
     let mut setup = server.connect()?;

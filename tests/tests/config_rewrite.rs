@@ -12,7 +12,7 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
 /// Directives that the test does not change, because the server would fail to start or be unreachable.
-const LEFT_ALONE: &[&str] = &[
+const UNCHANGED_DIRECTIVES: &[&str] = &[
     "aclfile",
     "appenddirname",
     "appendfilename",
@@ -134,7 +134,7 @@ fn every_directive_survives_a_rewrite() -> Result<()> {
     let mut lines = String::new();
     for (name, value) in &defaults {
         let tls = name.starts_with("tls-");
-        if tls || LEFT_ALONE.contains(&&**name) {
+        if tls || UNCHANGED_DIRECTIVES.contains(&&**name) {
             continue;
         }
         for other in others(value) {

@@ -13,7 +13,7 @@ impl Drop for Volume {
 }
 
 #[test]
-fn an_image_keeps_its_data_in_a_volume_and_runs_as_nobody_special() -> Result<()> {
+fn image_keeps_data_in_a_volume_and_runs_unprivileged() -> Result<()> {
     let images = Images::get()?;
     let volume = Volume(format!("holdfast-test-{}", std::process::id()));
     let mount = format!("{}:/data", volume.0);

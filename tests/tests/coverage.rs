@@ -8,7 +8,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::words;
 
 /// Commands that have no transcript, each with the reason. Do not add entries.
-const WITHOUT: &[(&str, &str)] = &[("migrate", "it needs a second server: tests of its own")];
+const WITHOUT_TRANSCRIPT: &[(&str, &str)] = &[("migrate", "it needs a second server: tests of its own")];
 
 #[test]
 fn every_command_has_a_transcript() -> Result<()> {
@@ -18,7 +18,10 @@ fn every_command_has_a_transcript() -> Result<()> {
     }
     let listed = listed(&server)?;
     let called = called()?;
-    let without: BTreeSet<String> = WITHOUT.iter().map(|(name, _)| (*name).to_owned()).collect();
+    let without: BTreeSet<String> = WITHOUT_TRANSCRIPT
+        .iter()
+        .map(|(name, _)| (*name).to_owned())
+        .collect();
     let missing: Vec<&String> = listed
         .difference(&called)
         .filter(|name| !without.contains(*name))

@@ -31,7 +31,7 @@ fn bgsave(client: &mut Client) -> Result<String> {
 /// A replica that cannot write to its AOF still applies commands, but does not report them as fsynced. It appends them
 /// to the AOF once disk space is available.
 #[test]
-fn a_replica_on_a_full_disk_follows_and_says_what_is_not_synced() -> Result<()> {
+fn replica_with_full_disk_replicates_and_reports_unsynced_data() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
     let primary = Server::start(Role::Subject, &options)?;
     let with_file = options.clone().directive("appendonly", "yes");

@@ -49,7 +49,7 @@ fn check(from: &Server, to: &Server, compressed: &str) -> Result<()> {
 }
 
 #[test]
-fn values_travel_both_ways() -> Result<()> {
+fn values_transfer_in_both_directions() -> Result<()> {
     let options = Options::new().directive("enable-debug-command", "yes");
     let subject = Server::start(Role::Subject, &options)?;
     for role in Role::current_oracles().chain([Role::Oracle]) {

@@ -88,7 +88,7 @@ fn logged(policy: &str) -> Options {
 }
 
 #[test]
-fn a_killed_process_loses_no_answered_write_whatever_appendfsync_says() -> Result<()> {
+fn kill_loses_no_acknowledged_write_under_any_appendfsync() -> Result<()> {
     for policy in ["no", "everysec", "always"] {
         let (answered, _, found) = fail(Failure::ProcessKilled, &logged(policy))?;
         ensure!(found >= answered.len(), "{policy}: {found} of {}", answered.len());

@@ -94,7 +94,7 @@ fn snapshots_are_encrypted_and_loaded() -> Result<()> {
 }
 
 #[test]
-fn a_start_that_cannot_decrypt_says_why_and_changes_nothing() -> Result<()> {
+fn decryption_failure_at_startup_is_reported_and_changes_nothing() -> Result<()> {
     let dir = small_dump()?;
     let dump = dir.path().join("dump.rdb");
     let whole = fs::read(&dump)?;
@@ -323,7 +323,7 @@ fn the_append_only_file_is_encrypted_and_its_keys_are_changed() -> Result<()> {
 }
 
 #[test]
-fn a_torn_end_of_an_encrypted_log_is_that_of_a_plain_one() -> Result<()> {
+fn encrypted_torn_tail_is_handled_like_a_plain_one() -> Result<()> {
     let dir = tempfile::tempdir()?;
     write_keys(dir.path(), ONE)?;
     let server = Server::start(Role::Subject, &logging(dir.path()))?;
@@ -366,7 +366,7 @@ fn a_torn_end_of_an_encrypted_log_is_that_of_a_plain_one() -> Result<()> {
 }
 
 #[test]
-fn a_plain_log_is_loaded_and_goes_on_encrypted() -> Result<()> {
+fn plain_log_is_loaded_and_continues_encrypted() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let plain = options(dir.path(), false)
         .directive("appendonly", "yes")

@@ -32,7 +32,7 @@ fn pair(first: Role, second: Role) -> Result<(Server, Server)> {
 }
 
 #[test]
-fn roles_swap_and_nobody_needs_a_snapshot() -> Result<()> {
+fn roles_swap_without_a_full_sync() -> Result<()> {
     for (first, second) in [
         (Role::Subject, Role::Subject),
         (Role::Subject, Role::Oracle),
@@ -153,7 +153,7 @@ fn no_acknowledged_function_is_lost() -> Result<()> {
 }
 
 #[test]
-fn writes_wait_until_the_target_is_there_or_the_time_is_over() -> Result<()> {
+fn writes_pause_until_target_catches_up_or_timeout() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Oracle)?;
     let mut client = a.connect()?;
     let port = b.address().port();
@@ -226,7 +226,7 @@ fn writes_wait_until_the_target_is_there_or_the_time_is_over() -> Result<()> {
 /// The target replica stays frozen until the FAILOVER timeout has passed. With FORCE it is still promoted, unless the
 /// failover is aborted.
 #[test]
-fn who_is_forced_takes_over_as_soon_as_it_can() -> Result<()> {
+fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Subject)?;
     let mut client = a.connect()?;
     let port = b.address().port();
@@ -251,13 +251,13 @@ fn who_is_forced_takes_over_as_soon_as_it_can() -> Result<()> {
         }
     }
     wait_for_link(&a)?;
-    let mut heir = b.connect()?;
-    assert_eq!(info(&mut heir, "replication", "role")?, "master");
-    assert_eq!(heir.command("SET round 1")?, Reply::ok());
-    assert_eq!(heir.command("WAIT 1 20000")?, Reply::Integer(1));
-    assert_eq!(digest(&mut client)?, digest(&mut heir)?);
+    let mut successor = b.connect()?;
+    assert_eq!(info(&mut successor, "replication", "role")?, "master");
+    assert_eq!(successor.command("SET round 1")?, Reply::ok());
+    assert_eq!(successor.command("WAIT 1 20000")?, Reply::Integer(1));
+    assert_eq!(digest(&mut client)?, digest(&mut successor)?);
     // Without a target, FAILOVER picks a replica that has caught up.
-    assert_eq!(heir.command("FAILOVER")?, Reply::ok());
+    assert_eq!(successor.command("FAILOVER")?, Reply::ok());
     wait_until("the roles are as before", || {
         Ok(info(&mut client, "replication", "role")? == "master")
     })?;

@@ -27,7 +27,7 @@ fn alone() -> MutexGuard<'static, ()> {
 }
 
 /// Checks that another client is served normally.
-fn unharmed(server: &Server) -> Result<()> {
+fn check_still_serving(server: &Server) -> Result<()> {
     let start = Instant::now();
     let mut client = server.connect()?;
     client.set_timeout(MAX_OTHER_CLIENT_WAIT);
@@ -98,7 +98,7 @@ fn ten_thousand_idle_clients() -> Result<()> {
     }
     let mut control = server.connect()?;
     assert!(number(&mut control, "clients", "connected_clients")? > count);
-    unharmed(&server)?;
+    check_still_serving(&server)?;
     let grown = server.resident_bytes()?.saturating_sub(before);
     println!("{count} idle clients take {} bytes each", grown / count);
     assert!(
@@ -113,7 +113,7 @@ fn ten_thousand_idle_clients() -> Result<()> {
 }
 
 #[test]
-fn one_client_too_many_is_told_so() -> Result<()> {
+fn client_over_maxclients_gets_an_error() -> Result<()> {
     let _alone = alone();
     let mut refusals = Vec::new();
     for role in [Role::Subject, Role::Oracle] {
@@ -160,10 +160,10 @@ fn a_thousand_slow_readers() -> Result<()> {
         let _ = stream.write_all(&request);
         readers.push(stream);
         if number % 100 == 0 {
-            unharmed(&server)?;
+            check_still_serving(&server)?;
         }
     }
-    unharmed(&server)?;
+    check_still_serving(&server)?;
     let peak = peak_bytes(&server)?;
     println!(
         "1,000 slow readers: the resident set reached {} MB",
@@ -173,7 +173,7 @@ fn a_thousand_slow_readers() -> Result<()> {
     // The server has disconnected or throttled every reader. A reader's data may therefore stop anywhere, even in the
     // middle of a reply.
     drop(readers);
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
@@ -193,11 +193,11 @@ fn a_subscriber_that_does_not_read_is_cut_off() -> Result<()> {
         Ok(reached.integer() != Some(1))
     })?;
     assert!(peak_bytes(&server)? < 300 * MEGABYTE);
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
-fn unfinished_frames_harm_nobody() -> Result<()> {
+fn incomplete_frames_do_not_affect_other_clients() -> Result<()> {
     let _alone = alone();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let whole = b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nvalue\r\n";
@@ -212,7 +212,7 @@ fn unfinished_frames_harm_nobody() -> Result<()> {
             held.push((stream, cut));
         }
     }
-    unharmed(&server)?;
+    check_still_serving(&server)?;
     assert_eq!(
         server.connect()?.command("EXISTS key")?,
         Reply::Integer(0),
@@ -228,11 +228,11 @@ fn unfinished_frames_harm_nobody() -> Result<()> {
         stream.read_exact(&mut reply)?;
         assert_eq!(&reply, b"+OK\r\n", "cut at {cut}");
     }
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
-fn garbage_harms_nobody() -> Result<()> {
+fn garbage_does_not_affect_other_clients() -> Result<()> {
     let _alone = alone();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut random = SmallRng::seed_from_u64(1);
@@ -265,11 +265,11 @@ fn garbage_harms_nobody() -> Result<()> {
         // The server may close the connection during the write.
         let _ = stream.write_all(&garbage);
     }
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
-fn a_client_that_leaves_in_the_midst_of_a_reply() -> Result<()> {
+fn client_disconnects_mid_reply() -> Result<()> {
     let _alone = alone();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     server
@@ -280,7 +280,7 @@ fn a_client_that_leaves_in_the_midst_of_a_reply() -> Result<()> {
         stream.write_all(b"GET big\r\nGET big\r\nGET big\r\n")?;
         stream.read_exact(&mut [0; 100])?;
     }
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn a_million_commands_before_the_first_reply_is_read() -> Result<()> {
         left -= count;
     }
     writer.join().expect("the writer does not panic")?;
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn an_argument_of_512_megabytes() -> Result<()> {
     for number in 0..LENGTH / CHUNK {
         stream.write_all(&vec![b'a' + (number % 26) as u8; CHUNK])?;
         if number % 64 == 0 {
-            unharmed(&server)?;
+            check_still_serving(&server)?;
         }
     }
     stream.write_all(b"\r\n")?;
@@ -363,7 +363,7 @@ fn an_argument_of_512_megabytes() -> Result<()> {
     // One byte more than the limit is refused.
     let appended = client.command("APPEND big x")?;
     assert!(appended.is_error(), "{appended:?}");
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 fn read_big_reply(stream: &mut TcpStream, length: usize) -> Result<()> {
@@ -404,7 +404,7 @@ fn a_key_of_one_megabyte() -> Result<()> {
         Reply::Integer(MEGABYTE as i64)
     );
     assert_eq!(client.call(&[&b"DEL"[..], &other, b"h"])?, Reply::Integer(2));
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn a_query_buffer_has_its_limit() -> Result<()> {
     let (_, closed) = greedy.drain(Duration::from_secs(10))?;
     assert!(closed || outcome.is_err(), "the client may send on and on");
     assert!(peak_bytes(&server)? < 200 * MEGABYTE);
-    unharmed(&server)
+    check_still_serving(&server)
 }
 
 /// Returns invalid and borderline frames. Each is followed by a PING to show whether the connection survived. The
@@ -500,7 +500,7 @@ fn odd_frames_get_the_replies_of_redis() -> Result<()> {
 }
 
 #[test]
-fn strangers_get_the_replies_of_redis() -> Result<()> {
+fn unauthenticated_replies_match_redis() -> Result<()> {
     let _alone = alone();
     let frames = [
         &b"*11\r\n"[..],
@@ -525,7 +525,7 @@ fn strangers_get_the_replies_of_redis() -> Result<()> {
 }
 
 /// Frames for which the reply intentionally differs from Redis, with the reason.
-const EXPLAINED: &[(&[u8], &str)] = &[
+const KNOWN_DIFFERENCES: &[(&[u8], &str)] = &[
     (
         b"ECHO a\0b\r\n",
         "redis-server does not look for the end of a line behind a zero byte, and waits for ever",
@@ -547,7 +547,7 @@ fn same_replies(frames: &[Vec<u8>], directives: &[(&str, &str)]) -> Result<()> {
     let mut differing = Vec::new();
     for frame in frames {
         let (left, right) = (answer(&subject, frame)?, answer(&oracle, frame)?);
-        let explained = EXPLAINED.iter().any(|(explained, _)| explained == frame);
+        let explained = KNOWN_DIFFERENCES.iter().any(|(explained, _)| explained == frame);
         if left != right && !explained {
             differing.push(format!(
                 "{}\n  subject {left}\n  oracle  {right}",
@@ -561,7 +561,7 @@ fn same_replies(frames: &[Vec<u8>], directives: &[(&str, &str)]) -> Result<()> {
         differing.len(),
         differing.join("\n")
     );
-    // Do not call `unharmed` here. Its client does not authenticate, so its commands would fail when a password is set.
+    // Do not call `check_still_serving` here. Its client does not authenticate, so its commands would fail when a password is set.
     subject.connect()?.command("PING")?;
     Ok(())
 }

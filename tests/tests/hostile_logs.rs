@@ -96,7 +96,7 @@ fn log(commands: &[Vec<String>]) -> Vec<u8> {
 }
 
 /// Waits until the log's last command is applied, then shuts the server down.
-fn works_and_ends(server: Server) -> Result<()> {
+fn check_applies_and_shuts_down(server: Server) -> Result<()> {
     wait_until("the end of the log is applied", || {
         let mut client = server.connect()?;
         ensure!(client.command("PING")?.text() == Some("PONG"));
@@ -113,14 +113,14 @@ fn no_command_in_the_stream_of_a_primary_stops_its_replica() -> Result<()> {
     commands.extend(["DISCARD", "EXEC"].map(|name| vec![name.to_owned()]));
     let stream = log(&commands);
     let primary = FakePrimary::start(move |_, link, _| {
-        if link.shake_hands().is_some() {
+        if link.perform_handshake().is_some() {
             link.full_sync(ID, 0, &small_rdb(2));
             link.send(&stream);
             link.wait_for_close();
         }
     })?;
     follow(&server, primary.address())?;
-    works_and_ends(server)
+    check_applies_and_shuts_down(server)
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn no_command_in_the_append_only_file_stops_the_server() -> Result<()> {
     let mut client = server.connect()?;
     let reply = client.command("DEBUG LOADAOF")?;
     ensure!(reply.text() == Some("OK"), "{reply:?}: {}", server.log());
-    works_and_ends(server)
+    check_applies_and_shuts_down(server)
 }
 
 #[test]

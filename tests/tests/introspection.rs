@@ -13,7 +13,7 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
 /// The command, field and reason of each intentional difference in COMMAND INFO.
-const EXPLAINED: &[(&str, &str, &str)] = &[
+const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
     (
         "cluster|syncslots",
         "arity",
@@ -174,7 +174,7 @@ const KEYS: &[&str] = &[
 
 /// Operators use `rename-command` to disable or hide commands.
 #[test]
-fn commands_are_called_what_the_configuration_says() -> Result<()> {
+fn rename_command_is_applied() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("redis.conf");
     let hidden = "b840fc02d524045429941cc15f59e41cb7be6c52";
@@ -243,7 +243,9 @@ fn command_info_matches_a_reference_server() -> Result<()> {
                 .filter_map(|server| Some(&server.get(&name)?.info[index]))
                 .collect();
             let differs = !theirs.is_empty() && !theirs.contains(&ours);
-            let explained = EXPLAINED.iter().any(|entry| entry.0 == name && entry.1 == field);
+            let explained = KNOWN_DIFFERENCES
+                .iter()
+                .any(|entry| entry.0 == name && entry.1 == field);
             // Redis gives module commands no ACL categories and declares every key as written (docs/vector-sets.md).
             let is_module_acl = command.group == "module" && matches!(field, "categories" | "key specs");
             if differs && !explained && !is_module_acl {

@@ -31,7 +31,7 @@ fn until(what: &str, server: &Server, is_so: impl FnMut() -> Result<bool>) -> Re
     wait_until(what, is_so).with_context(|| server.log())
 }
 
-fn takes_writes(client: &mut Client) -> Result<bool> {
+fn accepts_writes(client: &mut Client) -> Result<bool> {
     Ok(client.command("SET after 1")? == Reply::ok())
 }
 
@@ -104,14 +104,14 @@ fn hold<F>(
     ensure!(text(&mut client, "GET text")? == "\"hello\"");
     end(fault)?;
     for (number, mut writer) in writers.into_iter().enumerate() {
-        let is_there = !client.command(&format!("GET late:{number}"))?.is_null();
+        let is_present = !client.command(&format!("GET late:{number}"))?.is_null();
         let reply = writer.receive()?;
         ensure!(
-            reply.is_error() != is_there,
-            "write {number} is there: {is_there}; its reply: {reply:?}"
+            reply.is_error() != is_present,
+            "write {number} is there: {is_present}; its reply: {reply:?}"
         );
     }
-    until("writes are taken again", server, || takes_writes(&mut client))?;
+    until("writes are taken again", server, || accepts_writes(&mut client))?;
     ensure!(persistence(&mut client, "aof_last_write_status")? == "ok");
     is_on_disk(server, dir)
 }
@@ -200,7 +200,7 @@ fn always_waits_for_the_disk() -> Result<()> {
             .receive()
             .with_context(|| format!("{fault}: {}", server.log()))?;
         ensure!(reply == Reply::ok(), "{fault}: {reply:?}");
-        until("writes are taken again", server, || takes_writes(&mut other))?;
+        until("writes are taken again", server, || accepts_writes(&mut other))?;
         ensure!(text(&mut other, "GET refused")? == "(nil)");
         is_on_disk(server, &dir).with_context(|| fault.to_owned())?;
     }
@@ -234,7 +234,7 @@ fn rewrites_that_fail() -> Result<()> {
         let status = rewrite(&mut client)?;
         drop(failing);
         ensure!(status == "err", "{calls}: {status}\n{}", server.log());
-        until("writes are taken", &server, || takes_writes(&mut client))?;
+        until("writes are taken", &server, || accepts_writes(&mut client))?;
         is_on_disk(&server, server.dir()).with_context(|| calls.to_owned())?;
         ensure!(rewrite(&mut client)? == "ok", "{}", server.log());
         let left = std::fs::read_dir(server.dir().join("appendonlydir"))?.count();
@@ -302,7 +302,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
 /// AOF is enabled at runtime, but the initial file cannot be created. The server must refuse to shut down, because the
 /// data exists only in memory.
 #[test]
-fn a_file_that_cannot_be_created_keeps_the_server_from_ending() -> Result<()> {
+fn file_creation_failure_prevents_shutdown() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;
     let mut client = disk.server.connect()?;
     let mut random = SmallRng::seed_from_u64(1);

@@ -8,7 +8,7 @@ use holdfast_tests::extreme_writes::{Case, EVERYWHERE, NEWER, cases, explain};
 use holdfast_tests::facts::{self, Clock, Facts};
 use holdfast_tests::replication::{follow, wait_for_link, wait_for_sync};
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{look_for, wait_until};
+use holdfast_tests::wait::{poll_until, wait_until};
 
 fn start(role: Role) -> Result<Server> {
     let options = Options::new()
@@ -46,7 +46,7 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn equal(cases: &[Case], left: &Server, right: &Server) -> Result<()> {
     let mut differ = String::new();
-    look_for(CONVERGENCE_TIMEOUT, || {
+    poll_until(CONVERGENCE_TIMEOUT, || {
         differ = differences(left, right)?;
         Ok(differ.is_empty().then_some(()))
     })?;
@@ -105,7 +105,7 @@ fn redis_accepts_it() -> Result<()> {
 }
 
 #[test]
-fn what_redis_logs_is_accepted() -> Result<()> {
+fn redis_log_is_accepted() -> Result<()> {
     replicate(Role::Oracle, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop)
 }
 

@@ -37,7 +37,7 @@ fn may_write(client: &mut Client) -> Result<bool> {
 
 /// Opens two connections that are served by different workers. This works because consecutive connections are assigned
 /// to the workers in turn.
-fn connect_elsewhere(server: &Server) -> Result<(Client, Client)> {
+fn connect_to_different_workers(server: &Server) -> Result<(Client, Client)> {
     let writer = server.connect()?;
     Ok((server.connect()?, writer))
 }
@@ -45,7 +45,7 @@ fn connect_elsewhere(server: &Server) -> Result<(Client, Client)> {
 #[test]
 fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     let server = start("noeviction")?;
-    let (mut other, mut writer) = connect_elsewhere(&server)?;
+    let (mut other, mut writer) = connect_to_different_workers(&server)?;
 
     // The client reads a large reply, after which its worker is idle.
     fill(&mut writer, "k", 40 * MB)?;
@@ -93,7 +93,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
 #[test]
 fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let server = start("allkeys-lru")?;
-    let (reader, mut writer) = connect_elsewhere(&server)?;
+    let (reader, mut writer) = connect_to_different_workers(&server)?;
     let keys: Vec<String> = (0..400).map(|i| format!("k{i}")).collect();
     for key in &keys {
         fill(&mut writer, key, MB / 10)?;
@@ -157,7 +157,7 @@ fn used_memory_is_right_after_slots_have_migrated() -> Result<()> {
 }
 
 #[test]
-fn used_memory_is_what_the_allocator_says_after_all_kinds_of_work() -> Result<()> {
+fn used_memory_matches_the_allocator_after_mixed_workloads() -> Result<()> {
     let options = Options::new()
         .threads(2)
         .directive("appendonly", "yes")
@@ -202,7 +202,7 @@ fn used_memory_is_what_the_allocator_says_after_all_kinds_of_work() -> Result<()
 }
 
 #[test]
-fn a_client_that_does_not_read_before_its_login_is_ended() -> Result<()> {
+fn unauthenticated_client_that_does_not_read_is_disconnected() -> Result<()> {
     let server = Server::start(
         Role::Subject,
         &Options::new().threads(2).directive("requirepass", "secret"),

@@ -141,7 +141,7 @@ impl Puppet {
 }
 
 #[test]
-fn what_changes_on_the_way_is_sent_again() -> Result<()> {
+fn key_modified_in_transit_is_resent() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     let mut puppet = Puppet::new()?;
@@ -206,7 +206,7 @@ fn what_changes_on_the_way_is_sent_again() -> Result<()> {
 }
 
 #[test]
-fn a_target_that_fails_costs_nothing() -> Result<()> {
+fn target_failure_loses_no_keys() -> Result<()> {
     let server = Server::subject()?;
     let mut client = server.connect()?;
     client.command("MSET a 1 b 2 c 3")?;
@@ -250,7 +250,7 @@ fn a_target_that_fails_costs_nothing() -> Result<()> {
 }
 
 #[test]
-fn what_was_deleted_on_the_way_does_not_live_on_where_another_key_is_refused() -> Result<()> {
+fn key_deleted_in_transit_stays_deleted_if_another_key_is_refused() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("MSET a 1 b 2")?;
@@ -270,7 +270,7 @@ fn what_was_deleted_on_the_way_does_not_live_on_where_another_key_is_refused() -
 }
 
 #[test]
-fn a_key_that_never_rests_stays_here_alone() -> Result<()> {
+fn constantly_modified_key_stays_only_on_the_source() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("SET k 0")?;
@@ -293,7 +293,7 @@ fn a_key_that_never_rests_stays_here_alone() -> Result<()> {
 }
 
 #[test]
-fn who_becomes_a_replica_on_the_way_deletes_nothing() -> Result<()> {
+fn source_demoted_during_migrate_deletes_nothing() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("SET k 1")?;
@@ -311,7 +311,7 @@ fn who_becomes_a_replica_on_the_way_deletes_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_key_of_a_slot_that_leaves_is_asked_for_here_until_it_has_settled_there() -> Result<()> {
+fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
     let nodes = nodes::start(2, &[])?;
     nodes[0].text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
     wait_until("the cluster serves", || {
@@ -386,7 +386,7 @@ fn a_connection_stays_open_for_the_next_call() -> Result<()> {
 }
 
 #[test]
-fn a_connection_that_ends_when_it_is_used_again_is_opened_anew() -> Result<()> {
+fn closed_cached_connection_is_reopened() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     let mut puppet = Puppet::new()?;
@@ -409,7 +409,7 @@ fn a_connection_that_ends_when_it_is_used_again_is_opened_anew() -> Result<()> {
 }
 
 #[test]
-fn who_migrates_to_the_server_itself_keeps_the_keys() -> Result<()> {
+fn migrate_to_self_keeps_the_keys() -> Result<()> {
     let server = Server::subject()?;
     let mut client = server.connect()?;
     client.command("SET k 1")?;

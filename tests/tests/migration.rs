@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::datasets::borders;
+use holdfast_tests::datasets::edge_cases;
 use holdfast_tests::page::{self, Line, Page};
 use holdfast_tests::replication::assert_same;
 use holdfast_tests::server::{Options, Role, Server, tool};
@@ -71,7 +71,7 @@ fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()
 }
 
 #[test]
-fn the_page_works_as_it_is_written() -> Result<()> {
+fn documented_steps_work() -> Result<()> {
     Role::current_oracles()
         .chain([Role::Oracle])
         .try_for_each(follow_page)
@@ -85,7 +85,7 @@ fn follow_page(role: Role) -> Result<()> {
     };
     let mut client = servers.redis.connect()?;
     // The guide compares digests, and Redis 7.0 computes different ones for most fractional scores.
-    for words in borders()
+    for words in edge_cases()
         .into_iter()
         .filter(|words| !words.get(1).is_some_and(|key| key.starts_with(b"scores:")))
     {

@@ -15,10 +15,10 @@ use holdfast_tests::server::{Options, Role, Server, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 
 const PAGE: &str = include_str!("../../docs/migrate-cluster.md");
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 fn client(cluster: &Cluster) -> Routed {
-    Routed::new(cluster.connect_from(0, PATIENCE), cluster.addresses(), PATIENCE)
+    Routed::new(cluster.connect_from(0, TIMEOUT), cluster.addresses(), TIMEOUT)
 }
 
 /// Writes keys of every type and encoding to their slot owners.
@@ -78,7 +78,7 @@ fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Re
 }
 
 #[test]
-fn a_redis_cluster_moves_in_and_out_with_its_files() -> Result<()> {
+fn redis_cluster_is_converted_and_rolled_back_with_its_files() -> Result<()> {
     convert_and_return(Role::Oracle)
 }
 
@@ -93,19 +93,19 @@ fn convert_and_return(role: Role) -> Result<()> {
     let folder = |node| cluster.server(node).map(|server| server.dir().to_owned());
     let dirs = (0..cluster.count()).map(folder).collect::<Result<Vec<_>>>()?;
     fill(&cluster)?;
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let (before, data) = (layout(&cluster)?, digests(&cluster)?);
     let mut page = Page::new(PAGE);
 
     on_each(&cluster, &dirs, &page.step("Stop Redis")?)?;
-    cluster.becomes(Role::Subject)?;
+    cluster.switch_implementation(Role::Subject)?;
     // The node with the lowest ID creates the cluster, so the other nodes cannot join until it is running.
     let founder = (0..cluster.count()).min_by_key(|node| cluster.id(*node).to_owned());
     let last = (0..cluster.count()).rfind(|node| founder != Some(*node));
     let last = last.context("there are several nodes")?;
     let others: Vec<usize> = (0..cluster.count()).filter(|node| *node != last).collect();
     for node in &others {
-        cluster.start_again(*node)?;
+        cluster.restart_node(*node)?;
     }
     wait_until("all know who is missing", || {
         let missing = format!("1 are missing: {}", cluster.id(last));
@@ -117,23 +117,23 @@ fn convert_and_return(role: Role) -> Result<()> {
     })
     .with_context(|| cluster.logs())?;
     assert_eq!(cluster.cluster_info(0, "cluster_slots_assigned")?, "0");
-    cluster.start_again(last)?;
+    cluster.restart_node(last)?;
     on_each(&cluster, &dirs, &page.step("Start Holdfast")?)?;
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     assert_eq!(layout(&cluster)?, before);
     assert_eq!(digests(&cluster)?, data);
     let set = client(&cluster).call(slot_of(b"here"), &["SET", "here", "1"])?;
     ensure!(!set.is_error(), "{set:?}");
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let data = digests(&cluster)?;
 
     on_each(&cluster, &dirs, &page.step("Write nodes.conf for Redis")?)?;
     on_each(&cluster, &dirs, &page.step("Stop Holdfast")?)?;
-    cluster.becomes(role)?;
+    cluster.switch_implementation(role)?;
     for node in 0..cluster.count() {
-        cluster.start_again(node)?;
+        cluster.restart_node(node)?;
     }
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     assert_eq!(layout(&cluster)?, before);
     assert_eq!(digests(&cluster)?, data);
     page.end()
@@ -155,7 +155,7 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
 /// Starts only two nodes of a three-node cluster. `names` gives their IDs, and `gone` gives the ID of the missing node.
 /// Both nodes must log the message `says` and wait for the missing node. They must start serving once CLUSTER FORGET
 /// has run on the nodes listed in `forgotten_on`.
-fn goes_on_without(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
+fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],
         [tempfile::tempdir()?, tempfile::tempdir()?],
@@ -205,12 +205,12 @@ fn goes_on_without(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[u
 
 #[test]
 fn a_node_that_is_gone_for_good_is_forgotten() -> Result<()> {
-    goes_on_without(3, [1, 2], "1 are missing: ID (127.0.0.1:1)", &[1])
+    start_without_one_node(3, [1, 2], "1 are missing: ID (127.0.0.1:1)", &[1])
 }
 
 #[test]
-fn another_node_founds_the_cluster_if_its_founder_is_gone_for_good() -> Result<()> {
-    goes_on_without(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
+fn another_node_creates_the_cluster_if_the_first_is_lost() -> Result<()> {
+    start_without_one_node(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
 }
 
 /// Two nodes that are started from Redis Cluster files. The test supplies each node's line in `nodes.conf` (the part
@@ -275,7 +275,7 @@ impl Two {
 }
 
 #[test]
-fn a_replica_with_the_data_takes_the_place_of_a_primary_without() -> Result<()> {
+fn replica_with_data_replaces_an_empty_primary() -> Result<()> {
     let lines = [
         "master - 0 0 1 connected 0-16383",
         &format!("slave {} 0 0 1 connected", IDS[0]),
@@ -287,7 +287,7 @@ fn a_replica_with_the_data_takes_the_place_of_a_primary_without() -> Result<()> 
 }
 
 #[test]
-fn a_slot_that_was_on_its_way_is_so_again() -> Result<()> {
+fn open_slot_migration_is_restored() -> Result<()> {
     let slot = slot_of(b"moved");
     let lines = [
         &format!("master - 0 0 1 connected 0-16383 [{slot}->-{}]", IDS[1])[..],

@@ -348,7 +348,7 @@ fn files_newer_than_redis_7_0_are_read() -> Result<()> {
 }
 
 #[test]
-fn what_cannot_be_held_is_refused_by_name() -> Result<()> {
+fn unsupported_data_is_rejected_by_name() -> Result<()> {
     // The module ID: "testmodul" in 6-bit characters, and version 1.
     let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let code = |letter: u8| {

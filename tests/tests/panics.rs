@@ -21,7 +21,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 }
 
 #[test]
-fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()> {
+fn panic_without_data_change_closes_only_the_connection() -> Result<()> {
     // In each of these phases, the panic occurs while the server handles the DEBUG PANIC command itself.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
@@ -43,7 +43,7 @@ fn a_panic_that_leaves_the_data_as_they_are_costs_the_connection() -> Result<()>
 }
 
 #[test]
-fn a_panic_between_the_data_and_the_log_ends_the_server() -> Result<()> {
+fn panic_with_unlogged_change_stops_the_server() -> Result<()> {
     for (phase, commands, keys) in [
         ("CHANGED", vec!["SET b 1"], 1),
         ("LOGGED", vec!["SET b 1"], 2),

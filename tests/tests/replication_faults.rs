@@ -39,7 +39,9 @@ fn recovers(bad: impl Fn(usize, &mut Link) + Send + 'static, times: usize) -> Re
         if n < times {
             return bad(n, link);
         }
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         link.full_sync(ID, 100, &small_rdb(3));
         link.send(b"*3\r\n$3\r\nSET\r\n$5\r\nafter\r\n$1\r\nx\r\n");
@@ -64,7 +66,7 @@ fn recovers(bad: impl Fn(usize, &mut Link) + Send + 'static, times: usize) -> Re
 }
 
 #[test]
-fn a_peer_that_is_no_primary_is_asked_again() -> Result<()> {
+fn non_primary_peer_is_retried() -> Result<()> {
     let answers: [&[u8]; 6] = [
         b"HTTP/1.1 400 Bad Request\r\n\r\n",
         b"-ERR no\r\n",
@@ -106,7 +108,7 @@ fn refusals_of_psync_are_waited_out() -> Result<()> {
     ];
     let (server, _) = recovers(
         move |n, link| {
-            if link.shake_hands().is_some() {
+            if link.perform_handshake().is_some() {
                 link.send(answers[n].as_bytes());
             }
         },
@@ -135,7 +137,7 @@ fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
             .is_some_and(|words| words[3].text() == Some("connecting")))
     })?;
     let primary = FakePrimary::start(|_, link, _| {
-        link.shake_hands();
+        link.perform_handshake();
         link.full_sync(ID, 100, &small_rdb(3));
         link.wait_for_close();
     })?;
@@ -148,16 +150,16 @@ fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
 }
 
 #[test]
-fn a_primary_that_says_nothing_is_given_up() -> Result<()> {
+fn silent_primary_times_out() -> Result<()> {
     let (server, _) = recovers(
         |n, link| match n {
             0 => link.wait_for_close(),
             1 => {
-                link.shake_hands();
+                link.perform_handshake();
                 link.wait_for_close();
             }
             _ => {
-                link.shake_hands();
+                link.perform_handshake();
                 link.send(format!("+FULLRESYNC {ID} 100\r\n$1000\r\nREDIS0009").as_bytes());
                 link.wait_for_close();
             }
@@ -174,7 +176,7 @@ fn a_primary_that_says_nothing_is_given_up() -> Result<()> {
 }
 
 #[test]
-fn a_snapshot_that_is_none_leaves_the_old_data() -> Result<()> {
+fn invalid_snapshot_keeps_the_old_data() -> Result<()> {
     let rdb = small_rdb(3);
     let mut wrong_sum = rdb.clone();
     *wrong_sum.last_mut().expect("it has a checksum") = 1;
@@ -197,7 +199,7 @@ fn a_snapshot_that_is_none_leaves_the_old_data() -> Result<()> {
     let count = payloads.len();
     let (server, _) = recovers(
         move |n, link| {
-            if link.shake_hands().is_some() {
+            if link.perform_handshake().is_some() {
                 link.send(format!("+FULLRESYNC {OTHER} 7000\r\n").as_bytes());
                 link.send(&payloads[n]);
             }
@@ -215,7 +217,9 @@ fn a_snapshot_that_is_none_leaves_the_old_data() -> Result<()> {
 #[test]
 fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         let rdb = small_rdb(20);
         if n < 10 {
@@ -232,10 +236,10 @@ fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     let server = replica()?;
     follow(&server, primary.address())?;
     for n in 1..=10 {
-        primary.wait_for_questions(n)?;
+        primary.wait_for_psyncs(n)?;
         assert!(has_old(&server)? && keys(&server)? == 1 || n == 10);
     }
-    primary.wait_for_questions(11)?;
+    primary.wait_for_psyncs(11)?;
     wait_for_link(&server)?;
     assert_eq!(keys(&server)?, 20);
     // The replica keeps its old replication ID and offset until a sync completes, so all PSYNC requests are identical.
@@ -262,7 +266,9 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
     // An unrealistic 1 MB auxiliary field: `0xfa`, the name, a 32-bit length and the value.
     let note = [&b"\xfa\x01x\x80\x00\x10\x00\x00"[..], &vec![b'x'; MB]].concat();
     let primary = FakePrimary::start(move |n, link, tell| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         tell(asked);
         link.send(format!("+FULLRESYNC {ID} 100\r\n").as_bytes());
         let endless = match n {
@@ -295,11 +301,11 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
     let before = peak(&server)?;
     follow(&server, primary.address())?;
     for n in 1..=3 {
-        primary.wait_for_questions(n)?;
+        primary.wait_for_psyncs(n)?;
         assert!(has_old(&server)?);
     }
     // The fourth PSYNC arrives after the third payload is cut off.
-    primary.wait_for_questions(4)?;
+    primary.wait_for_psyncs(4)?;
     let grown = peak(&server)?.saturating_sub(before);
     assert!(grown < 48 * MB as u64, "{grown} bytes more");
     wait_for_link(&server)?;
@@ -308,9 +314,11 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
 }
 
 #[test]
-fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
+fn invalid_stream_triggers_a_full_sync() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         if n == 1 {
             // After a corrupt stream, the replica must keep asking for a full sync, even if one PSYNC gets an error
@@ -331,7 +339,7 @@ fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
     })?;
     let server = replica()?;
     follow(&server, primary.address())?;
-    let asked = primary.wait_for_questions(7)?;
+    let asked = primary.wait_for_psyncs(7)?;
     for words in &asked[1..6] {
         assert_eq!(words, &["?", "-1"], "{asked:?}");
     }
@@ -344,7 +352,9 @@ fn a_stream_that_is_none_is_followed_by_everything_anew() -> Result<()> {
 #[test]
 fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
@@ -371,7 +381,7 @@ fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
     })?;
     let server = replica()?;
     follow(&server, primary.address())?;
-    let asked = primary.wait_for_questions(5)?;
+    let asked = primary.wait_for_psyncs(5)?;
     assert_eq!(asked[1], [ID, "5015"], "{asked:?}");
     assert_eq!(asked[2], [OTHER, "5029"], "{asked:?}");
     assert_eq!(asked[3], [OTHER, "25"], "{asked:?}");
@@ -381,9 +391,11 @@ fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
 }
 
 #[test]
-fn commands_that_fail_here_are_told_and_counted_and_the_offsets_stay() -> Result<()> {
+fn failed_commands_are_logged_and_counted_without_offset_drift() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         if n > 0 {
             link.send(b"+CONTINUE\r\n");
@@ -398,7 +410,7 @@ fn commands_that_fail_here_are_told_and_counted_and_the_offsets_stay() -> Result
     })?;
     let server = replica()?;
     follow(&server, primary.address())?;
-    let asked = primary.wait_for_questions(2).with_context(|| server.log())?;
+    let asked = primary.wait_for_psyncs(2).with_context(|| server.log())?;
     assert_eq!(asked[1], [ID, "72"]);
     assert_eq!(server.connect()?.command("GET a")?, Reply::Bulk(b"b".to_vec()));
     assert!(server.log().contains("== CRITICAL =="), "{}", server.log());
@@ -408,7 +420,9 @@ fn commands_that_fail_here_are_told_and_counted_and_the_offsets_stay() -> Result
 #[test]
 fn promotion_in_the_middle_of_a_full_synchronization_keeps_the_old_data() -> Result<()> {
     let primary = FakePrimary::start(|_, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         let rdb = small_rdb(9);
         link.send(format!("+FULLRESYNC {ID} 100\r\n$EOF:{MARK}\r\n").as_bytes());
@@ -437,9 +451,11 @@ fn promotion_in_the_middle_of_a_full_synchronization_keeps_the_old_data() -> Res
 }
 
 #[test]
-fn a_replica_that_waits_for_everything_has_no_offset() -> Result<()> {
+fn replica_awaiting_full_sync_has_no_offset() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
-        let Some(asked) = link.shake_hands() else { return };
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
         note(asked);
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),

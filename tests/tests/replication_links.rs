@@ -237,12 +237,12 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.wait_for_loss()?;
     pair.heal()?;
     writer.go_on()?;
-    pair.network.cut_way(primary, replica);
+    pair.network.cut_one_way(primary, replica);
     pair.wait_for_loss()?;
     pair.heal()?;
     writer.go_on()?;
     // The replica can receive but not send.
-    pair.network.cut_way(replica, primary);
+    pair.network.cut_one_way(replica, primary);
     pair.wait_until_alone()?;
     pair.heal()?;
     writer.go_on()?;
@@ -296,7 +296,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
 }
 
 #[test]
-fn what_a_replica_has_acknowledged_outlives_links_and_hosts() -> Result<()> {
+fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
     let rounds = std::env::var("REPLICATION_ROUNDS").ok();
     let rounds: usize = rounds.map_or(Ok(1), |text| text.parse())?;
     let mut pair = Pair::start()?;
@@ -325,7 +325,7 @@ fn what_a_replica_has_acknowledged_outlives_links_and_hosts() -> Result<()> {
 
 /// For the long version of this test, run `cargo run --release -p holdfast-tests --bin resync`.
 #[test]
-fn forced_disconnects_under_load_are_mended_with_what_is_missing() -> Result<()> {
+fn forced_disconnects_under_load_use_partial_resync() -> Result<()> {
     for (of, at) in [(Role::Subject, Role::Oracle), (Role::Oracle, Role::Subject)] {
         let report = run(Plan {
             of,

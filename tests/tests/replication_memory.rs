@@ -19,7 +19,7 @@ use nix::sys::signal::Signal;
 
 const MB: u64 = 1 << 20;
 
-fn a_slow_replica(role: Role) -> Result<()> {
+fn run_slow_replica(role: Role) -> Result<()> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
         .directive("client-output-buffer-limit", "replica 0 0 0")
@@ -50,16 +50,19 @@ fn a_slow_replica(role: Role) -> Result<()> {
     replica.signal(Signal::SIGSTOP)?;
     // Socket buffers absorb a few MB of these writes.
     write(&mut client, 5000)?;
-    let not_counted = number(&mut client, "memory", "mem_not_counted_for_evict")?;
+    let uncounted_bytes = number(&mut client, "memory", "mem_not_counted_for_evict")?;
     let used = number(&mut client, "memory", "used_memory")?;
-    assert!(not_counted > 20 * MB, "{not_counted}");
+    assert!(uncounted_bytes > 20 * MB, "{uncounted_bytes}");
     assert!(
-        used > limit && used - not_counted < limit,
-        "{used} {not_counted} {limit}"
+        used > limit && used - uncounted_bytes < limit,
+        "{used} {uncounted_bytes} {limit}"
     );
     let buffers = number(&mut client, "memory", "mem_total_replication_buffers")?;
     let backlog = number(&mut client, "memory", "mem_replication_backlog")?;
-    assert!(buffers > not_counted && backlog < 2 * MB, "{buffers} {backlog}");
+    assert!(
+        buffers > uncounted_bytes && backlog < 2 * MB,
+        "{buffers} {backlog}"
+    );
     assert_eq!(number(&mut client, "stats", "evicted_keys")?, 0);
     assert_eq!(client.command("DBSIZE")?, Reply::Integer(200));
     // `maxmemory` still applies to the rest of the memory, so new keys cause evictions.
@@ -75,16 +78,16 @@ fn a_slow_replica(role: Role) -> Result<()> {
 
 #[test]
 fn no_key_is_evicted_for_a_slow_replica() -> Result<()> {
-    a_slow_replica(Role::Subject)
+    run_slow_replica(Role::Subject)
 }
 
 #[test]
 fn redis_server_does_the_same() -> Result<()> {
-    a_slow_replica(Role::Oracle)
+    run_slow_replica(Role::Oracle)
 }
 
 #[test]
-fn writers_do_not_stand_still_for_a_replica_that_loads_for_ever() -> Result<()> {
+fn writers_do_not_stall_for_a_replica_stuck_loading() -> Result<()> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
         .directive("repl-full-sync-buffer", "1mb");

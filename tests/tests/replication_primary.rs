@@ -8,7 +8,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::datasets;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{look_for, wait_until};
+use holdfast_tests::wait::{poll_until, wait_until};
 use nix::sys::signal::Signal;
 
 fn info(client: &mut Client, field: &str) -> Result<String> {
@@ -144,7 +144,7 @@ fn redis_follows_with_a_snapshot_from_memory_and_from_disk() -> Result<()> {
 }
 
 #[test]
-fn a_replica_goes_on_where_it_was() -> Result<()> {
+fn replica_resumes_at_its_offset() -> Result<()> {
     let primary = primary(Options::new())?;
     let mut ours = primary.connect()?;
     fill(&mut ours)?;
@@ -238,7 +238,7 @@ fn writes_wait_for_good_replicas() -> Result<()> {
 /// As in Redis 7.0.15, messages published on the primary reach subscribers on replicas, including chained replicas.
 /// When a message arrives, all earlier writes are visible on that replica.
 #[test]
-fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
+fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let primary = Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?;
         let replica = Server::start(
@@ -283,7 +283,7 @@ fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
 
 /// As in Redis 7.0.15, WAIT after a read guarantees that replicas have the value, regardless of which client wrote it.
 #[test]
-fn wait_is_about_what_a_client_has_seen() -> Result<()> {
+fn wait_covers_writes_the_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let primary = Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?;
         let replica = redis(Options::new())?;
@@ -325,7 +325,7 @@ fn wait_is_about_what_a_client_has_seen() -> Result<()> {
 }
 
 #[test]
-fn a_replica_that_stands_still_is_dropped_at_its_limit() -> Result<()> {
+fn stalled_replica_is_dropped_at_its_limit() -> Result<()> {
     let primary = primary(
         Options::new()
             .directive("client-output-buffer-limit", "replica 4mb 0 0")
@@ -433,7 +433,7 @@ fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()>
         most = most.max(number(&mut ours, "sync_held_bytes")?);
         Ok(number(&mut ours, "sync_writers_slowed")? > 0)
     })?;
-    look_for(Duration::from_secs(2), || {
+    poll_until(Duration::from_secs(2), || {
         most = most.max(number(&mut ours, "sync_held_bytes")?);
         Ok(None::<()>)
     })?;
@@ -492,7 +492,7 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
 }
 
 #[test]
-fn the_end_waits_for_replicas_that_are_behind() -> Result<()> {
+fn shutdown_waits_for_lagging_replicas() -> Result<()> {
     for command in ["SHUTDOWN NOSAVE", "a signal"] {
         let primary = primary(Options::new())?;
         let mut ours = primary.connect()?;

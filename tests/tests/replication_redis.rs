@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::{info, number};
 use holdfast_tests::client::Client;
-use holdfast_tests::datasets::{self, borders};
+use holdfast_tests::datasets::{self, edge_cases};
 use holdfast_tests::facts::{self, Clock};
 use holdfast_tests::replication::{follow, wait_for_link};
 use holdfast_tests::server::{Options, Role, Server};
@@ -57,8 +57,8 @@ fn equal(primary: &Server, replica: &Server) -> Result<()> {
 fn send(primary: &Server) -> Result<()> {
     let mut client = primary.connect()?;
     client.command("FLUSHALL")?;
-    datasets::send(&mut client, &borders())?;
-    datasets::send_logged_otherwise(&mut client)
+    datasets::send(&mut client, &edge_cases())?;
+    datasets::send_rewritten_commands(&mut client)
 }
 
 /// Calls the closure `during` while the writers send load to the primary.
@@ -121,12 +121,12 @@ fn replicate(of: Role, at: Role) -> Result<()> {
 }
 
 #[test]
-fn redis_behind_holdfast() -> Result<()> {
+fn redis_replicates_from_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Oracle)
 }
 
 #[test]
-fn holdfast_behind_redis() -> Result<()> {
+fn holdfast_replicates_from_redis() -> Result<()> {
     replicate(Role::Oracle, Role::Subject)
 }
 
@@ -141,13 +141,13 @@ fn holdfast_behind_current_servers() -> Result<()> {
 }
 
 #[test]
-fn holdfast_behind_holdfast() -> Result<()> {
+fn holdfast_replicates_from_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Subject)
 }
 
 /// Subscribers on a replica receive messages published anywhere up the replication chain.
 #[test]
-fn messages_reach_those_who_listen_on_replicas() -> Result<()> {
+fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for [first, second, third] in [
         [Role::Oracle, Role::Oracle, Role::Subject],
         [Role::Subject, Role::Oracle, Role::Subject],

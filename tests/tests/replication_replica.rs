@@ -99,7 +99,7 @@ fn write_a_bit_of_everything(client: &mut Client, round: usize) -> Result<()> {
 }
 
 #[test]
-fn everything_of_redis_comes_over_and_the_stream_after_it() -> Result<()> {
+fn full_sync_and_stream_from_redis() -> Result<()> {
     for (diskless, sync) in [("yes", "EOF"), ("no", "bytes from master")] {
         let primary = redis_with(Options::new().directive("repl-diskless-sync", diskless))?;
         fill(&primary)?;
@@ -127,7 +127,7 @@ fn everything_of_redis_comes_over_and_the_stream_after_it() -> Result<()> {
 }
 
 #[test]
-fn links_that_are_cut_under_load_are_mended_with_what_is_missing() -> Result<()> {
+fn broken_links_under_load_use_partial_resync() -> Result<()> {
     let primary = redis_with(Options::new().directive("repl-backlog-size", "1gb"))?;
     fill(&primary)?;
     let replica = Server::subject()?;
@@ -176,7 +176,7 @@ fn links_that_are_cut_under_load_are_mended_with_what_is_missing() -> Result<()>
 }
 
 #[test]
-fn the_primary_decides_what_expires() -> Result<()> {
+fn primary_controls_expiry() -> Result<()> {
     let primary = redis()?;
     let replica = Server::subject()?;
     follow(&replica, primary.address())?;
@@ -215,7 +215,7 @@ fn the_primary_decides_what_expires() -> Result<()> {
 }
 
 #[test]
-fn eviction_is_the_primarys_business() -> Result<()> {
+fn primary_controls_eviction() -> Result<()> {
     let primary = redis_with(Options::new().directive("maxmemory-policy", "allkeys-random"))?;
     let replica = Server::start(Role::Subject, &Options::new().directive("maxmemory", "1"))?;
     let mut client = primary.connect()?;
@@ -341,7 +341,7 @@ fn a_writable_replica_keeps_its_writes_to_itself() -> Result<()> {
 }
 
 #[test]
-fn a_replica_without_link_may_be_told_to_be_silent() -> Result<()> {
+fn disconnected_replica_can_refuse_stale_reads() -> Result<()> {
     let options = Options::new().directive("replica-serve-stale-data", "no");
     let replica = Server::start(Role::Subject, &options)?;
     let oracle = Server::start(Role::Oracle, &options)?;
@@ -374,7 +374,7 @@ fn a_replica_without_link_may_be_told_to_be_silent() -> Result<()> {
 
 /// A promoted replica must keep its backlog, because the other replicas need it for a partial resync.
 #[test]
-fn the_backlog_of_who_is_promoted_is_kept_for_its_time() -> Result<()> {
+fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
         let mut client = replica.connect()?;
@@ -394,7 +394,7 @@ fn the_backlog_of_who_is_promoted_is_kept_for_its_time() -> Result<()> {
 }
 
 #[test]
-fn the_log_tells_of_a_link_as_that_of_redis_does() -> Result<()> {
+fn link_log_messages_match_redis() -> Result<()> {
     let nobody = nobody()?;
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
@@ -418,7 +418,7 @@ fn the_log_tells_of_a_link_as_that_of_redis_does() -> Result<()> {
 }
 
 #[test]
-fn a_promoted_replica_goes_on_and_others_go_on_with_it() -> Result<()> {
+fn promotion_preserves_history_for_other_replicas() -> Result<()> {
     let primary = redis()?;
     fill(&primary)?;
     let (first, second) = (Server::subject()?, redis()?);
@@ -441,7 +441,7 @@ fn a_promoted_replica_goes_on_and_others_go_on_with_it() -> Result<()> {
 }
 
 #[test]
-fn configuration_tells_whom_the_server_follows() -> Result<()> {
+fn config_reports_the_current_primary() -> Result<()> {
     let primary = redis()?;
     let dir = tempfile_dir()?;
     let file = dir.join("holdfast.conf");
@@ -477,7 +477,7 @@ fn tempfile_dir() -> Result<std::path::PathBuf> {
 }
 
 #[test]
-fn passwords_are_given() -> Result<()> {
+fn replica_authenticates() -> Result<()> {
     let primary = redis_with(Options::new().directive("requirepass", "secret"))?;
     let mut p = primary.connect()?;
     p.command("AUTH secret")?;
@@ -504,7 +504,7 @@ fn passwords_are_given() -> Result<()> {
 }
 
 #[test]
-fn wait_counts_us_and_watchers_hear_of_new_data() -> Result<()> {
+fn wait_counts_this_replica_and_new_data_triggers_watch() -> Result<()> {
     let primary = redis()?;
     let replica = Server::subject()?;
     let mut watcher = replica.connect()?;
@@ -539,7 +539,7 @@ fn wait_counts_us_and_watchers_hear_of_new_data() -> Result<()> {
 }
 
 #[test]
-fn chains_of_both_kinds_hold_the_same() -> Result<()> {
+fn mixed_replica_chains_have_equal_data() -> Result<()> {
     let top = redis()?;
     fill(&top)?;
     let (first, second) = (Server::subject()?, Server::subject()?);
@@ -585,7 +585,7 @@ fn chains_of_both_kinds_hold_the_same() -> Result<()> {
 }
 
 #[test]
-fn an_old_primary_goes_on_behind_the_new_one() -> Result<()> {
+fn old_primary_resumes_as_replica_of_the_new_one() -> Result<()> {
     let (old, new) = (Server::subject()?, Server::subject()?);
     fill(&old)?;
     follow(&new, old.address())?;
@@ -679,7 +679,7 @@ fn nobody() -> Result<std::net::SocketAddr> {
 
 /// A partial resync works even if the replication offset is still 0.
 #[test]
-fn a_primary_that_has_logged_nothing_goes_on_behind_its_replica() -> Result<()> {
+fn primary_with_empty_log_resumes_from_its_replica() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let options = Options::new()
             .directive("repl-diskless-sync-delay", "0")
@@ -703,7 +703,7 @@ fn a_primary_that_has_logged_nothing_goes_on_behind_its_replica() -> Result<()> 
 }
 
 #[test]
-fn a_restart_goes_on_from_the_file() -> Result<()> {
+fn restart_resumes_from_the_file() -> Result<()> {
     let primary = redis()?;
     fill(&primary)?;
     let dir = tempfile::tempdir()?;

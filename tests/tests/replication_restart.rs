@@ -41,7 +41,7 @@ fn end(primary: Server) -> Result<()> {
     primary.wait_for_end()
 }
 
-fn a_restart(first: Role, second: Role, at: Role) -> Result<()> {
+fn run_restart(first: Role, second: Role, at: Role) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
     let primary = Server::start(first, &options().dir(dir.path()))?;
     let replica = Server::start(at, &options())?;
@@ -98,15 +98,15 @@ fn a_restart(first: Role, second: Role, at: Role) -> Result<()> {
 }
 
 #[test]
-fn replicas_of_both_kinds_go_on_when_their_primary_starts_again() -> Result<()> {
-    a_restart(Role::Subject, Role::Subject, Role::Subject)?;
-    a_restart(Role::Subject, Role::Subject, Role::Oracle)
+fn replicas_of_both_kinds_resume_after_primary_restart() -> Result<()> {
+    run_restart(Role::Subject, Role::Subject, Role::Subject)?;
+    run_restart(Role::Subject, Role::Subject, Role::Oracle)
 }
 
 #[test]
-fn a_binary_is_changed_for_the_other_and_the_replicas_go_on() -> Result<()> {
-    a_restart(Role::Oracle, Role::Subject, Role::Oracle)?;
-    a_restart(Role::Oracle, Role::Subject, Role::Subject)
+fn replicas_resume_after_swapping_the_server_binary() -> Result<()> {
+    run_restart(Role::Oracle, Role::Subject, Role::Oracle)?;
+    run_restart(Role::Oracle, Role::Subject, Role::Subject)
 }
 
 /// A replica's snapshot records its position in the primary's replication history. If that replica restarts as a
@@ -142,7 +142,7 @@ fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> 
 }
 
 #[test]
-fn replicas_that_have_more_than_the_file_begin_anew() -> Result<()> {
+fn replicas_ahead_of_the_file_need_a_full_sync() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
         let primary = Server::start(Role::Subject, &options().dir(dir.path()))?;
@@ -177,7 +177,7 @@ fn with_log(dir: &Path) -> Options {
 
 /// Holdfast stores the replication ID and offset at the end of the AOF, in a form that other programs ignore.
 #[test]
-fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() -> Result<()> {
+fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
         let mut primary = Server::start(Role::Subject, &with_log(dir.path()))?;
@@ -220,7 +220,7 @@ fn replicas_go_on_when_their_primary_starts_again_from_its_append_only_file() ->
 }
 
 #[test]
-fn an_append_only_file_that_somebody_has_changed_is_not_gone_on_from() -> Result<()> {
+fn modified_aof_prevents_partial_resync() -> Result<()> {
     let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
     let primary = Server::start(Role::Subject, &with_log(dir.path()))?;
     let replica = Server::start(Role::Subject, &options())?;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
-use holdfast_tests::datasets::{borders, clocks, send};
+use holdfast_tests::datasets::{clocks, edge_cases, send};
 use holdfast_tests::facts::{self, Clock, Facts};
 use holdfast_tests::server::{Options, Role, Server, tool};
 
@@ -27,7 +27,7 @@ fn options(clock: Clock, compressed: bool) -> Options {
 }
 
 fn fill(client: &mut Client, clock: Clock) -> Result<()> {
-    send(client, &borders())?;
+    send(client, &edge_cases())?;
     let name = match clock {
         Clock::None | Clock::Replayed => return Ok(()),
         Clock::Idle => "IDLETIME",
@@ -67,7 +67,7 @@ fn check(file: &Path) -> Result<()> {
     Ok(())
 }
 
-fn there_and_back(first: Role, second: Role, clock: Clock, compressed: bool) -> Result<()> {
+fn round_trip(first: Role, second: Role, clock: Clock, compressed: bool) -> Result<()> {
     let options = options(clock, compressed);
     let server = Server::start(first, &options)?;
     fill(&mut server.connect()?, clock)?;
@@ -88,26 +88,26 @@ fn there_and_back(first: Role, second: Role, clock: Clock, compressed: bool) -> 
 
 #[test]
 fn from_holdfast_to_redis_and_back() -> Result<()> {
-    there_and_back(Role::Subject, Role::Oracle, Clock::None, true)?;
-    there_and_back(Role::Subject, Role::Oracle, Clock::Idle, false)?;
-    there_and_back(Role::Subject, Role::Oracle, Clock::Frequency, true)
+    round_trip(Role::Subject, Role::Oracle, Clock::None, true)?;
+    round_trip(Role::Subject, Role::Oracle, Clock::Idle, false)?;
+    round_trip(Role::Subject, Role::Oracle, Clock::Frequency, true)
 }
 
 #[test]
 fn from_redis_to_holdfast_and_back() -> Result<()> {
-    there_and_back(Role::Oracle, Role::Subject, Clock::None, false)?;
-    there_and_back(Role::Oracle, Role::Subject, Clock::Idle, true)?;
-    there_and_back(Role::Oracle, Role::Subject, Clock::Frequency, false)
+    round_trip(Role::Oracle, Role::Subject, Clock::None, false)?;
+    round_trip(Role::Oracle, Role::Subject, Clock::Idle, true)?;
+    round_trip(Role::Oracle, Role::Subject, Clock::Frequency, false)
 }
 
 /// Checks that identical commands produce identical data on both servers. The round-trip tests rely on this.
 #[test]
-fn both_make_the_same_of_the_same_commands() -> Result<()> {
+fn same_commands_produce_the_same_data() -> Result<()> {
     let subject = Server::start(Role::Subject, &options(Clock::None, true))?;
     let oracle = Server::start(Role::Oracle, &options(Clock::None, true))?;
     let of = |server: &Server| -> Result<Facts> {
         let mut client = server.connect()?;
-        for words in borders() {
+        for words in edge_cases() {
             // Skip the commands that store the current time in a consumer group, because that time would differ between
             // the servers.
             if !words[0].starts_with(b"XREADGROUP")

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::persistence;
 use holdfast_tests::client::Client;
-use holdfast_tests::datasets::{borders, send, send_logged_otherwise};
+use holdfast_tests::datasets::{edge_cases, send, send_rewritten_commands};
 use holdfast_tests::facts::{self, Clock, Facts};
 use holdfast_tests::reply::encode_command;
 use holdfast_tests::server::{Options, Role, Server, tool};
@@ -65,16 +65,16 @@ fn end(server: Server) -> Result<tempfile::TempDir> {
     Ok(dir)
 }
 
-fn there_and_back(first: Role, second: Role, options: &Options) -> Result<()> {
+fn round_trip(first: Role, second: Role, options: &Options) -> Result<()> {
     let server = start(first, options)?;
     let mut client = server.connect()?;
-    let commands = borders();
+    let commands = edge_cases();
     let (some, rest) = commands.split_at(commands.len() / 2);
     send(&mut client, some)?;
-    send_logged_otherwise(&mut client)?;
+    send_rewritten_commands(&mut client)?;
     rewrite(&mut client)?;
     send(&mut client, rest)?;
-    send_logged_otherwise(&mut client)?;
+    send_rewritten_commands(&mut client)?;
     client.command("SET last-of-all 1")?;
     let before = facts(&server)?;
     ensure!(before.len() > 400, "{} facts", before.len());
@@ -114,21 +114,21 @@ fn variants() -> [Options; 3] {
 fn from_holdfast_to_redis_and_back() -> Result<()> {
     variants()
         .iter()
-        .try_for_each(|options| there_and_back(Role::Subject, Role::Oracle, options))
+        .try_for_each(|options| round_trip(Role::Subject, Role::Oracle, options))
 }
 
 #[test]
 fn from_redis_to_holdfast_and_back() -> Result<()> {
     variants()
         .iter()
-        .try_for_each(|options| there_and_back(Role::Oracle, Role::Subject, options))
+        .try_for_each(|options| round_trip(Role::Oracle, Role::Subject, options))
 }
 
 /// Loads a single-file AOF from Redis 6 or older: either only commands, or a snapshot followed by commands.
 #[test]
-fn the_one_file_of_old_is_taken_over() -> Result<()> {
+fn legacy_single_file_aof_is_adopted() -> Result<()> {
     let saver = Server::oracle()?;
-    send(&mut saver.connect()?, &borders())?;
+    send(&mut saver.connect()?, &edge_cases())?;
     saver.connect()?.command("SAVE")?;
     let snapshot = std::fs::read(saver.dir().join("dump.rdb"))?;
     let commands = |lines: &[&str]| -> Result<Vec<u8>> {

@@ -66,7 +66,7 @@ fn files_are_read_by_both() -> Result<()> {
 }
 
 #[test]
-fn a_background_save_is_of_one_moment() -> Result<()> {
+fn background_save_is_point_in_time() -> Result<()> {
     let saver = Server::subject()?;
     let mut client = saver.connect()?;
     client.command("DEBUG POPULATE 3000 key 10")?;
@@ -187,7 +187,7 @@ fn save_points_save() -> Result<()> {
 }
 
 #[test]
-fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
+fn flushed_data_stays_deleted_after_a_crash() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let dir = tempfile::tempdir()?;
         let options = Options::new().dir(dir.path()).directive("save", "3600 100");
@@ -212,7 +212,7 @@ fn what_was_flushed_does_not_come_back_with_a_crash() -> Result<()> {
 /// A second server that saves to the same directory must log a warning. Otherwise the servers would silently overwrite
 /// each other's data.
 #[test]
-fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
+fn second_server_saving_in_the_same_directory_warns() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let start = |save: &str| {
         let options = Options::new().dir(dir.path()).directive("save", save);
@@ -230,7 +230,7 @@ fn a_second_server_that_saves_in_the_same_folder_says_so() -> Result<()> {
 
 /// Each startup error must be printed only once, because the log and stderr may go to the same terminal.
 #[test]
-fn what_keeps_a_server_from_starting_is_told_once() -> Result<()> {
+fn startup_error_is_reported_once() -> Result<()> {
     let dir = tempfile::tempdir()?;
     std::fs::write(dir.path().join("dump.rdb"), "no file")?;
     let binary = Binary::find(Role::Subject)?;
@@ -265,7 +265,7 @@ fn what_keeps_a_server_from_starting_is_told_once() -> Result<()> {
 }
 
 #[test]
-fn the_end_saves_if_it_is_to() -> Result<()> {
+fn shutdown_saves_when_required() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let run = |save: &str, end: &str| -> Result<String> {
         let options = Options::new()
@@ -297,7 +297,7 @@ fn the_end_saves_if_it_is_to() -> Result<()> {
 }
 
 #[test]
-fn a_file_that_is_damaged_ends_the_start() -> Result<()> {
+fn corrupt_file_aborts_startup() -> Result<()> {
     let saver = Server::subject()?;
     let mut client = saver.connect()?;
     fill(&mut client)?;

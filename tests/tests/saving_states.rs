@@ -86,7 +86,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
         if role == Role::Oracle {
             // Terminate Redis's child process, because it does not see the new delay setting and would keep saving
             // slowly.
-            end_child(&server)?;
+            kill_child(&server)?;
         }
         quiet(&mut client)?;
         told.push(persistence(&mut client, "aof_last_bgrewrite_status")?);
@@ -102,7 +102,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
 }
 
 /// Terminates the child process that is writing a snapshot, as Redis does on SHUTDOWN.
-fn end_child(server: &Server) -> Result<()> {
+fn kill_child(server: &Server) -> Result<()> {
     let pid = server.pid();
     let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
     for child in children.split_whitespace() {
@@ -137,7 +137,7 @@ fn while_the_append_only_file_is_rewritten() -> Result<()> {
         )?);
         client.command(FAST)?;
         if role == Role::Oracle {
-            end_child(&server)?;
+            kill_child(&server)?;
         }
         quiet(&mut client)?;
         // The scheduled save starts automatically.
@@ -186,7 +186,7 @@ fn on_a_disk_that_fails() -> Result<()> {
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]
-fn a_rewrite_that_fails_is_told_and_the_file_goes_on() -> Result<()> {
+fn failed_rewrite_is_reported_and_aof_continues() -> Result<()> {
     same(|role| {
         let server = start(role, &[("appendonly", "yes")])?;
         let mut client = server.connect()?;

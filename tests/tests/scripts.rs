@@ -78,7 +78,7 @@ const EXTREMES: &str = "
     return 'survived'";
 
 #[test]
-fn no_function_ends_the_server_or_keeps_it() -> Result<()> {
+fn no_function_crashes_or_hangs_the_server() -> Result<()> {
     let _alone = alone();
     let server = start(&Options::new().directive("lua-memory-limit", "64mb"))?;
     let mut client = connect(&server)?;
@@ -107,7 +107,7 @@ fn no_function_ends_the_server_or_keeps_it() -> Result<()> {
 }
 
 /// Runs a non-terminating script and kills it from another connection.
-fn is_ended(server: &Server, script: &str) -> Result<()> {
+fn check_killable(server: &Server, script: &str) -> Result<()> {
     let mut runner = connect(server)?;
     runner.send(&["EVAL", script, "0"])?;
     // Other clients get BUSY. A new connection is served by a free thread.
@@ -125,7 +125,7 @@ fn is_ended(server: &Server, script: &str) -> Result<()> {
 }
 
 #[test]
-fn long_calls_can_be_ended() -> Result<()> {
+fn long_calls_can_be_killed() -> Result<()> {
     let _alone = alone();
     let server = start(&Options::new().directive("busy-reply-threshold", "200"))?;
     for script in [
@@ -138,13 +138,13 @@ fn long_calls_can_be_ended() -> Result<()> {
         "while true do string.rep('', 2147483647) end",
         "while true do pcall(string.find, string.rep('a', 3000), string.rep('.-', 12) .. 'b') end",
     ] {
-        is_ended(&server, script).with_context(|| script.to_owned())?;
+        check_killable(&server, script).with_context(|| script.to_owned())?;
     }
     Ok(())
 }
 
 #[test]
-fn scripts_that_stray_together_after_a_write_all_come_to_their_end() -> Result<()> {
+fn concurrent_scripts_using_undeclared_keys_after_a_write_finish() -> Result<()> {
     const CLIENTS: usize = 8;
     const ROUNDS: usize = 150;
     let server = start(&Options::new().threads(4))?;
@@ -227,7 +227,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
 }
 
 #[test]
-fn a_script_that_has_written_ends_as_a_whole_or_leaves_nothing() -> Result<()> {
+fn script_writes_are_all_or_nothing() -> Result<()> {
     let _alone = alone();
     let folder = tempfile::tempdir()?;
     let options = Options::new()
@@ -264,7 +264,7 @@ fn a_script_that_has_written_ends_as_a_whole_or_leaves_nothing() -> Result<()> {
 }
 
 #[test]
-fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
+fn sandbox_errors_match_redis() -> Result<()> {
     let servers = [start(&Options::new())?, Server::oracle()?];
     let mut clients = servers.iter().map(connect).collect::<Result<Vec<_>>>()?;
     for expression in [
@@ -322,7 +322,7 @@ fn errors_of_the_sandbox_are_those_of_redis() -> Result<()> {
 /// The watchdog logs each command that stalls a worker. This test has two such commands: an endless script, and a GET
 /// that waits for a key locked by the script.
 #[test]
-fn the_watchdog_names_a_command_that_takes_long() -> Result<()> {
+fn watchdog_reports_a_slow_command() -> Result<()> {
     let _alone = alone();
     let server = start(
         &Options::new()

@@ -8,7 +8,7 @@ use holdfast_tests::sentinel::{Deployment, campaign};
 use holdfast_tests::server::Role;
 
 #[test]
-fn a_primary_that_is_killed_or_stands_still_is_replaced_and_nothing_acknowledged_is_lost() -> Result<()> {
+fn killed_or_frozen_primary_is_replaced_without_losing_acknowledged_writes() -> Result<()> {
     let report = campaign(Role::Subject, 2)?;
     assert!(report.acked > 20, "{report:?}");
     assert!(report.lost.is_empty(), "{report:?}");
@@ -23,7 +23,7 @@ fn a_primary_that_restarts_without_its_files_gets_its_data_back_from_a_replica()
     client.command("SET k v")?;
     assert_eq!(text(&mut client, "WAIT 2 0")?, ":2");
     deployment.restart_primary_empty()?;
-    deployment.wait_until_whole()?;
+    deployment.wait_until_healthy()?;
     for address in [deployment.primary()?, restarted] {
         assert_eq!(text(&mut Client::connect(address)?, "EXISTS k")?, ":1");
     }

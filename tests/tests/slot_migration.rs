@@ -53,7 +53,7 @@ fn raw_size(client: &mut Client) -> Result<i64> {
 }
 
 #[test]
-fn slots_travel_under_load_and_nobody_misses_a_write() -> Result<()> {
+fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
     let mut nodes = Nodes::start(2, &[])?;
     let replica = nodes.add(&[], &[])?;
     nodes.replicate(replica, 1)?;
@@ -132,7 +132,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
 }
 
 #[test]
-fn keys_whose_time_comes_on_the_way_go_once() -> Result<()> {
+fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
     let nodes = Nodes::start(2, &[SLOW])?;
     fill(&nodes, 1500)?;
     let mut client = nodes.client();
@@ -193,7 +193,7 @@ fn walk(nodes: &Nodes) -> Result<BTreeSet<String>> {
 }
 
 #[test]
-fn a_walk_over_all_nodes_finds_every_key_while_slots_travel_and_a_node_is_replaced() -> Result<()> {
+fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
     let mut nodes = Nodes::start(3, &[SLOW])?;
     let replica = nodes.add(&[SLOW], &[])?;
     nodes.replicate(replica, 1)?;
@@ -221,7 +221,7 @@ fn a_walk_over_all_nodes_finds_every_key_while_slots_travel_and_a_node_is_replac
 }
 
 #[test]
-fn who_gives_a_migration_up_finds_nothing_of_it() -> Result<()> {
+fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
     let nodes = Nodes::start(2, &[SLOW])?;
     fill(&nodes, 3000)?;
     let mut source = nodes.nodes[0].connect()?;
@@ -262,7 +262,7 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
         relay.address().port().to_string(),
     )];
     // The new node announces the relay's address as its own, so the other nodes reach it through the relay.
-    let target = nodes.add_behind(&relay, &own)?;
+    let target = nodes.add_behind_relay(&relay, &own)?;
     fill(&nodes, 3000)?;
     let seeds: Vec<_> = nodes.nodes.iter().map(|node| node.address).collect();
     let name = nodes.migrate(0, target, 0, 16383)?;
@@ -302,7 +302,7 @@ fn either_side_may_be_killed_at_any_moment() -> Result<()> {
 }
 
 #[test]
-fn a_target_that_fails_over_gives_the_migration_up() -> Result<()> {
+fn target_failover_cancels_the_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[SLOW])?;
     let replica = nodes.add(&[SLOW], &[])?;
     // Give the target some slots, so that killing it counts as a primary failure.
@@ -348,7 +348,7 @@ fn a_target_that_fails_over_gives_the_migration_up() -> Result<()> {
 }
 
 #[test]
-fn what_empties_the_data_begins_a_migration_anew() -> Result<()> {
+fn flush_restarts_a_migration() -> Result<()> {
     let nodes = Nodes::start(2, &[SLOW])?;
     fill(&nodes, 2000)?;
     let mut source = nodes.nodes[0].connect()?;
@@ -376,7 +376,7 @@ fn what_empties_the_data_begins_a_migration_anew() -> Result<()> {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() -> Result<()> {
+fn invalid_requests_are_rejected() -> Result<()> {
     let nodes = Nodes::start(2, &[SLOW])?;
     fill(&nodes, 1500)?;
     let (source, target) = (&nodes.nodes[0], &nodes.nodes[1]);

@@ -55,7 +55,7 @@ fn old_values_take_no_more_memory_than_allowed() -> Result<()> {
 }
 
 #[test]
-fn a_snapshot_that_stands_still_is_given_up() -> Result<()> {
+fn stalled_snapshot_is_aborted() -> Result<()> {
     let options = Options::new()
         .directive("save", "3600 1000000")
         .directive("snapshot-buffer-limit", "100kb")

@@ -17,7 +17,7 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server, tool};
 use holdfast_tests::wait::wait_until;
 
-const REMEDY: &str = "apt-get install redis-tools";
+const INSTALL_HINT: &str = "apt-get install redis-tools";
 
 /// Returns options for a server that uses the authority's `server` certificate.
 fn with_tls(authority: &Authority, port: u16) -> Options {
@@ -31,7 +31,7 @@ fn with_tls(authority: &Authority, port: u16) -> Options {
 
 /// Runs `redis-cli --tls`, with the client certificate if one is given.
 fn cli(ca: &Path, port: u16, client: Option<(&Path, &Path)>, words: &[&str]) -> Result<Output> {
-    let mut command = Command::new(tool("redis-cli", REMEDY)?);
+    let mut command = Command::new(tool("redis-cli", INSTALL_HINT)?);
     command
         .args(["--tls", "--sni", "localhost", "--cacert"])
         .arg(ca)
@@ -64,7 +64,7 @@ fn real_clients_speak_tls() -> Result<()> {
     // Plain connections see the same data.
     assert_eq!(server.connect()?.command("GET k")?.text(), Some("v"));
     // Transfer more than one TLS record in each direction.
-    let mut big = Command::new(tool("redis-cli", REMEDY)?)
+    let mut big = Command::new(tool("redis-cli", INSTALL_HINT)?)
         .args(["--tls", "--sni", "localhost", "--cacert"])
         .arg(&ca)
         .arg("--cert")
@@ -80,7 +80,7 @@ fn real_clients_speak_tls() -> Result<()> {
     assert_eq!(says(&big.wait_with_output()?), "OK");
     assert_eq!(ask(&["GET", "big"])?.stdout.strip_suffix(b"\n"), Some(&value[..]));
     // Run deep pipelines on many connections.
-    let run = Command::new(tool("redis-benchmark", REMEDY)?)
+    let run = Command::new(tool("redis-benchmark", INSTALL_HINT)?)
         .args(["--tls", "--cacert"])
         .arg(&ca)
         .arg("--cert")
@@ -108,7 +108,7 @@ fn real_clients_speak_tls() -> Result<()> {
 }
 
 #[test]
-fn who_must_show_a_certificate() -> Result<()> {
+fn client_certificate_requirements() -> Result<()> {
     let (authority, stranger) = (Authority::new()?, Authority::new()?);
     authority.sign("server", &["localhost"])?;
     authority.sign("client", &["localhost"])?;
@@ -139,7 +139,7 @@ fn who_must_show_a_certificate() -> Result<()> {
 }
 
 #[test]
-fn what_is_not_tls_is_ended() -> Result<()> {
+fn non_tls_connection_is_closed() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
     let port = free_port()?;

@@ -13,11 +13,11 @@ fn campaign(config: &Config) -> Result<()> {
 }
 
 #[test]
-fn snapshots_are_of_one_moment() -> Result<()> {
+fn snapshots_are_point_in_time() -> Result<()> {
     campaign(&Config::short(1, Policy::Snapshots))
 }
 
-fn loses_nothing(config: &Config) -> Result<()> {
+fn check_no_loss(config: &Config) -> Result<()> {
     let report = run(config, |_, _| {})?;
     println!("{report:#?}");
     ensure!(report.acknowledged > 0 && report.lost == 0, "{report:?}");
@@ -26,7 +26,7 @@ fn loses_nothing(config: &Config) -> Result<()> {
 
 #[test]
 fn always_loses_nothing() -> Result<()> {
-    loses_nothing(&Config::short(2, Policy::Always))
+    check_no_loss(&Config::short(2, Policy::Always))
 }
 
 #[test]
@@ -34,12 +34,12 @@ fn everysec_loses_nothing_with_the_process() -> Result<()> {
     let mut config = Config::short(3, Policy::Everysec);
     // With this duration, some rounds include an fsync and others do not.
     config.longest = Duration::from_secs(2);
-    loses_nothing(&config)
+    check_no_loss(&config)
 }
 
 #[test]
 fn without_syncs_nothing_is_lost_with_the_process() -> Result<()> {
-    loses_nothing(&Config::short(6, Policy::No))
+    check_no_loss(&Config::short(6, Policy::No))
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn encrypted_files_are_no_less_safe() -> Result<()> {
     let mut config = Config::short(4, Policy::Always);
     config.encrypted = true;
     config.rounds = 3;
-    loses_nothing(&config)
+    check_no_loss(&config)
 }
 
 #[test]

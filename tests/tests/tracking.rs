@@ -145,7 +145,7 @@ fn write(server: &Server, known: &Known, seed: u64) -> Result<()> {
     Ok(())
 }
 
-fn a_cache_is_never_behind(how: &str, in_exec: bool) -> Result<()> {
+fn check_cache_never_stale(how: &str, in_exec: bool) -> Result<()> {
     let server = server()?;
     let known = Known {
         values: (0..KEYS).map(|_| AtomicI64::new(0)).collect(),
@@ -181,22 +181,22 @@ fn a_cache_is_never_behind(how: &str, in_exec: bool) -> Result<()> {
 }
 
 #[test]
-fn a_cache_of_what_was_read_is_never_behind() -> Result<()> {
-    a_cache_is_never_behind("", false)
+fn tracked_cache_is_never_stale() -> Result<()> {
+    check_cache_never_stale("", false)
 }
 
 #[test]
-fn a_cache_of_what_was_read_in_transactions_is_never_behind() -> Result<()> {
-    a_cache_is_never_behind(" NOLOOP", true)
+fn tracked_cache_is_never_stale_with_transactions() -> Result<()> {
+    check_cache_never_stale(" NOLOOP", true)
 }
 
 #[test]
-fn a_cache_of_keys_with_a_prefix_is_never_behind() -> Result<()> {
-    a_cache_is_never_behind(" BCAST PREFIX key:1 PREFIX key:2 PREFIX key:0", false)
+fn broadcast_cache_is_never_stale() -> Result<()> {
+    check_cache_never_stale(" BCAST PREFIX key:1 PREFIX key:2 PREFIX key:0", false)
 }
 
 #[test]
-fn all_who_listen_to_a_channel_see_the_messages_of_two_publishers_in_one_order() -> Result<()> {
+fn subscribers_see_two_publishers_in_the_same_order() -> Result<()> {
     const MESSAGES: usize = 1_500;
     let server = Server::start(Role::Subject, &Options::new().threads(4))?;
     let mut listeners = Vec::new();

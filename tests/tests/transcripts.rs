@@ -18,7 +18,7 @@ use holdfast_tests::transcript::{Sockets, Transcript, fill_in, run};
 const RECORDING_RUNS: usize = 3;
 
 #[test]
-fn transcripts_hold_for_holdfast() -> Result<()> {
+fn transcripts_pass_on_holdfast() -> Result<()> {
     check_each(|transcript| {
         let server = start(Role::Subject, transcript)?;
         run(transcript, &mut Sockets::new(&server))

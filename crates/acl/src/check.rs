@@ -75,7 +75,7 @@ impl User {
     }
 
     /// Returns `true` if the user may subscribe to the channel.
-    pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
+    pub fn may_subscribe(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|s| s.allows_channel(channel, is_pattern))
     }
 }

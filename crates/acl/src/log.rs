@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_within_a_minute_is_counted() {
+    fn repeated_denials_within_a_minute_are_merged() {
         let mut log = AclLog::default();
         log.add(incident("a"), "one".into(), 0, 10);
         log.add(incident("b"), "two".into(), 10, 10);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_no_more_than_it_may() {
+    fn log_length_is_bounded() {
         let mut log = AclLog::default();
         for i in 0..20 {
             log.add(incident(&format!("{i}")), String::new(), 0, 3);

@@ -181,7 +181,7 @@ impl User {
     }
 
     /// Returns the additional, parenthesized selectors.
-    pub fn more_selectors(&self) -> &[Selector] {
+    pub fn extra_selectors(&self) -> &[Selector] {
         &self.selectors
     }
 

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_the_end_is_zero() {
+    fn reads_past_the_end_are_zero() {
         assert_eq!(ty("u8").get(&[0xff], 4), 0xf0);
         assert_eq!(ty("i64").get(&[0xff], u64::MAX), 0);
         let mut bytes = [0u8];

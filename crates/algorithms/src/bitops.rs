@@ -171,7 +171,7 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::with_capacity(len);
     out.extend_from_slice(first);
     out.resize(len, 0);
-    let fewer = without_repeats(op, sources);
+    let fewer = dedup_sources(op, sources);
     for source in &fewer[1..] {
         let (common, rest) = out.split_at_mut(source.len());
         let pairs = common.iter_mut().zip(*source);
@@ -190,7 +190,7 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
 
 /// Returns `sources` without the duplicates that do not affect the result of `op`. Two slices are duplicates if they
 /// have the same address and length. The first source is always kept.
-fn without_repeats<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
+fn dedup_sources<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     if sources.len() < 3 {
         return sources.to_vec();
     }
@@ -237,7 +237,7 @@ fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
 fn exactly_one(sources: &[&[u8]]) -> Vec<u8> {
     let len = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     let (mut once, mut more) = (vec![0u8; len], vec![0u8; len]);
-    for source in without_repeats(BitOp::One, sources) {
+    for source in dedup_sources(BitOp::One, sources) {
         for ((once, more), byte) in once.iter_mut().zip(&mut more).zip(source) {
             *more |= *once & byte;
             *once |= byte;
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bitcount_page() {
+    fn bitcount_doc_examples() {
         let text = b"foobar";
         assert_eq!(count(text), 26);
         assert_eq!(count_range(text, 0, 0, IndexUnit::Byte), 4);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bitpos_page() {
+    fn bitpos_doc_examples() {
         assert_eq!(position(b"\xff\xf0\x00", false, 0, None, IndexUnit::Byte), 12);
         assert_eq!(position(b"\x00\xff\xf0", true, 2, Some(-1), IndexUnit::Byte), 16);
         assert_eq!(position(b"\x00\xff\xf0", true, 7, Some(15), IndexUnit::Bit), 8);

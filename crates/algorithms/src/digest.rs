@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_zero() {
+    fn empty_digest_is_zero() {
         assert_eq!(DatasetDigest::default().finish().to_string(), "0".repeat(40));
     }
 

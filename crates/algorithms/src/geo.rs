@@ -326,13 +326,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_score_stays_its_own(bits in 0u64..1 << 52) {
+        fn score_round_trips(bits in 0u64..1 << 52) {
             prop_assert_eq!(GeoCell::from_bits(bits, MAX_STEP).bits(), bits);
             prop_assert_eq!(Point::from_score(bits as f64).score(), bits as f64);
         }
 
         #[test]
-        fn a_point_hardly_moves(longitude in -180.0..180.0f64, latitude in -85.05..85.05f64) {
+        fn encoding_error_is_small(longitude in -180.0..180.0f64, latitude in -85.05..85.05f64) {
             let point = point(longitude, latitude);
             prop_assert!(point.distance_m(Point::from_score(point.score())) < 0.6);
         }

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_page() {
+    fn doc_examples() {
         assert!(m("h?llo", "hallo") && m("h?llo", "hxllo") && !m("h?llo", "hllo"));
         assert!(m("h*llo", "hllo") && m("h*llo", "heeeello") && !m("h*llo", "hell"));
         assert!(m("h[ae]llo", "hallo") && m("h[ae]llo", "hello") && !m("h[ae]llo", "hillo"));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_of_either_case() {
+    fn case_insensitive_matching() {
         assert!(matches(b"MaxMemory*", b"maxmemory-policy", true));
         assert!(matches(b"[A-C]x", b"bX", true) && !matches(b"[Z-a]", b"z", true));
         assert!(!matches(b"[\\A]", b"a", true) && matches(b"\\A", b"a", true));

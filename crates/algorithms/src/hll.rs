@@ -83,7 +83,7 @@ pub fn new_sparse() -> Vec<u8> {
     hll.resize(HEADER_LEN, 0);
     hll[ENCODING] = SPARSE;
     hll.extend_from_slice(&hllsparse::EMPTY);
-    make_stale(&mut hll);
+    invalidate_cached_count(&mut hll);
     hll
 }
 
@@ -203,7 +203,7 @@ impl Union {
                 raise(dest, index, value, sparse_max_bytes)?;
             }
         }
-        make_stale(dest);
+        invalidate_cached_count(dest);
         Ok(())
     }
 }
@@ -280,7 +280,7 @@ pub fn self_test(seed: u64, elements: u64) -> Result<(), String> {
     Ok(())
 }
 
-fn make_stale(hll: &mut [u8]) {
+fn invalidate_cached_count(hll: &mut [u8]) {
     hll[COUNT.end - 1] |= 0x80;
 }
 
@@ -307,7 +307,7 @@ fn raise(hll: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: usize) ->
         },
     };
     if changed {
-        make_stale(hll);
+        invalidate_cached_count(hll);
     }
     Ok(changed)
 }
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_its_own_test() {
+    fn self_test_passes() {
         assert_eq!(self_test(0, 100_000), Ok(()));
     }
 
@@ -523,7 +523,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
         #[test]
-        fn both_encodings_hold_the_same(start: u64, len in 0u64..3000) {
+        fn sparse_and_dense_agree(start: u64, len in 0u64..3000) {
             let elements = || (0..len).map(|n| start.wrapping_add(n));
             let sparse = of(elements(), 20_000);
             let dense = of(elements(), 0);
@@ -535,7 +535,7 @@ mod tests {
         }
 
         #[test]
-        fn a_union_is_that_of_the_sets(start: u64, a in 0u64..2000, b in 0u64..2000, max in 0usize..6000) {
+        fn merge_matches_set_union(start: u64, a in 0u64..2000, b in 0u64..2000, max in 0usize..6000) {
             let elements = |from: u64, to: u64| (from..to).map(move |n| start.wrapping_add(n));
             let (one, other) = (of(elements(0, a), max), of(elements(a / 2, b), 3000));
             let both = of(elements(0, a).chain(elements(a / 2, b)), 20_000);
@@ -546,7 +546,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(body in prop::collection::vec(any::<u8>(), 0..60), head in 0u8..3) {
+        fn arbitrary_bytes_never_panic(body in prop::collection::vec(any::<u8>(), 0..60), head in 0u8..3) {
             let mut hll = [&b"HYLL"[..], &[head], &[0; 11], &body].concat();
             let _ = (count(&hll), decode(&hll), add(&mut hll, &body, 3000), union(&[&hll]).map(|union| union.count()));
             let merged = union(&[&hll]).and_then(|union| union.merge_into(&mut new_sparse(), 3000));

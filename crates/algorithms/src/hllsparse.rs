@@ -20,7 +20,7 @@ const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
 /// Number of runs checked for merging after a register changes, starting one run before the change.
-const JOIN_SCAN: usize = 5;
+const MERGE_SCAN_RUNS: usize = 5;
 
 /// Consecutive registers with the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,7 +198,7 @@ fn find(hll: &[u8], index: usize) -> Result<RunPosition, HllError> {
 /// Merges adjacent runs that have the same nonzero value, starting at byte offset `at`. Two runs are merged only if the
 /// result does not exceed the maximum run length.
 fn join(hll: &mut Vec<u8>, mut at: usize) {
-    for _ in 0..JOIN_SCAN {
+    for _ in 0..MERGE_SCAN_RUNS {
         let Some((run, bytes)) = hll.get(at..).and_then(first_run) else {
             return;
         };
@@ -265,7 +265,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn registers_are_what_was_raised(
+        fn registers_keep_raised_values(
             steps in prop::collection::vec((0usize..40, 1u8..6), 0..120),
             base in 0usize..16344,
         ) {

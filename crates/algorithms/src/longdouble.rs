@@ -24,7 +24,7 @@ const MIN_EXPONENT: i64 = -16445;
 const MAX_EXPONENT: i64 = 16320;
 
 /// Maximum length in bytes of text parsed as a long double.
-pub const MAX_TEXT: usize = 5 * 1024 - 1;
+pub const MAX_TEXT_BYTES: usize = 5 * 1024 - 1;
 
 /// An INCRBYFLOAT error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -103,9 +103,9 @@ impl LongDouble {
     });
 
     /// Parses text that `strtold` accepts in its entirety. Rejects leading spaces, NaN, values that overflow to
-    /// infinity or underflow to zero, and text longer than [`MAX_TEXT`] bytes.
+    /// infinity or underflow to zero, and text longer than [`MAX_TEXT_BYTES`] bytes.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
-        if text.len() > MAX_TEXT {
+        if text.len() > MAX_TEXT_BYTES {
             return None;
         }
         let scanned = floattext::scan(text)?;
@@ -243,7 +243,7 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
 /// Converts a decimal without using big integers. This handles the common case where the digits and the required power
 /// of five each fit in a u64.
 fn from_short_decimal(negative: bool, digits: &[u8], exponent: i64) -> Option<LongDouble> {
-    if digits.len() > TENS.1 || !(-(FIVES.1 as i64)..=0).contains(&exponent) {
+    if digits.len() > MAX_POWER_OF_TEN.1 || !(-(MAX_POWER_OF_FIVE.1 as i64)..=0).contains(&exponent) {
         return None;
     }
     let value = digits
@@ -302,9 +302,9 @@ fn shift_right_to_even(value: u128, shift: u64) -> u128 {
 struct BigNatural(Vec<u64>);
 
 /// The largest power of five that fits in a u64, and its exponent.
-const FIVES: (u64, u64) = (5u64.pow(27), 27);
+const MAX_POWER_OF_FIVE: (u64, u64) = (5u64.pow(27), 27);
 /// The largest power of ten that fits in a u64, and its exponent.
-const TENS: (u64, usize) = (10u64.pow(19), 19);
+const MAX_POWER_OF_TEN: (u64, usize) = (10u64.pow(19), 19);
 
 impl BigNatural {
     fn from_u64(value: u64) -> BigNatural {
@@ -313,7 +313,7 @@ impl BigNatural {
 
     fn from_digits(digits: &[u8]) -> BigNatural {
         let mut big = BigNatural(Vec::with_capacity(digits.len() / 19 + 1));
-        for chunk in digits.chunks(TENS.1) {
+        for chunk in digits.chunks(MAX_POWER_OF_TEN.1) {
             let value = chunk
                 .iter()
                 .fold(0u64, |sum, digit| sum * 10 + u64::from(digit - b'0'));
@@ -335,19 +335,19 @@ impl BigNatural {
     }
 
     fn multiply_by_power_of_five(&mut self, exponent: u64) {
-        for _ in 0..exponent / FIVES.1 {
-            self.multiply_add(FIVES.0, 0);
+        for _ in 0..exponent / MAX_POWER_OF_FIVE.1 {
+            self.multiply_add(MAX_POWER_OF_FIVE.0, 0);
         }
-        self.multiply_add(5u64.pow((exponent % FIVES.1) as u32), 0);
+        self.multiply_add(5u64.pow((exponent % MAX_POWER_OF_FIVE.1) as u32), 0);
     }
 
     /// Divides, rounding down. Returns `true` if there was a remainder.
     fn divide_by_power_of_five(&mut self, exponent: u64) -> bool {
         let mut sticky = false;
-        for _ in 0..exponent / FIVES.1 {
-            sticky |= self.divide(FIVES.0) != 0;
+        for _ in 0..exponent / MAX_POWER_OF_FIVE.1 {
+            sticky |= self.divide(MAX_POWER_OF_FIVE.0) != 0;
         }
-        sticky | (self.divide(5u64.pow((exponent % FIVES.1) as u32)) != 0)
+        sticky | (self.divide(5u64.pow((exponent % MAX_POWER_OF_FIVE.1) as u32)) != 0)
     }
 
     /// Divides, rounding down, and returns the remainder.
@@ -389,11 +389,11 @@ impl BigNatural {
     fn into_digits(mut self) -> Vec<u8> {
         let mut chunks = Vec::new();
         while !self.0.is_empty() {
-            chunks.push(self.divide(TENS.0));
+            chunks.push(self.divide(MAX_POWER_OF_TEN.0));
         }
         let mut out = chunks.pop().unwrap_or(0).to_string();
         for chunk in chunks.into_iter().rev() {
-            out.push_str(&format!("{chunk:0width$}", width = TENS.1));
+            out.push_str(&format!("{chunk:0width$}", width = MAX_POWER_OF_TEN.1));
         }
         out.into_bytes()
     }
@@ -454,7 +454,7 @@ mod tests {
                 "{old} + {increment}"
             );
         }
-        let long = "1.".to_owned() + &"0".repeat(MAX_TEXT - 2);
+        let long = "1.".to_owned() + &"0".repeat(MAX_TEXT_BYTES - 2);
         assert_eq!(incr(&long, "1").as_deref(), Ok("2"));
         assert_eq!(incr(&(long + "0"), "1"), Err(IncrByFloatError::NotAFloat));
     }

@@ -6,13 +6,13 @@
 use crate::floattext::{self, Scanned};
 
 /// Maximum length of a 64-bit integer as text, including the sign.
-const MAX_I64_TEXT: usize = 20;
+const MAX_I64_TEXT_BYTES: usize = 20;
 
 /// Parses a signed 64-bit integer in canonical form: decimal digits with an optional minus sign. Like Redis, rejects a
 /// plus sign, leading zeros, spaces and `-0`.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
-    if text.is_empty() || text.len() > MAX_I64_TEXT {
+    if text.is_empty() || text.len() > MAX_I64_TEXT_BYTES {
         return None;
     }
     let (negative, digits) = match text {
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn humans() {
+    fn human_readable_sizes() {
         for (bytes, text) in [
             (0, "0B"),
             (1023, "1023B"),
@@ -455,7 +455,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_integer_comes_back(value: i64) {
+        fn integers_round_trip(value: i64) {
             prop_assert_eq!(parse_i64(value.to_string().as_bytes()), Some(value));
         }
 
@@ -466,7 +466,7 @@ mod tests {
         }
 
         #[test]
-        fn every_double_comes_back(bits: u64) {
+        fn doubles_round_trip(bits: u64) {
             let value = f64::from_bits(bits);
             prop_assume!(!value.is_nan());
             prop_assert_eq!(parse_f64(g17(value).as_bytes()).map(f64::to_bits), Some(value.to_bits()));
@@ -474,7 +474,7 @@ mod tests {
 
         /// The fast path produces the same digits as the general path.
         #[test]
-        fn plain_digits_are_the_general_ones(mantissa in 1u64..1 << 53, shift in 0i32..67) {
+        fn fast_path_digits_match_general_path(mantissa in 1u64..1 << 53, shift in 0i32..67) {
             let value = mantissa as f64 / 2f64.powi(shift);
             if let Some((digits, point)) = plain_digits(value) {
                 let text = format!("{value:.16e}");
@@ -491,7 +491,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in prop::collection::vec(any::<u8>(), 0..30)) {
+        fn arbitrary_text_never_panics(text in prop::collection::vec(any::<u8>(), 0..30)) {
             let _ = (parse_i64(&text), parse_f64(&text), parse_score_bound(&text));
         }
     }

@@ -27,7 +27,7 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     }
     if is_undecided(cluster) {
         let cluster = Arc::clone(cluster);
-        tokio::spawn(async move { when_decided(&cluster).await });
+        tokio::spawn(async move { wait_until_decided(&cluster).await });
     } else {
         claim(cluster, &counts).await;
     }
@@ -43,7 +43,7 @@ fn is_undecided(cluster: &Cluster) -> bool {
     state.nodes.len() > 1 && state.assigned() == 0
 }
 
-async fn when_decided(cluster: &Arc<Cluster>) {
+async fn wait_until_decided(cluster: &Arc<Cluster>) {
     while is_undecided(cluster) {
         tokio::select! {
             () = cluster.engine.shutdown.cancelled() => return,
@@ -74,15 +74,15 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
         return;
     }
     let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
-    let travelled = travelled(&view);
-    tokio::spawn(abandon_travelled(Arc::clone(cluster)));
+    let migrated_slots = migrated_slots(&view);
+    tokio::spawn(discard_migrated_keys(Arc::clone(cluster)));
     let mut changes = Vec::new();
     for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
         match view.route(slot) {
             Route::Mine { .. } | Route::Elsewhere { importing: true, .. } => {}
             // These keys belong to an incomplete import, or their slot has migrated to another node. This node does not
             // need them.
-            Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &travelled) => {}
+            Route::Elsewhere { importing: false, .. } if is_in_transit(&view, slot, &migrated_slots) => {}
             Route::Unassigned { .. } => free.insert(slot),
             Route::Elsewhere { importing: false, .. } => {
                 others += 1;
@@ -112,18 +112,18 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
         }
     }
     let following = Arc::clone(cluster);
-    let _shown_by_cron_too = holdfast_threads::blocking(move || react::to_view(&following)).await;
+    let _shown_by_cron_too = holdfast_threads::blocking(move || react::on_view_change(&following)).await;
 }
 
 /// Schedules the removal of keys left over from migrations. First waits for the latest committed cluster state, because
 /// the state saved at shutdown may be older than the loaded keys.
-async fn abandon_travelled(cluster: Arc<Cluster>) {
+async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     loop {
         tokio::select! {
             () = cluster.engine.shutdown.cancelled() => return,
             known = cluster.plane().propose(ClusterEntry::Barrier) => {
                 if known.is_ok() {
-                    let slots = travelled(&cluster.view());
+                    let slots = migrated_slots(&cluster.view());
                     if !slots.is_empty() {
                         react::abandon(&cluster, &slots);
                     }
@@ -137,10 +137,10 @@ async fn abandon_travelled(cluster: Arc<Cluster>) {
 
 /// Returns the slots that were part of a finished migration to or from this node group, and that now belong to another
 /// group. Any local keys in these slots are leftovers.
-fn travelled(view: &View) -> SlotSet {
+fn migrated_slots(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {
-        if migration::goes_from_here(view, migration) || migration::comes_here(view, migration) {
+        if migration::is_outgoing(view, migration) || migration::is_incoming(view, migration) {
             slots.extend_from(&migration.slots);
         }
     }
@@ -150,7 +150,8 @@ fn travelled(view: &View) -> SlotSet {
         .collect()
 }
 
-fn is_in_transit(view: &View, slot: u16, travelled: &SlotSet) -> bool {
+fn is_in_transit(view: &View, slot: u16, migrated_slots: &SlotSet) -> bool {
     let mut running = view.state.migrations.values();
-    travelled.contains(slot) || running.any(|m| m.slots.contains(slot) && migration::comes_here(view, m))
+    migrated_slots.contains(slot)
+        || running.any(|m| m.slots.contains(slot) && migration::is_incoming(view, m))
 }

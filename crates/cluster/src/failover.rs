@@ -237,8 +237,8 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
     let now = running.get_or_insert_with(|| {
         tracing::warn!("Manual failover requested by replica {}.", request.to);
-        cluster.replication.failover.hold_log(true);
-        cluster.engine.hold_writes(WritePause::ManualFailover, true);
+        cluster.replication.failover.set_log_frozen(true);
+        cluster.engine.set_write_pause(WritePause::ManualFailover, true);
         ActiveFailover {
             to: request.to,
             epoch: request.epoch,
@@ -284,8 +284,8 @@ fn release(cluster: &Cluster) {
     // The failover attempt may have added a replica to the in-sync set. Reload the set before writes resume.
     in_sync::watch::refresh(cluster);
     cluster.routing.set_sealed(false);
-    cluster.replication.failover.hold_log(false);
-    cluster.engine.hold_writes(WritePause::ManualFailover, false);
+    cluster.replication.failover.set_log_frozen(false);
+    cluster.engine.set_write_pause(WritePause::ManualFailover, false);
 }
 
 /// Proposes the failover to the Raft group. If the proposal is committed, the role change arrives in a new view. If the
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_agreement_does_not_end_a_newer_giving_way() {
+    fn stale_commit_does_not_end_a_newer_failover() {
         let cluster = &single_node();
         let manual_failover = &cluster.manual_failover;
         *manual_failover.running.lock() = Some(ActiveFailover {
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn who_ends_does_not_wait_for_ever_for_shards_that_a_script_keeps() {
+    fn shutdown_times_out_on_shards_locked_by_a_script() {
         let cluster = &single_node();
         let view = cluster.view();
         let epoch = view.my_node_group().expect("a shard").epoch;

@@ -27,9 +27,9 @@ pub fn form(cluster: &Arc<Cluster>) {
     if primaries == 0 || has_been_formed() || cluster.engine.is_loading() || !leads() {
         return;
     }
-    let is_there = |node: &Node| node.id == view.me || is_there(cluster, node.id);
+    let is_present = |node: &Node| node.id == view.me || is_present(cluster, node.id);
     let replicas = count(Param::ClusterReplicasPerPrimary);
-    let Some(node_groups) = plan(&view.state, primaries, replicas, is_there) else {
+    let Some(node_groups) = plan(&view.state, primaries, replicas, is_present) else {
         return;
     };
     if cluster.forming.swap(true, Ordering::AcqRel) {
@@ -48,7 +48,7 @@ pub fn form(cluster: &Arc<Cluster>) {
     });
 }
 
-fn is_there(cluster: &Cluster, node: NodeId) -> bool {
+fn is_present(cluster: &Cluster, node: NodeId) -> bool {
     let peer = cluster.plane().peer(node);
     peer.linked && !peer.failed
 }
@@ -59,7 +59,7 @@ fn plan(
     state: &ClusterState,
     primaries: usize,
     replicas: usize,
-    is_there: impl Fn(&Node) -> bool,
+    is_present: impl Fn(&Node) -> bool,
 ) -> Option<Vec<(NodeId, Vec<NodeId>)>> {
     let alone = |node: &&Node| {
         state
@@ -70,7 +70,7 @@ fn plan(
         .nodes
         .values()
         .filter(alone)
-        .filter(|node| is_there(node))
+        .filter(|node| is_present(node))
         .collect();
     nodes.sort_by_key(|node| {
         let at = &node.endpoint;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_taken_by_address_and_replicas_live_elsewhere() {
+    fn orders_nodes_by_address_and_places_replicas_on_other_hosts() {
         let all = |_: &Node| true;
         let hosts = state(&[
             "10.0.0.10",
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn it_waits_for_enough_nodes_that_are_there_and_belong_to_nobody() {
+    fn waits_for_enough_reachable_unassigned_nodes() {
         let mut three = state(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
         assert_eq!(plan(&three, 2, 1, |_| true), None);
         assert_eq!(plan(&three, 3, 0, |node| node.endpoint.ip != "10.0.0.2"), None);

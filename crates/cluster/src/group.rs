@@ -197,7 +197,7 @@ impl ControlPlane for RaftControlPlane {
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()> {
         let handle = Arc::clone(&self.handle);
         let port = match bus_port {
-            0 => port.saturating_add(holdfast_engine::routing::BUS_OFFSET),
+            0 => port.saturating_add(holdfast_engine::routing::BUS_PORT_OFFSET),
             port => port,
         };
         Box::pin(async move {
@@ -224,8 +224,8 @@ impl ControlPlane for RaftControlPlane {
         })
     }
 
-    fn lease_holds(&self) -> bool {
-        self.handle.lease_holds()
+    fn is_lease_valid(&self) -> bool {
+        self.handle.is_lease_valid()
     }
 
     fn silent_ms(&self) -> u64 {
@@ -294,7 +294,7 @@ impl ControlPlane for RaftControlPlane {
             term: status.term,
             committed: status.commit_index,
             last: (status.last_term, status.last_index),
-            log_fails: self.handle.log_fails(),
+            is_log_failing: self.handle.is_log_failing(),
             sent,
             received,
         }
@@ -320,8 +320,8 @@ impl ControlPlane for RaftControlPlane {
         self.handle.publish(channel, message, sharded);
     }
 
-    fn is_crowded(&self) -> bool {
-        self.handle.is_crowded()
+    fn is_congested(&self) -> bool {
+        self.handle.is_congested()
     }
 
     fn offer(&self, to: NodeId) {

@@ -155,7 +155,7 @@ impl Cluster {
     }
 
     /// Returns `true` if this node is about to flush data that it no longer owns.
-    pub fn is_emptying(&self) -> bool {
+    pub fn is_flush_pending(&self) -> bool {
         self.to_empty.load(Ordering::Acquire)
     }
 
@@ -184,12 +184,12 @@ impl Cluster {
         let time_limit = config.int(Param::ClusterNodeTimeout);
         let has_dead_owner = dead.values().any(|since| now_ms - since >= time_limit);
         self.routing.set_dead_owner(has_dead_owner);
-        self.tell_state(config, &view);
+        self.log_state_change(config, &view);
     }
 
     /// Logs the cluster state (`ok` or `fail`) if it has changed, with the reason for `fail`. The state can also change
     /// without a new view, when this node loses contact with the majority.
-    fn tell_state(&self, config: &Config, view: &View) {
+    fn log_state_change(&self, config: &Config, view: &View) {
         let trouble = self.trouble(config, view);
         let mut told = self.told.lock();
         if told.as_ref() != Some(&trouble) {

@@ -34,21 +34,21 @@ use crate::Cluster;
 const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 
 /// Applies the current view. Called after every view change and by cron. The caller must hold no locks.
-pub fn to_view(cluster: &Arc<Cluster>) {
+pub fn on_view_change(cluster: &Arc<Cluster>) {
     let view = cluster.view();
     let mut seen = cluster.seen.lock();
-    wide::to_view(cluster, seen.as_ref(), &view);
+    wide::on_view_change(cluster, seen.as_ref(), &view);
     if seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &view)) {
         return;
     }
     cluster.routing.note_coverage(&view);
-    cluster.tell_state(&cluster.engine.config, &view);
+    cluster.log_state_change(&cluster.engine.config, &view);
     let before = seen.replace(Arc::clone(&view));
     let mut lost = before
         .as_ref()
         .map(|before| lost(before, &view))
         .unwrap_or_default();
-    let left = migration::to_view(
+    let left = migration::on_view_change(
         &cluster.engine,
         &cluster.routing,
         &cluster.migrations,
@@ -85,16 +85,16 @@ pub fn to_view(cluster: &Arc<Cluster>) {
     all_lost.extend_from(&lost);
     cluster.has_strays.store(!all_lost.is_empty(), Ordering::Release);
     drop(all_lost);
-    to_waiters(cluster);
-    to_subscribers(cluster, &view);
-    to_role(cluster, before.as_deref(), &view);
+    redirect_waiters(cluster);
+    drop_moved_subscriptions(cluster, &view);
+    update_role(cluster, before.as_deref(), &view);
     in_sync::watch::refresh(cluster);
     migration::follow(cluster);
     reshard::note_view(cluster, &view);
 }
 
 /// Starts replicating from the node group's primary, or stops replicating if this node is the primary.
-fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
+fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     let Some(shard) = view.my_node_group() else {
         return;
     };
@@ -132,7 +132,7 @@ fn to_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
                 .and_then(View::my_node_group)
                 .is_some_and(|before| before.id != shard.id)
             {
-                cluster.replication.follower.forget_data(&mut all);
+                cluster.replication.follower.mark_data_incomplete(&mut all);
             }
             in_sync::watch::end(cluster);
             replica::follow(&cluster.replication, &mut all, &functions, host, port, node);
@@ -173,7 +173,7 @@ fn lost(before: &View, now: &View) -> SlotSet {
 }
 
 /// Sends a redirect or an error to each blocked client whose keys have moved or are no longer served.
-pub fn to_waiters(cluster: &Cluster) {
+pub fn redirect_waiters(cluster: &Cluster) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     let is_ok = !rules.down || rules.wait;
@@ -191,7 +191,7 @@ pub fn to_waiters(cluster: &Cluster) {
 }
 
 /// Unsubscribes clients from sharded channels that belong to other node groups.
-fn to_subscribers(cluster: &Cluster, view: &View) {
+fn drop_moved_subscriptions(cluster: &Cluster, view: &View) {
     let foreign: Vec<Box<[u8]>> = cluster
         .engine
         .pubsub
@@ -200,22 +200,22 @@ fn to_subscribers(cluster: &Cluster, view: &View) {
         .filter(|channel| !has(view, key_slot(channel)))
         .collect();
     for client in cluster.engine.pubsub.shard_subscribers(&foreign) {
-        send_away(&client);
+        request_shard_unsubscribe(&client);
     }
 }
 
 /// Tells a connection to unsubscribe from the sharded channels that now belong to another node group.
-pub fn send_away(client: &Client) {
-    client.set_flag(flag::LEAVES_SHARDS, true);
+pub fn request_shard_unsubscribe(client: &Client) {
+    client.set_flag(flag::SHARD_CHANNELS_MOVED, true);
     client.waker.wake();
 }
 
 /// Applies any changes to the view or the configuration. Also removes a batch of keys from slots that this node no
 /// longer owns. Called on every cron tick.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
-    to_view(cluster);
+    on_view_change(cluster);
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
-    to_waiters_if_down(cluster);
+    fail_waiters_if_down(cluster);
     if cluster.routing.passed_over.swap(false, Ordering::AcqRel) {
         w.effects
             .ready
@@ -254,25 +254,25 @@ pub fn report(cluster: &Cluster) {
 pub fn priority(cluster: &Cluster) -> u32 {
     // Do not promote a node whose AOF is outdated. As primary, it would acknowledge writes and then lose them on
     // restart.
-    let lacks_files = cluster.replication.acknowledges_from_file() && cluster.persistence.aof.is_outdated();
+    let lacks_files = cluster.replication.acks_after_aof_write() && cluster.persistence.aof.is_outdated();
     match lacks_files || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
         false => u32::try_from(cluster.engine.config.int(Param::ReplicaPriority)).unwrap_or(0),
     }
 }
 
-fn to_waiters_if_down(cluster: &Cluster) {
+fn fail_waiters_if_down(cluster: &Cluster) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     if !rules.down || rules.wait {
         return;
     }
     if cluster.engine.blocking.clients() > 0 {
-        to_waiters(cluster);
+        redirect_waiters(cluster);
     }
     if view.is_primary() && !cluster.routing.is_up(&cluster.engine.config, &view) {
         // Another node may be the primary now, so the outcome of writes that are waiting for replicas is unknown.
-        cluster.engine.gate.end_waiting();
+        cluster.engine.gate.disconnect_waiting();
     }
 }
 
@@ -313,7 +313,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
     let follows = view.my_node_group().is_some() && !view.is_primary();
-    if !follows && !cluster.plane().lease_holds() {
+    if !follows && !cluster.plane().is_lease_valid() {
         return; // this node's view may be stale
     }
     let slots = strays(cluster, &view);
@@ -337,8 +337,8 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
 /// Returns the slots in `cluster.lost` that another node group now owns. Also removes a slot from `cluster.lost` if
 /// this node group owns it again or is importing it. Unassigned slots are skipped until they get an owner.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
-    let coming = cluster.routing.coming().unwrap_or_default();
-    let comes = |slot| coming.contains(slot) || is_importing(view, slot);
+    let incoming_slots = cluster.routing.incoming_slots().unwrap_or_default();
+    let comes = |slot| incoming_slots.contains(slot) || is_importing(view, slot);
     let mut lost = cluster.lost.lock();
     let back: Vec<u16> = lost
         .iter()
@@ -385,7 +385,7 @@ fn is_importing(view: &View, slot: u16) -> bool {
 fn is_foreign(view: &View, slot: u16) -> bool {
     let comes = || {
         let mut running = view.state.migrations.values();
-        running.any(|m| m.slots.contains(slot) && migration::comes_here(view, m))
+        running.any(|m| m.slots.contains(slot) && migration::is_incoming(view, m))
     };
     matches!(view.route(slot), Route::Elsewhere { importing: false, .. }) && !comes()
 }

@@ -19,7 +19,7 @@ pub fn seeds(config: &Config) -> Result<Vec<BusAddress>, String> {
                 .parse()
                 .map_err(|_| format!("cluster-seeds: '{word}' has no port"))?;
             let port = port
-                .checked_add(holdfast_engine::routing::BUS_OFFSET)
+                .checked_add(holdfast_engine::routing::BUS_PORT_OFFSET)
                 .ok_or_else(|| format!("cluster-seeds: the bus port of '{word}' would be above 65535"))?;
             Ok(BusAddress {
                 host: host.trim_matches(['[', ']']).to_owned(),

@@ -82,7 +82,7 @@ pub fn attach(
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
     cluster.engine.listeners.add(&cluster);
-    react::to_view(&cluster);
+    react::on_view_change(&cluster);
     cluster
 }
 
@@ -98,7 +98,7 @@ impl MessageOutbox for Cluster {
     }
 
     fn is_full(&self) -> bool {
-        self.plane().is_crowded() || self.in_sync.is_crowded()
+        self.plane().is_congested() || self.in_sync.is_congested()
     }
 }
 
@@ -139,7 +139,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
                     }
                     () = manual_failover.changed.notified() => failover::look(&cluster),
                     () = changed.notified() => {
-                        react::to_view(&cluster);
+                        react::on_view_change(&cluster);
                         failover::look(&cluster);
                     }
                     () = cluster.engine.shutdown.cancelled() => return,

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 
 /// A lease that never expires.
-pub const EVER: u64 = u64::MAX;
+pub const ENDLESS_LEASE: u64 = u64::MAX;
 
 /// A test control plane that commits every proposal immediately.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Agreed {
     view: Arc<ViewCell>,
     /// Serializes changes so that each builds on the previous one.
     changing: Mutex<()>,
-    /// Number of lease checks that will still succeed, or [`EVER`] for no limit.
+    /// Number of lease checks that will still succeed, or [`ENDLESS_LEASE`] for no limit.
     lease: Arc<AtomicU64>,
     /// Number of upcoming checks that will report this node's view as older than the committed state.
     pub behind: Arc<AtomicU64>,
@@ -41,7 +41,7 @@ impl Agreed {
     /// Creates a single-node cluster with a valid lease.
     pub fn alone() -> Self {
         let (me, state) = found(None);
-        Self::new(me, state, Arc::new(AtomicU64::new(EVER)))
+        Self::new(me, state, Arc::new(AtomicU64::new(ENDLESS_LEASE)))
     }
 
     fn change(&self, entry: &ClusterEntry) -> Result<Applied, PlaneError> {
@@ -98,9 +98,9 @@ impl ControlPlane for Agreed {
         now(Ok(()))
     }
 
-    fn lease_holds(&self) -> bool {
+    fn is_lease_valid(&self) -> bool {
         let left = self.lease.load(Ordering::SeqCst);
-        if left != EVER {
+        if left != ENDLESS_LEASE {
             self.lease.store(left.saturating_sub(1), Ordering::SeqCst);
         }
         left > 0
@@ -122,7 +122,7 @@ impl ControlPlane for Agreed {
             term: 1,
             committed: view.state.index,
             last: (1, view.state.index),
-            log_fails: false,
+            is_log_failing: false,
             sent: 0,
             received: 0,
         }
@@ -147,7 +147,7 @@ impl ControlPlane for Agreed {
 
     fn publish(&self, _: &[u8], _: &[u8], _: bool) {}
 
-    fn is_crowded(&self) -> bool {
+    fn is_congested(&self) -> bool {
         false
     }
 

@@ -162,11 +162,11 @@ pub fn int(text: &[u8]) -> Result<i64, CmdError> {
 
 /// Parses an integer, but rejects `i64::MIN` because that value cannot be negated.
 ///
-/// Set `obeys` if the command is replayed from a log. `i64::MIN` is then allowed, because the original server has
+/// Set `is_replaying` if the command is replayed from a log. `i64::MIN` is then allowed, because the original server has
 /// already accepted the command.
-pub fn int_with_opposite(text: &[u8], obeys: bool) -> Result<i64, CmdError> {
+pub fn negatable_int(text: &[u8], is_replaying: bool) -> Result<i64, CmdError> {
     match int(text)? {
-        i64::MIN if !obeys => Err(CmdError::msg(
+        i64::MIN if !is_replaying => Err(CmdError::msg(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         )),
         number => Ok(number),

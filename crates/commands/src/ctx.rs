@@ -97,7 +97,7 @@ impl Ctx<'_, '_> {
 
     /// Returns `true` if the command is replayed from the AOF or a primary's stream. The handler must then apply it as
     /// closely as possible, even if it exceeds this server's limits, because it has already been accepted once.
-    pub fn obeys(&self) -> bool {
+    pub fn is_replaying(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }
 

@@ -64,7 +64,7 @@ mod tests {
     use crate::spec::Deprecated;
 
     #[test]
-    fn groups_and_subcommands_stand_together() {
+    fn groups_and_subcommands_are_adjacent() {
         let get = Spec {
             name: "get",
             arity: 2,

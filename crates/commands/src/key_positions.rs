@@ -134,7 +134,7 @@ fn find_by_spec<V: Argv + ?Sized>(
     argv: &V,
     keys: &mut KeyRefs,
 ) -> Result<(), KeysError> {
-    let Some(begin) = begin_of(key_spec.begin, argv) else {
+    let Some(begin) = first_key_index(key_spec.begin, argv) else {
         return Ok(());
     };
     let flags = variable_flags(spec, key_spec.flags, argv);
@@ -161,7 +161,7 @@ fn find_by_spec<V: Argv + ?Sized>(
     }
 }
 
-fn begin_of<V: Argv + ?Sized>(begin: BeginSearch, argv: &V) -> Option<usize> {
+fn first_key_index<V: Argv + ?Sized>(begin: BeginSearch, argv: &V) -> Option<usize> {
     match begin {
         BeginSearch::Index(index) => Some(usize::from(index)),
         BeginSearch::Keyword(word, from) => {

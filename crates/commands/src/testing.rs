@@ -38,7 +38,7 @@ pub(crate) struct Fixture {
     /// Set to `false` to simulate running inside MULTI.
     pub(crate) may_block: bool,
     /// Set to `true` to simulate commands from a log.
-    pub(crate) obeys: bool,
+    pub(crate) is_replaying: bool,
     /// Set to `true` to simulate commands from a script.
     pub(crate) in_script: bool,
     /// Number of changes made by the last command.
@@ -72,7 +72,7 @@ impl Fixture {
             db: 0,
             proto: Proto::Resp2,
             may_block: true,
-            obeys: false,
+            is_replaying: false,
             in_script: false,
             dirty: 0,
             log: Vec::new(),
@@ -233,7 +233,7 @@ impl Fixture {
             &mut self.effects,
             &mut self.rng,
         );
-        if self.obeys {
+        if self.is_replaying {
             data.on_expired = OnExpired::Ignore;
         }
         let mut ctx = Ctx {

@@ -121,7 +121,7 @@ fn default_value(param: Param) -> ConfigValue {
         ConfigValue::text(Vec::new())
     };
     let text = row.default_text();
-    let args = split_argument(row.kind.takes_words(), text.as_bytes());
+    let args = split_argument(row.kind.takes_multiple_args(), text.as_bytes());
     // A test ensures that all default values are valid. Parsing can still fail for `dir` if the startup directory has
     // been deleted. In that case, keep the unparsed text.
     value::parse(row, &args, &empty).unwrap_or_else(|_| ConfigValue::text(text.as_bytes()))
@@ -263,7 +263,7 @@ impl Settings {
     fn assign(&mut self, param: Param, args: &[Vec<u8>]) -> Result<(), Fault> {
         let row = param.row();
         let args: Vec<&[u8]> = match args {
-            [one] => split_argument(row.kind.takes_words(), one),
+            [one] => split_argument(row.kind.takes_multiple_args(), one),
             args => args.iter().map(Vec::as_slice).collect(),
         };
         let current = &self.values[param as usize];

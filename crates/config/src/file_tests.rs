@@ -47,7 +47,7 @@ fn lines_comments_and_quotes() {
 }
 
 #[test]
-fn wrong_lines_are_refused_in_the_words_of_redis() {
+fn invalid_lines_get_redis_error_messages() {
     const BAD: &str = "Bad directive or wrong number of arguments";
     for (text, line, shown, reason) in [
         ("port 7312\nfoo bar\n", 2, "foo bar", BAD),
@@ -207,14 +207,14 @@ fn directives_of_the_file_only_are_kept_in_order() {
 }
 
 #[test]
-fn what_redis_dropped_is_read_and_modules_are_not() {
+fn accepts_obsolete_directives_but_not_modules() {
     assert!(read(b"list-max-ziplist-entries 5\nlua-replicate-commands yes").is_ok());
     let (_, _, reason) = fault(read(b"loadmodule /x.so"));
     assert_eq!(reason, "Holdfast has no modules: remove this line to start");
 }
 
 #[test]
-fn a_replica_is_no_cluster_node() {
+fn replicaof_conflicts_with_cluster_mode() {
     let error = read(b"cluster-enabled yes\nreplicaof h 1")
         .unwrap_err()
         .to_string();
@@ -344,7 +344,7 @@ fn the_file_comes_before_the_options() {
 }
 
 #[test]
-fn what_is_no_server_start() {
+fn arguments_that_do_not_start_a_server() {
     let invocation =
         |arg: &str| parse_command_line(&[arg.into()], &mut std::io::empty(), |_| Ok(())).unwrap();
     for (arg, version) in [
@@ -407,7 +407,7 @@ fn any_pair() -> impl Strategy<Value = (Param, Vec<u8>)> {
 
 proptest! {
     #[test]
-    fn no_text_makes_reading_panic(text in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn parsing_never_panics(text in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = read(&text);
         let line = [b"masterauth ".as_slice(), &text].concat();
         let _ = read(&line);
@@ -421,7 +421,7 @@ proptest! {
         let config = Config::default();
         let change = |pairs: &[(Param, Vec<u8>)]| for (param, value) in pairs {
             if !param.row().kind.is_file_only() && *param != Param::Dir {
-                let words = set::split_argument(param.row().kind.takes_words(), value);
+                let words = set::split_argument(param.row().kind.takes_multiple_args(), value);
                 // A rejected value changes nothing.
                 let _ = config.store(*param, &words);
             }

@@ -257,7 +257,7 @@ impl Config {
     }
 
     /// Makes the workers reload their settings even though no directive has changed.
-    pub fn renew(&self) {
+    pub fn bump_version(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
 

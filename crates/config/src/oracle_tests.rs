@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use super::*;
 
 /// Directives whose default differs on purpose, and why.
-const DIFFERENT: &[(&str, &str)] = &[
+const DIFFERENT_DEFAULTS: &[(&str, &str)] = &[
     ("dir", "each process has its own"),
     ("io-threads", "every core serves by default"),
     (
@@ -118,13 +118,13 @@ fn is_listed(list: &[(&str, &str)], name: &str) -> bool {
 }
 
 #[test]
-fn names_and_defaults_are_those_of_redis() {
+fn names_and_defaults_match_redis() {
     let theirs = Oracle::start().get("*");
     let ours = ours(&Config::default(), "*");
     let unknown: Vec<_> = theirs.keys().filter(|name| !ours.contains_key(*name)).collect();
     assert!(unknown.is_empty(), "Redis knows these, we do not: {unknown:?}");
     for (name, value) in &theirs {
-        if !is_listed(DIFFERENT, name) {
+        if !is_listed(DIFFERENT_DEFAULTS, name) {
             assert_eq!(&ours[name], value, "default of {name}");
         }
     }
@@ -149,7 +149,7 @@ const PROBES: &[&str] = &[
 const BEYOND_I64: &str = "9223372036854775808";
 
 /// Directives that are not tested with `PROBES`, because the reference redis-server would exit or affect the machine.
-const UNTRIED: &[&str] = &[
+const UNPROBED_DIRECTIVES: &[&str] = &[
     "bind",
     "port",
     "tls-port",
@@ -160,7 +160,7 @@ const UNTRIED: &[&str] = &[
 ];
 
 /// Directives for which Holdfast replies differently from the reference redis-server, with the reason.
-const ANSWERS_DIFFER: &[(&str, &str)] = &[
+const KNOWN_REPLY_DIFFERENCES: &[(&str, &str)] = &[
     ("activedefrag", "our text names no modified allocator"),
     (
         "maxmemory-clients",
@@ -196,7 +196,8 @@ fn config_set_answers_as_redis_does() {
         .unwrap();
     let config = Config::from_settings(settings);
     let defaults = oracle.get("*");
-    let tried = |name: &&str| !UNTRIED.contains(name) && !is_listed(ANSWERS_DIFFER, name);
+    let tried =
+        |name: &&str| !UNPROBED_DIRECTIVES.contains(name) && !is_listed(KNOWN_REPLY_DIFFERENCES, name);
     let mut different = Vec::new();
     for name in defaults.keys().map(String::as_str).filter(tried) {
         for probe in PROBES {

@@ -32,7 +32,7 @@ const fn lines(min_words: usize, max_words: usize) -> DirectiveKind {
 }
 
 /// `0..=i32::MAX`, the commonest range.
-const NATURAL: DirectiveKind = int(0, INT_MAX);
+const NON_NEGATIVE_INT: DirectiveKind = int(0, INT_MAX);
 const PORT: DirectiveKind = int(0, 65535);
 /// The valid range for string length limits. The maximum equals the largest key that a snapshot can load, because any
 /// string may be used as a key.
@@ -163,7 +163,7 @@ table! {
         "Number of elements below which an array slice becomes sparse.").ignored(NO_SLICES);
     AutoAofRewriteMinSize => Directive::new("auto-aof-rewrite-min-size", memory(0), "67108864",
         "Minimum size of the append-only file for an automatic rewrite.");
-    AutoAofRewritePercentage => Directive::new("auto-aof-rewrite-percentage", NATURAL, "100",
+    AutoAofRewritePercentage => Directive::new("auto-aof-rewrite-percentage", NON_NEGATIVE_INT, "100",
         "Rewrite the append-only file when it has grown by this percentage since the last rewrite; 0 disables \
          automatic rewrites.");
     AvailabilityZone => Directive::new("availability-zone", Text, "",
@@ -238,7 +238,7 @@ table! {
         "Milliseconds after which CLUSTER FAILOVER gives up.");
     ClusterMessageGossipPerc => Directive::new("cluster-message-gossip-perc", int(1, 100), "10",
         "Percentage of nodes per gossip message.").hidden().ignored(NO_GOSSIP);
-    ClusterMigrationBarrier => Directive::new("cluster-migration-barrier", NATURAL, "1",
+    ClusterMigrationBarrier => Directive::new("cluster-migration-barrier", NON_NEGATIVE_INT, "1",
         "Replicas that a primary keeps when one moves to another primary.")
         .ignored(NO_REPLICA_MIGRATION);
     ClusterNodeTimeout => Directive::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
@@ -251,7 +251,7 @@ table! {
         "Type of node endpoint to advertise to clients.");
     ClusterReplicaNoFailover => Directive::new("cluster-replica-no-failover", Bool, "no",
         "Never promote this replica automatically.").alias("cluster-slave-no-failover");
-    ClusterReplicaValidityFactor => Directive::new("cluster-replica-validity-factor", NATURAL, "10",
+    ClusterReplicaValidityFactor => Directive::new("cluster-replica-validity-factor", NON_NEGATIVE_INT, "10",
         "Number of node timeouts without contact after which a replica is too stale to promote; 0 disables \
          the check.").alias("cluster-slave-validity-factor")
         .ignored("only an in-sync replica is promoted automatically");
@@ -330,7 +330,7 @@ table! {
         "Keep keys and values out of the log. Output of DEBUG and of scripts is not affected.");
     HllSparseMaxBytes => Directive::new("hll-sparse-max-bytes", memory(0), "3000",
         "Maximum bytes of a sparse HyperLogLog.");
-    Hz => Directive::new("hz", NATURAL, "10", "Background task runs per second, 1 to 500.");
+    Hz => Directive::new("hz", NON_NEGATIVE_INT, "10", "Background task runs per second, 1 to 500.");
     IgnoreWarnings => Directive::new("ignore-warnings", Text, "",
         "Names of start-up warnings that do not stop the start.").ignored("warnings never prevent startup");
     ImportMode => Directive::new("import-mode", Bool, "no",
@@ -373,10 +373,10 @@ table! {
     LazyfreeLazyUserFlush => Directive::new("lazyfree-lazy-user-flush", Bool, "no",
         "Make ASYNC the default for FLUSHDB, FLUSHALL, SCRIPT FLUSH and FUNCTION FLUSH.")
         .ignored("the default flush mode is not configurable");
-    LfuDecayTime => Directive::new("lfu-decay-time", NATURAL, "1",
+    LfuDecayTime => Directive::new("lfu-decay-time", NON_NEGATIVE_INT, "1",
         "Minutes after which a key's LFU counter is decremented; 0 disables decay.");
-    LfuLogFactor => Directive::new("lfu-log-factor", NATURAL, "10", "Higher values make LFU counters grow more slowly.");
-    ListCompressDepth => Directive::new("list-compress-depth", NATURAL, "0",
+    LfuLogFactor => Directive::new("lfu-log-factor", NON_NEGATIVE_INT, "10", "Higher values make LFU counters grow more slowly.");
+    ListCompressDepth => Directive::new("list-compress-depth", NON_NEGATIVE_INT, "0",
         "Number of uncompressed nodes at each end of a list; 0 disables compression.")
         .ignored("list nodes are never compressed in memory");
     ListMaxListpackSize => Directive::new("list-max-listpack-size", int(i32::MIN as i64, INT_MAX), "-2",
@@ -428,19 +428,19 @@ table! {
          the next to expire. The lrm policies evict the least recently modified key.");
     MaxmemorySamples => Directive::new("maxmemory-samples", int(1, INT_MAX), "5",
         "Number of keys sampled per eviction.");
-    MinInSyncReplicas => Directive::new("min-in-sync-replicas", NATURAL, "0",
+    MinInSyncReplicas => Directive::new("min-in-sync-replicas", NON_NEGATIVE_INT, "0",
         "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check.");
-    MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", NATURAL, "7",
+    MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", NON_NEGATIVE_INT, "7",
         "Minimum I/O threads for zero-copy replies.").hidden().ignored(FIXED_REPLY_COPY);
-    MinReplicasMaxLag => Directive::new("min-replicas-max-lag", NATURAL, "10",
+    MinReplicasMaxLag => Directive::new("min-replicas-max-lag", NON_NEGATIVE_INT, "10",
         "Maximum seconds since a replica's last acknowledgement for it to count toward \
          min-replicas-to-write.").alias("min-slaves-max-lag");
-    MinReplicasToWrite => Directive::new("min-replicas-to-write", NATURAL, "0",
+    MinReplicasToWrite => Directive::new("min-replicas-to-write", NON_NEGATIVE_INT, "0",
         "Reject writes unless this many replicas are connected and within min-replicas-max-lag; 0 disables \
          the check.").alias("min-slaves-to-write");
-    MinStringSizeAvoidCopyReply => Directive::new("min-string-size-avoid-copy-reply", NATURAL, "16384",
+    MinStringSizeAvoidCopyReply => Directive::new("min-string-size-avoid-copy-reply", NON_NEGATIVE_INT, "16384",
         "Minimum bytes for a zero-copy reply.").hidden().ignored(FIXED_REPLY_COPY);
-    MinStringSizeAvoidCopyReplyThreaded => Directive::new("min-string-size-avoid-copy-reply-threaded", NATURAL, "65536",
+    MinStringSizeAvoidCopyReplyThreaded => Directive::new("min-string-size-avoid-copy-reply-threaded", NON_NEGATIVE_INT, "65536",
         "Minimum bytes for a zero-copy reply with I/O threads.").hidden().ignored(FIXED_REPLY_COPY);
     Mptcp => Directive::new("mptcp", Bool, "no",
         "Accept Multipath TCP connections.").fixed().ignored(NO_MPTCP);
@@ -502,9 +502,9 @@ table! {
         .ignored("a full synchronization is always loaded from the socket into a second keyspace");
     ReplDisklessSync => Directive::new("repl-diskless-sync", Bool, "yes",
         "Send a full synchronization without a file.");
-    ReplDisklessSyncDelay => Directive::new("repl-diskless-sync-delay", NATURAL, "5",
+    ReplDisklessSyncDelay => Directive::new("repl-diskless-sync-delay", NON_NEGATIVE_INT, "5",
         "Seconds to wait for more replicas before a full synchronization.");
-    ReplDisklessSyncMaxReplicas => Directive::new("repl-diskless-sync-max-replicas", NATURAL, "0",
+    ReplDisklessSyncMaxReplicas => Directive::new("repl-diskless-sync-max-replicas", NON_NEGATIVE_INT, "0",
         "Start a diskless sync early once this many replicas are waiting; 0 always waits for the full delay.");
     ReplFullSyncBuffer => Directive::new("repl-full-sync-buffer", memory(0), "0",
         "Bytes of log and old values to buffer for replicas during a full sync. Writers are throttled before \
@@ -536,7 +536,7 @@ table! {
     ReplicaLazyFlush => Directive::new("replica-lazy-flush", Bool, "no",
         "Free a replica's old data in the background before a full \
          synchronization.").alias("slave-lazy-flush").ignored("old data is always freed in the background");
-    ReplicaPriority => Directive::new("replica-priority", NATURAL, "100",
+    ReplicaPriority => Directive::new("replica-priority", NON_NEGATIVE_INT, "100",
         "Sentinel promotes the replica with the lowest value first; 0 prevents promotion.").alias("slave-priority");
     ReplicaReadOnly => Directive::new("replica-read-only", Bool, "yes",
         "Refuse clients' writes on a replica.").alias("slave-read-only");
@@ -571,7 +571,7 @@ table! {
         "SHUTDOWN options to use on SIGINT.");
     ShutdownOnSigterm => Directive::new("shutdown-on-sigterm", Flags(SHUTDOWN_ON_SIGNAL), "default",
         "SHUTDOWN options to use on SIGTERM.");
-    ShutdownTimeout => Directive::new("shutdown-timeout", NATURAL, "10",
+    ShutdownTimeout => Directive::new("shutdown-timeout", NON_NEGATIVE_INT, "10",
         "Maximum seconds to wait for lagging replicas during shutdown; 0 does not wait.");
     SlotMigrationMaxFailoverReplBytes => Directive::new("slot-migration-max-failover-repl-bytes", Text, "0",
         "Bytes left to send at which a slot migration pauses writes; -1 means no limit.")
@@ -588,7 +588,7 @@ table! {
     SnapshotBufferLimit => Directive::new("snapshot-buffer-limit", memory(0), "0",
         "Maximum bytes of old values kept for a running snapshot. Writers are throttled above half of this \
          limit; 0 means 40 MB plus 4 % of used memory.");
-    SnapshotHoldTimeout => Directive::new("snapshot-hold-timeout", NATURAL, "2000",
+    SnapshotHoldTimeout => Directive::new("snapshot-hold-timeout", NON_NEGATIVE_INT, "2000",
         "Milliseconds a stalled snapshot may block writers before it is aborted; 0 means no limit.");
     SocketMarkId => Directive::new("socket-mark-id", int(0, u32::MAX as i64), "0",
         "Mark of listening sockets for packet filters.").fixed()
@@ -609,18 +609,18 @@ table! {
     SyslogFacility => Directive::new("syslog-facility", Choice(SyslogFacility::CHOICES), "local0",
         "Facility in the system log.").fixed();
     SyslogIdent => Directive::new("syslog-ident", Text, "redis", "Name in the system log.").fixed();
-    TcpBacklog => Directive::new("tcp-backlog", NATURAL, "511",
+    TcpBacklog => Directive::new("tcp-backlog", NON_NEGATIVE_INT, "511",
         "Maximum connections waiting to be accepted.").fixed();
-    TcpKeepalive => Directive::new("tcp-keepalive", NATURAL, "300",
+    TcpKeepalive => Directive::new("tcp-keepalive", NON_NEGATIVE_INT, "300",
         "Idle seconds before sending TCP keepalive probes; 0 disables them.");
-    Timeout => Directive::new("timeout", NATURAL, "0",
+    Timeout => Directive::new("timeout", NON_NEGATIVE_INT, "0",
         "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients => Directive::new("tls-auth-clients", Choice(TlsAuthClients::CHOICES), "yes",
         "Whether TLS clients must present a certificate.");
     TlsAuthClientsUser => Directive::new("tls-auth-clients-user", Choice(TlsUserField::CHOICES), "off",
         "Log a TLS client in as the ACL user that this field of its certificate names. If no enabled user \
          matches, the client starts as the default user.");
-    TlsAutoReloadInterval => Directive::new("tls-auto-reload-interval", NATURAL, "0",
+    TlsAutoReloadInterval => Directive::new("tls-auto-reload-interval", NON_NEGATIVE_INT, "0",
         "Seconds between checks for changed certificate and key files; 0 disables the checks. The cluster bus \
          keeps its certificates until a restart.");
     TlsCaCertDir => Directive::new("tls-ca-cert-dir", Text, "",
@@ -644,9 +644,9 @@ table! {
     TlsProtocols => Directive::new("tls-protocols", Text, "",
         "Accepted TLS versions; empty accepts all secure versions.");
     TlsReplication => Directive::new("tls-replication", Bool, "no", "Connect to the primary over TLS.");
-    TlsSessionCacheSize => Directive::new("tls-session-cache-size", NATURAL, "20480",
+    TlsSessionCacheSize => Directive::new("tls-session-cache-size", NON_NEGATIVE_INT, "20480",
         "Maximum TLS sessions cached for resumption; 0 means one million.");
-    TlsSessionCacheTimeout => Directive::new("tls-session-cache-timeout", NATURAL, "300",
+    TlsSessionCacheTimeout => Directive::new("tls-session-cache-timeout", NON_NEGATIVE_INT, "300",
         "Seconds that a TLS session is kept.").ignored(BY_RUSTLS);
     TlsSessionCaching => Directive::new("tls-session-caching", Bool, "yes", "Let clients resume TLS sessions.");
     TrackingTableMaxKeys => Directive::new("tracking-table-max-keys", int(0, LONG_MAX), "1000000",
@@ -663,7 +663,7 @@ table! {
     User => Directive::new("user", lines(1, usize::MAX), "", "Declares an ACL user: a name and its rules.");
     VsetForceSingleThreadedExecution => Directive::new("vset-force-single-threaded-execution", Bool, "no",
         "Run vector set commands without background threads.").ignored("commands always run on the client's worker");
-    WatchdogPeriod => Directive::new("watchdog-period", NATURAL, "0",
+    WatchdogPeriod => Directive::new("watchdog-period", NON_NEGATIVE_INT, "0",
         "Milliseconds after which a stuck command is reported.").hidden().ignored("no watchdog signal is used");
     ZsetMaxListpackEntries => Directive::new("zset-max-listpack-entries", int(0, LONG_MAX), "128",
         "Maximum members in a listpack-encoded sorted set.").alias("zset-max-ziplist-entries");

@@ -309,7 +309,7 @@ pub fn replace_file(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf());
     let dir = path.parent().unwrap_or(Path::new("/"));
     let old = std::fs::metadata(&path).ok();
-    let temporary = temporary_beside(&path);
+    let temporary = sibling_temp_path(&path);
     // An earlier process with the same PID may have been killed and left this temporary file. Remove the file instead
     // of overwriting it, because it may be a link.
     match std::fs::remove_file(&temporary) {
@@ -325,7 +325,7 @@ pub fn replace_file(path: &Path, text: &[u8]) -> std::io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-fn temporary_beside(path: &Path) -> PathBuf {
+fn sibling_temp_path(path: &Path) -> PathBuf {
     let mut name = path
         .file_name()
         .map(|name| name.as_bytes().to_vec())
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn what_still_holds_stays_as_it_was_written() {
+    fn unchanged_lines_are_preserved() {
         let old = "# Head\n\n  # indented\nMAXMEMORY 100MB\nslave-priority   50\nhash-max-ziplist-entries 100\n\
                    save 5 5\n# between\nsave 6 6\nrequirepass 'a b'\nrename-command KEYS \"\"\nloglevel notice # no";
         let old = old.strip_suffix(" # no").unwrap();
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_line_says_is_appended_under_one_comment() {
+    fn missing_directives_are_appended_under_one_comment() {
         let first = rewritten("hz 10", &[("timeout", "9"), ("stream-node-max-bytes", "8192")]);
         assert_eq!(
             first,
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_several_lines() {
+    fn multi_line_directives() {
         let old = "save 5 5\n# x\nsave 6 6\nhz 10";
         assert_eq!(
             rewritten(old, &[("save", "1 1 2 2 3 3")]),
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_primary_comes_and_goes() {
+    fn replicaof_is_added_and_removed() {
         let old = "slaveof 127.0.0.1 7000\nhz 10\n";
         let config = config(old);
         config.store(Param::Replicaof, &[b"no", b"one"]).unwrap();
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_whole_with_its_permissions_and_what_it_includes_is_overruled() {
+    fn rewrite_is_atomic_keeps_permissions_and_overrides_includes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("main.conf");
         let inner = dir.path().join("inner.conf");

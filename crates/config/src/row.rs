@@ -131,7 +131,7 @@ pub enum DirectiveKind {
 impl DirectiveKind {
     /// Returns `true` if the directive takes several arguments in a file. CONFIG SET splits the value of such a
     /// directive at spaces.
-    pub const fn takes_words(&self) -> bool {
+    pub const fn takes_multiple_args(&self) -> bool {
         match self {
             DirectiveKind::Flags(_)
             | DirectiveKind::Words { .. }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_as_the_defaults() {
+    fn sample_parses_to_the_defaults() {
         let mut settings = Settings::default();
         settings.read_text("sample", sample_conf().as_bytes()).unwrap();
         let (read, defaults) = (Config::from_settings(settings), Config::default());
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_behind_a_hash_are_good_once_the_hash_is_gone() {
+    fn commented_lines_are_valid_when_uncommented() {
         let text = sample_conf();
         // Prose comments have a space after the `#`.
         let commented = text.lines().filter_map(|line| line.strip_prefix('#'));

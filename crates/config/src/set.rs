@@ -112,7 +112,7 @@ impl Config {
             let earlier = after.iter().rev().find(|(known, _)| *known == param);
             let current = earlier.map_or_else(|| self.value(param), |(_, value)| value.clone());
             let row = param.row();
-            let args: Vec<&[u8]> = split_argument(row.kind.takes_words(), text);
+            let args: Vec<&[u8]> = split_argument(row.kind.takes_multiple_args(), text);
             let new = value::parse(row, &args, &current)
                 .and_then(|new| value::check_set(row, &new).map(|()| new))
                 .map_err(|reason| SetError::failed(name, reason))?;
@@ -163,8 +163,8 @@ impl Config {
 }
 
 /// Splits a CONFIG SET value at every space if the directive takes several arguments.
-pub fn split_argument(takes_words: bool, text: &[u8]) -> Vec<&[u8]> {
-    if takes_words {
+pub fn split_argument(takes_multiple_args: bool, text: &[u8]) -> Vec<&[u8]> {
+    if takes_multiple_args {
         text.split(|&byte| byte == b' ').collect()
     } else {
         vec![text]

@@ -412,7 +412,7 @@ fn a_password_may_hold_any_bytes_and_a_path_no_nul() {
 }
 
 #[test]
-fn only_what_is_ignored_and_not_default_is_listed() {
+fn lists_only_ignored_non_default_directives() {
     let mut settings = Settings::default();
     settings
         .read_text("test", b"activerehashing no\ndisable-thp yes\nhz 50")

@@ -117,7 +117,7 @@ fn parse_kind(
     args: &[&[u8]],
     current: &ConfigValue,
 ) -> Result<ConfigValue, ValueError> {
-    if !kind.takes_words() && args.len() != 1 {
+    if !kind.takes_multiple_args() && args.len() != 1 {
         return Err(ValueError::WordCount);
     }
     let word = args.first().copied().unwrap_or_default();

@@ -28,13 +28,13 @@ impl Checks {
         if self.off || self.violation.is_some() {
             return;
         }
-        self.one_log(world, node);
-        self.one_server(world);
+        self.check_log_agreement(world, node);
+        self.check_single_slot_owner(world);
     }
 
     /// Checks that all nodes apply a prefix of the same log. Every node must have the same state at a given index, even
     /// after crashes. This proves that no committed entry is lost. Also checks the state's own invariants.
-    fn one_log(&mut self, world: &World, node: usize) {
+    fn check_log_agreement(&mut self, world: &World, node: usize) {
         let Some(engine) = world.engine(node) else { return };
         let state = engine.state();
         let at = (state.cluster, state.index);
@@ -44,7 +44,7 @@ impl Checks {
         match self.seen.get(&at) {
             Some(first) => {
                 if **first != **state {
-                    self.violated(
+                    self.record_violation(
                         world,
                         format!("n{node} has another state at {at:?} than the first had"),
                     );
@@ -52,7 +52,7 @@ impl Checks {
             }
             None => {
                 if let Err(what) = state.check() {
-                    self.violated(world, format!("n{node}: {what}"));
+                    self.record_violation(world, format!("n{node}: {what}"));
                 }
                 self.seen.insert(at, Arc::clone(state));
                 if self.seen.len() > 5000 {
@@ -63,17 +63,17 @@ impl Checks {
     }
 
     /// Checks that no two nodes serve the same slot at the same time.
-    fn one_server(&mut self, world: &World) {
+    fn check_single_slot_owner(&mut self, world: &World) {
         for slot in PROBES {
             let mut serving = (0..world.machines.len()).filter(|node| world.serves(*node, slot));
             if let (Some(one), Some(other)) = (serving.next(), serving.next()) {
-                self.violated(world, format!("n{one} and n{other} both serve slot {slot}"));
+                self.record_violation(world, format!("n{one} and n{other} both serve slot {slot}"));
                 return;
             }
         }
     }
 
-    fn violated(&mut self, world: &World, what: String) {
+    fn record_violation(&mut self, world: &World, what: String) {
         self.violation = Some(format!("at {:.3} s: {what}", world.now as f64 / 1e6));
     }
 }

@@ -37,14 +37,14 @@ pub fn run(seed: u64) -> Result<(), String> {
         let cut = ways[world.random.random_range(0..3)];
         world.network.cut = cut.iter().copied().collect();
         world.say(|| format!("cut {cut:?}"));
-        let lasts = world.random.random_range(SECOND / 10..5 * SECOND);
-        nobody_notices(&mut world, lasts, &[one, other])
+        let pause_duration = world.random.random_range(SECOND / 10..5 * SECOND);
+        check_undisturbed(&mut world, pause_duration, &[one, other])
             .map_err(|what| format!("fault {fault}, {cut:?} is cut: {what}"))?;
         world.network.cut.clear();
         let pause = world.random.random_range(0..SECOND);
         world.run(pause);
     }
-    silence_around_a_primary(&mut world)?;
+    cut_primary_inbound_links(&mut world)?;
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
@@ -68,8 +68,8 @@ fn primaries(world: &World, node: usize) -> BTreeMap<NodeGroupId, (NodeId, u64)>
         .collect()
 }
 
-fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), String> {
-    let (before, leader, end) = (primaries(world, 0), world.leader(), world.now + lasts);
+fn check_undisturbed(world: &mut World, pause_duration: u64, ends: &[usize]) -> Result<(), String> {
+    let (before, leader, end) = (primaries(world, 0), world.leader(), world.now + pause_duration);
     let entry = |n: usize| ClusterEntry::Setting {
         name: format!("s{n}"),
         value: Some(Bytes::from_static(b"1")),
@@ -110,7 +110,7 @@ fn nobody_notices(world: &mut World, lasts: u64, ends: &[usize]) -> Result<(), S
 
 /// Cuts all inbound links of a primary while its outbound links keep working. The primary cannot receive lease
 /// renewals, so a replica must take over.
-fn silence_around_a_primary(world: &mut World) -> Result<(), String> {
+fn cut_primary_inbound_links(world: &mut World) -> Result<(), String> {
     let count = world.machines.len();
     let leader = world.leader();
     let Some(slot) = [0, 16383]

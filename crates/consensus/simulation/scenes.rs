@@ -105,7 +105,7 @@ pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
 ///
 /// # Errors
 /// Returns a description of the check that failed.
-pub fn lose_the_data_of_the_leader(seed: u64) -> Result<(), String> {
+pub fn lose_leader_data(seed: u64) -> Result<(), String> {
     let mut world = two_node_groups(seed)?;
     for machine in &mut world.machines {
         machine.persists = false;

@@ -41,10 +41,10 @@ pub fn run(seed: u64) -> Result<Told, String> {
     let seconds = story.world.random.random_range(10..30);
     let end = story.world.now + seconds * SECOND;
     while story.world.now < end {
-        story.happen();
+        story.inject_fault();
         let pause = story.world.random.random_range(10_000..1_500_000);
         story.world.run(pause);
-        story.fine()?;
+        story.check_no_violation()?;
     }
     story.heal()
 }
@@ -59,7 +59,7 @@ struct Story {
 }
 
 impl Story {
-    fn fine(&self) -> Result<(), String> {
+    fn check_no_violation(&self) -> Result<(), String> {
         self.world.checks.violation.clone().map_or(Ok(()), Err)
     }
 
@@ -100,7 +100,7 @@ impl Story {
         }
         self.world
             .until(20 * SECOND, "all slots served after forming", all_served)?;
-        self.fine()
+        self.check_no_violation()
     }
 
     fn any(&mut self) -> usize {
@@ -128,7 +128,7 @@ impl Story {
         }
     }
 
-    fn happen(&mut self) {
+    fn inject_fault(&mut self) {
         self.faults += 1;
         self.write();
         match self.world.random.random_range(0..100) {
@@ -170,7 +170,7 @@ impl Story {
                 self.world.machines[node].jumped += jump;
                 self.world.say(|| format!("n{node}'s clock jumps by {jump} ms"));
             }
-            70..76 => self.weather(),
+            70..76 => self.randomize_network(),
             76..80 => {
                 let node = self.any();
                 match self.world.machines[node].full {
@@ -233,7 +233,7 @@ impl Story {
         self.world.network.cut = cut;
     }
 
-    fn weather(&mut self) {
+    fn randomize_network(&mut self) {
         let random = &mut self.world.random;
         let network = &mut self.world.network;
         network.loss = [0, 0, 10, 100, 300][random.random_range(0..5)];
@@ -408,7 +408,7 @@ impl Story {
         self.world
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        self.fine()?;
+        self.check_no_violation()?;
         // Some nodes may still be applying entries. Check the node that has applied the most, because its state
         // includes every proposal that got an answer.
         let engines = (0..self.world.machines.len()).filter_map(|n| self.world.engine(n));

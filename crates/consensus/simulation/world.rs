@@ -236,16 +236,16 @@ impl World {
         }
         let parts: Vec<usize> = host.split('.').filter_map(|part| part.parse().ok()).collect();
         let place = parts.get(2)? * 250 + parts.get(3)?;
-        let is_there = |node: &usize| {
+        let is_present = |node: &usize| {
             let machine = self.machines.get(*node);
             machine.is_some_and(|machine| machine.place == place && machine.moves as usize == parts[1])
         };
         // Fast path: a machine that still has its original address is at index `place`.
-        let first = Some(place).filter(is_there);
+        let first = Some(place).filter(is_present);
         if first.is_some_and(|node| self.alive(node)) {
             return first;
         }
-        let mut others = (0..self.machines.len()).filter(is_there);
+        let mut others = (0..self.machines.len()).filter(is_present);
         others.find(|node| self.alive(*node)).or(first)
     }
 
@@ -388,7 +388,7 @@ impl World {
         self.machines[node].full = false;
         let life = self.machines[node].life;
         for (number, sync) in std::mem::take(&mut self.machines[node].unwritten) {
-            self.written_after(1_000, node, Happening::Written(life, number, sync));
+            self.schedule_write_completion(1_000, node, Happening::Written(life, number, sync));
         }
         self.say(|| format!("n{node}'s disk has room"));
     }
@@ -475,7 +475,7 @@ impl World {
     }
 
     /// Schedules a write completion event, ordered after all earlier writes to the same disk.
-    fn written_after(&mut self, delay: u64, node: usize, what: Happening) {
+    fn schedule_write_completion(&mut self, delay: u64, node: usize, what: Happening) {
         let at = (self.now + delay).max(self.machines[node].busy_until);
         self.machines[node].busy_until = at;
         self.later(at - self.now, node, what);
@@ -499,7 +499,7 @@ impl World {
             } else {
                 1
             };
-            self.written_after(delay, node, Happening::Written(life, number, sync));
+            self.schedule_write_completion(delay, node, Happening::Written(life, number, sync));
         }
         for mut message in output.messages {
             self.traffic.messages += 1;
@@ -592,7 +592,7 @@ impl World {
     ///
     /// This is recorded as an invariant violation if an in-sync replica still has the data, because that replica should
     /// have been promoted instead.
-    fn begin_to_serve(&mut self, node: usize, node_group: &NodeGroup) {
+    fn start_serving(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;
             (self.machines[other].data == Some(node_group.id)).then_some(other)
@@ -646,7 +646,7 @@ impl World {
         } else {
             if self.has_lease(node) {
                 if self.machines[node].data != Some(node_group.id) {
-                    self.begin_to_serve(node, node_group);
+                    self.start_serving(node, node_group);
                 }
                 self.machines[node].offset += 10;
             }

@@ -66,7 +66,7 @@ fn the_only_voter_can_be_forgotten() {
 }
 
 #[test]
-fn a_leader_that_is_forgotten_hands_over_to_who_lives() {
+fn forgotten_leader_hands_over_to_a_live_node() {
     for seed in 1..=5 {
         for dies in 0..2 {
             let mut world = formed(seed, 3);
@@ -84,7 +84,7 @@ fn a_leader_that_is_forgotten_hands_over_to_who_lives() {
 }
 
 #[test]
-fn what_a_deposed_leader_did_not_get_agreed_is_not_proposed_when_it_leads_again() {
+fn deposed_leader_does_not_repropose_after_reelection() {
     let mut world = formed(2, 5);
     let leader = world.leader().unwrap();
     let asks = (leader + 1) % 5;
@@ -114,7 +114,7 @@ fn what_a_deposed_leader_did_not_get_agreed_is_not_proposed_when_it_leads_again(
 }
 
 #[test]
-fn who_loses_slots_and_is_forgotten_serves_them_no_longer_than_its_lease() {
+fn forgotten_node_serves_lost_slots_only_until_lease_expiry() {
     for seed in 1..=5 {
         let mut world = formed(seed, 7);
         let votes =
@@ -156,7 +156,7 @@ fn who_loses_slots_and_is_forgotten_serves_them_no_longer_than_its_lease() {
 }
 
 #[test]
-fn who_is_being_joined_joins_nobody() {
+fn join_target_does_not_join_another_cluster() {
     for seed in 1..=20 {
         let mut world = World::new(seed);
         for _ in 0..3 {
@@ -185,7 +185,7 @@ fn has_answer(world: &World, node: usize) -> bool {
 
 /// Builds a three-node cluster and has a fourth node ask to join through node 0. Kills node 0 as soon as the new node
 /// has received the cluster's first reply.
-fn asked_who_died(seed: u64) -> World {
+fn join_via_dead_node(seed: u64) -> World {
     let mut world = formed(seed, 3);
     let new = world.add();
     world.run(SECOND / 2);
@@ -198,11 +198,11 @@ fn asked_who_died(seed: u64) -> World {
 }
 
 #[test]
-fn a_newcomer_goes_on_with_another_node_when_the_one_that_it_asked_is_gone() {
+fn join_retries_another_node_when_its_contact_dies() {
     for seed in 1..=10 {
         for comes_back_elsewhere in [false, true] {
             for restarts in [false, true] {
-                let mut world = asked_who_died(seed);
+                let mut world = join_via_dead_node(seed);
                 if comes_back_elsewhere {
                     world.machines[0].moves = 1;
                     world.start(0);
@@ -222,7 +222,7 @@ fn a_newcomer_goes_on_with_another_node_when_the_one_that_it_asked_is_gone() {
 }
 
 #[test]
-fn who_asked_a_node_that_has_joined_another_cluster_follows_it() {
+fn joining_node_follows_its_contact_to_another_cluster() {
     let mut world = formed(1, 3);
     let (asked, asks) = (world.add(), world.add());
     world.run(SECOND / 2);
@@ -311,7 +311,7 @@ fn a_primary_is_replaced_also_if_too_many_proposals_wait_at_that_moment() {
 }
 
 #[test]
-fn who_resigns_costs_nobody_a_moment() {
+fn stepping_down_causes_no_downtime() {
     for seed in 1..=10 {
         let mut world = with_a_replica(seed);
         let leader = world.leader().unwrap();
@@ -356,7 +356,7 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
 /// nodes have restarted with shorter leases. The other nodes must wait for the long lease to expire, whether they
 /// restarted long ago or just now.
 #[test]
-fn whoever_has_another_failover_time_waits_for_the_leases_of_the_leader_before() {
+fn new_leader_with_different_failover_time_waits_for_old_leases() {
     for seed in 1..=4 {
         for restart_at_once in [false, true] {
             let mut world = World::new(seed);
@@ -436,7 +436,7 @@ fn nodes_that_have_lost_their_files_leave_each_other_for_the_cluster_with_the_sl
 }
 
 #[test]
-fn a_primary_that_only_a_leader_before_took_for_dead_stays() {
+fn primary_suspected_only_by_a_previous_leader_stays() {
     let mut decided = 0;
     for seed in 1..=6 {
         let mut world = replicated(formed(seed, 5));
@@ -465,7 +465,7 @@ fn a_primary_that_only_a_leader_before_took_for_dead_stays() {
 }
 
 #[test]
-fn what_is_proposed_again_and_again_by_a_node_whose_disk_is_full_is_one_entry() {
+fn repeated_proposal_from_a_node_with_full_disk_is_one_entry() {
     let mut world = formed(1, 3);
     let leader = world.leader().unwrap();
     let asks = (leader + 1) % 3;

@@ -147,7 +147,7 @@ impl Nodes {
     fn serves(&self, node: usize, slot: u16) -> bool {
         self.handles[node]
             .as_ref()
-            .is_some_and(|handle| handle.lease_holds() && handle.view().get().may_serve(slot))
+            .is_some_and(|handle| handle.is_lease_valid() && handle.view().get().may_serve(slot))
     }
 }
 
@@ -226,7 +226,7 @@ fn nodes_meet_fail_over_and_come_back() {
     nodes.propose(1, setting).unwrap();
     let dead = nodes.handles[0].take().unwrap();
     dead.stop();
-    assert!(!dead.lease_holds(), "who has stopped does not serve");
+    assert!(!dead.is_lease_valid(), "who has stopped does not serve");
     drop(dead);
     nodes.until("the replica serves", |nodes| nodes.serves(3, 5));
 
@@ -245,7 +245,7 @@ fn nodes_meet_fail_over_and_come_back() {
 }
 
 #[test]
-fn strangers_are_refused() {
+fn unauthenticated_peers_are_rejected() {
     let mut nodes = Nodes::new(2, Security::Secret(b"a secret".to_vec()));
     nodes.handles[1].take().unwrap().stop();
     nodes.security = Security::Secret(b"another".to_vec());
@@ -260,7 +260,7 @@ fn strangers_are_refused() {
 }
 
 #[test]
-fn who_is_not_reached_at_the_announced_port_does_not_join() {
+fn node_unreachable_at_its_announced_port_does_not_join() {
     let mut nodes = Nodes::new(2, Security::Open);
     let served = ClusterEntry::AssignSlots {
         node: nodes.id(0),
@@ -294,7 +294,7 @@ fn who_is_not_reached_at_the_announced_port_does_not_join() {
 }
 
 #[test]
-fn who_is_met_by_another_address_than_its_own_answers_all_the_same() {
+fn node_answers_meet_at_an_alternate_address() {
     let nodes = Nodes::new(2, Security::Open);
     for node in 0..2 {
         let served = ClusterEntry::AssignSlots {
@@ -340,7 +340,7 @@ fn nodes_find_each_other_by_their_seeds() {
 }
 
 #[test]
-fn a_message_that_many_listen_to_keeps_its_node_from_nothing() {
+fn message_with_many_subscribers_does_not_block_its_node() {
     let telling = Arc::new(Mutex::new(()));
     let (hears, heard) = channel();
     let slow = Arc::clone(&telling);
@@ -366,7 +366,7 @@ fn a_message_that_many_listen_to_keeps_its_node_from_nothing() {
 }
 
 #[test]
-fn a_message_too_long_for_the_bus_costs_those_after_it_nothing() {
+fn oversized_message_does_not_affect_later_ones() {
     let (hears, heard) = channel();
     let published: Published = Arc::new(move |_, message, _| {
         let _ = hears.send(message.len());

@@ -6,7 +6,7 @@
 mod simulation;
 
 #[test]
-fn clusters_survive_what_happens_to_them() {
+fn clusters_survive_random_faults() {
     for seed in 1..=12 {
         if let Err(what) = simulation::story::run(seed) {
             panic!("seed {seed}: {what}");
@@ -16,7 +16,7 @@ fn clusters_survive_what_happens_to_them() {
 
 /// Replays the random seeds that exposed past bugs. Changing the scenario generator changes what these seeds test.
 #[test]
-fn what_once_failed_fails_no_more() {
+fn regression_seeds() {
     // These seeds exposed two bugs:
     //
     // - Nodes that knew only each other's former addresses forwarded join requests in a loop.
@@ -39,19 +39,19 @@ fn a_failover_is_done_within_a_second() {
 }
 
 #[test]
-fn one_node_can_be_made_the_truth_when_a_majority_is_lost() {
+fn cluster_recovers_from_one_node_after_majority_loss() {
     simulation::scenes::lose_the_majority(1).unwrap();
 }
 
 #[test]
-fn a_leader_that_comes_back_empty_does_not_serve_what_its_replica_has() {
+fn leader_restarted_empty_does_not_serve_if_its_replica_has_data() {
     for seed in 1..=6 {
-        simulation::scenes::lose_the_data_of_the_leader(seed).unwrap();
+        simulation::scenes::lose_leader_data(seed).unwrap();
     }
 }
 
 #[test]
-fn nobody_notices_one_broken_link() {
+fn one_broken_link_causes_no_disruption() {
     for seed in 1..=12 {
         if let Err(what) = simulation::links::run(seed) {
             panic!("seed {seed}: {what}");
@@ -60,7 +60,7 @@ fn nobody_notices_one_broken_link() {
 }
 
 #[test]
-fn a_full_disk_under_the_leader_costs_a_failover_and_no_more() {
+fn full_leader_disk_causes_only_a_failover() {
     for seed in 1..=3 {
         simulation::scenes::fill_the_leaders_disk(seed).unwrap();
     }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::registry::Registry;
 
-pub use disconnect::{end_connections_of, end_listeners_of};
+pub use disconnect::{disconnect_denied_subscribers, disconnect_user};
 pub use file::{load, load_at_start, read_users, save};
 pub use permit::{Origin, allows, note_wrong_password, permit, permit_waiter};
 
@@ -59,7 +59,7 @@ impl Acl {
     }
 
     /// Returns an internal account with all permissions, independent of the configured users.
-    pub fn own_account(config: &Config) -> Arc<Account> {
+    pub fn internal_account(config: &Config) -> Arc<Account> {
         Arc::clone(Users::new(&defaults(config)).default_account())
     }
 
@@ -88,7 +88,7 @@ pub fn check_declaration(words: &[Vec<u8>]) -> Result<(), String> {
 ///
 /// # Errors
 /// Returns Redis's error message if the name or a rule is invalid.
-pub fn user_of_rules(name: &[u8], rules: &[u8], defaults: &Defaults<'_>) -> Result<User, String> {
+pub fn user_from_rules(name: &[u8], rules: &[u8], defaults: &Defaults<'_>) -> Result<User, String> {
     let rules = rules.split(|byte| *byte == b' ').map(<[u8]>::to_vec);
     let words: Vec<Vec<u8>> = std::iter::once(name.to_vec()).chain(rules).collect();
     declared(&words, defaults)

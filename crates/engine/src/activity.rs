@@ -32,7 +32,7 @@ struct ThreadActivity {
 #[derive(Debug)]
 pub struct Activity {
     rows: Box<[ThreadActivity]>,
-    /// Number of batches that took longer than the watchdog's `LONG_BATCH`.
+    /// Number of batches that took longer than the watchdog's `SLOW_BATCH_THRESHOLD`.
     stalls: AtomicU64,
 }
 

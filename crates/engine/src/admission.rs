@@ -136,7 +136,7 @@ pub fn admit(
         // Check again, because permissions and slot ownership may have changed since the command arrived.
         Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
-        Locked(l),  Client(s, _) | Script(s, _)  => checks::slot_again(s, w, entry, frame, l);
+        Locked(l),  Client(s, _) | Script(s, _)  => checks::recheck_slot(s, w, entry, frame, l);
         Locked(l),  Exec(s, queue)               => check::queue(s, w, queue, Some(l));
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);

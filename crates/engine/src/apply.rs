@@ -24,7 +24,7 @@ use holdfast_storage::user_data;
 use crate::acl::Acl;
 use crate::client::Client;
 use crate::execute::{self, Caller, add_shards_of_queue};
-use crate::registry::{CommandEntry, LookupError, Registry, Run, wants_all};
+use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_shards};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
 use crate::{Engine, blocking};
@@ -120,7 +120,7 @@ impl Applier {
 
     fn of(engine: &Arc<Engine>, commands: &Weak<dyn ServerCommands>, w: Worker, client: Arc<Client>) -> Self {
         let mut session = Session::new(Arc::clone(engine), Weak::clone(commands), client);
-        let own = Acl::own_account(&engine.config);
+        let own = Acl::internal_account(&engine.config);
         session.client.set_account(Arc::clone(&own));
         session.login = Login::new(own);
         session.authenticated = true;
@@ -163,7 +163,7 @@ impl Applier {
     }
 
     /// Discards an open transaction whose EXEC will never arrive.
-    pub fn forget_transaction(&mut self) {
+    pub fn discard_transaction(&mut self) {
         self.queue = None;
     }
 
@@ -182,7 +182,7 @@ impl Applier {
         self.in_batch += 1;
         let result = match find(&frame) {
             Ok(entry) => self.dispatch(entry, frame, raw),
-            Err(error) => self.leave_out(error, raw),
+            Err(error) => self.skip_command(error, raw),
         };
         if self.in_batch >= BATCH_COMMANDS {
             self.flush();
@@ -208,7 +208,7 @@ impl Applier {
             if self.is_stopped() {
                 return;
             }
-            self.w.written_to = engine.log.append_aside(raw);
+            self.w.written_to = engine.log.append_control(raw);
             self.w.logged = true;
             self.w.notify_log();
         }
@@ -257,7 +257,7 @@ impl Applier {
             "select" => {
                 let db = parse_i64(frame.arg(1)).and_then(|db| u32::try_from(db).ok());
                 let result = self.select(db.unwrap_or(u32::MAX));
-                self.log_alone(raw);
+                self.log_without_applying(raw);
                 result
             }
             "publish" | "spublish" => {
@@ -268,7 +268,7 @@ impl Applier {
             _ => match entry.run {
                 Run::Data(_) => self.run_data(entry, frame, raw),
                 Run::Server(_) => self.run_server(entry, frame, raw),
-                Run::Container => self.leave_out(wrong_arity(entry), raw),
+                Run::Container => self.skip_command(wrong_arity(entry), raw),
             },
         }
     }
@@ -277,10 +277,10 @@ impl Applier {
     /// because this server then misses a change.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
-            Run::Container => return self.leave_out(wrong_arity(entry), raw),
+            Run::Container => return self.skip_command(wrong_arity(entry), raw),
             Run::Data(_) | Run::Server(_) if entry.is(Flags::WRITE) => {
                 let error = failed(entry.spec.name, "ERR a log cannot contain this command");
-                return self.leave_out(error, raw);
+                return self.skip_command(error, raw);
             }
             Run::Data(_) | Run::Server(_) => {}
         }
@@ -305,7 +305,7 @@ impl Applier {
     }
 
     /// Skips a command that cannot be applied, and keeps it out of this server's append-only file too.
-    fn leave_out(&mut self, error: ApplyError, raw: &[u8]) -> Result<(), ApplyError> {
+    fn skip_command(&mut self, error: ApplyError, raw: &[u8]) -> Result<(), ApplyError> {
         match &mut self.queue {
             Some(queue) => {
                 queue.raw.extend_from_slice(raw);
@@ -353,12 +353,12 @@ impl Applier {
 
     fn exec(&mut self, raw: &[u8]) -> Result<(), ApplyError> {
         let Some(mut queue) = self.queue.take() else {
-            return self.leave_out(failed("exec", "ERR EXEC without MULTI"), raw);
+            return self.skip_command(failed("exec", "ERR EXEC without MULTI"), raw);
         };
         queue.raw.extend_from_slice(raw);
         if let Some(error) = queue.failed.take() {
             // As in a client's transaction, a queuing error aborts the whole transaction.
-            return self.leave_out(error, &queue.raw);
+            return self.skip_command(error, &queue.raw);
         }
         let engine = Arc::clone(&self.w.engine);
         let mut locked = engine.keyspace.lock(&self.shards_of(&queue));
@@ -462,7 +462,7 @@ impl Applier {
             return result;
         }
         let engine = Arc::clone(&self.w.engine);
-        let shards = match wants_all(entry) {
+        let shards = match locks_all_shards(entry) {
             true => ShardSet::All,
             false => self.at_least_one(ShardSet::none()),
         };
@@ -515,7 +515,7 @@ impl Applier {
     }
 
     /// Appends a command to the replica's own log. Used for commands that change state outside the keyspace.
-    fn log_alone(&mut self, raw: &[u8]) {
+    fn log_without_applying(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
             let engine = Arc::clone(&self.w.engine);
             let _no_cut = engine.keyspace.lock_one(0);

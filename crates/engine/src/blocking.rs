@@ -230,7 +230,7 @@ impl Blocking {
     }
 
     /// Blocks a client until a background job calls [`unblock`]. CLIENT UNBLOCK cannot end this wait.
-    pub fn enter_job(
+    pub fn block_on_job(
         &self,
         client: &Arc<Client>,
         entry: &'static CommandEntry,

@@ -69,11 +69,11 @@ pub mod flag {
     /// Connected over TLS.
     pub const TLS: u32 = 1 << 16;
     /// Subscribed to shard channels whose slots have moved to another node.
-    pub const LEAVES_SHARDS: u32 = 1 << 17;
+    pub const SHARD_CHANNELS_MOVED: u32 = 1 << 17;
     /// `a`: its replies do not wait for replicas.
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
     /// The messages in the mailbox must not be delivered, because they depend on writes that may be lost.
-    pub const MAIL_IS_VOID: u32 = 1 << 23;
+    pub const MAILBOX_INVALID: u32 = 1 << 23;
     /// `r`: READONLY in a cluster.
     pub const READONLY: u32 = 1 << 18;
     /// `O`: in MONITOR mode.
@@ -288,7 +288,7 @@ impl Client {
 
     /// Returns the redirect id as CLIENT LIST and CLIENT GETREDIR show it: -1 if tracking is off, 0 if there is no
     /// redirect.
-    pub fn redirect_shown(&self) -> i64 {
+    pub fn reported_redirect_id(&self) -> i64 {
         if self.has_flag(flag::TRACKING) {
             self.redirect.load(Ordering::Relaxed) as i64
         } else {
@@ -303,7 +303,7 @@ impl Client {
     }
 
     /// Returns `true` if the keys read by the current command must be tracked.
-    pub fn remembers(&self) -> bool {
+    pub fn tracks_reads(&self) -> bool {
         let flags = self.flags.load(Ordering::Relaxed);
         let on = |bit: u32| flags & bit != 0;
         let wanted = match on(flag::TRACKING_CACHING) {

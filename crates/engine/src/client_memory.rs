@@ -74,7 +74,7 @@ impl ClientMemory {
     }
 
     fn count(&self, client: &Client) {
-        if !matters(client) || client.is_killed() {
+        if !is_subject_to_limit(client) || client.is_killed() {
             return;
         }
         let now = client.memory();
@@ -97,7 +97,7 @@ impl ClientMemory {
         };
         let mut candidates: Vec<(usize, Arc<Client>)> = clients
             .open()
-            .filter(|client| matters(client) && !client.has_flag(flag::NO_EVICT))
+            .filter(|client| is_subject_to_limit(client) && !client.has_flag(flag::NO_EVICT))
             .map(|client| (client.counted_memory.load(Ordering::Relaxed), client))
             .collect();
         candidates.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
@@ -121,7 +121,7 @@ impl ClientMemory {
 }
 
 /// Returns `true` if the limit applies to this client. Replicas and the primary have their own limits.
-fn matters(client: &Client) -> bool {
+fn is_subject_to_limit(client: &Client) -> bool {
     match client.class() {
         ClientClass::Normal | ClientClass::Pubsub => true,
         ClientClass::Replica | ClientClass::Master => false,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_go_first_and_protected_ones_stay() {
+    fn evicts_largest_clients_first_and_skips_protected_ones() {
         let (clients, memory) = (Clients::default(), ClientMemory::default());
         let [protected, small, large, middle] =
             [5_000_000, 100_000, 3_000_000, 1_000_000].map(|bytes| client(&clients, bytes));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_goes_down_with_its_parts() {
+    fn total_decreases_with_client_usage() {
         let (clients, memory) = (Clients::default(), ClientMemory::default());
         memory.set_limit(1 << 40, 0);
         let one = client(&clients, 1_000_000);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_follower_counts_on_when_the_time_of_day_is_set() {
+    fn steady_clock_ignores_wall_clock_changes() {
         let (clock, mut follower) = (Clock::default(), SteadyClock::default());
         let began_ms = clock.unix_ms();
         let first = follower.at(began_ms, &clock);

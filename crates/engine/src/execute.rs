@@ -23,7 +23,7 @@ use crate::changes::ChangeContext;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::observe::{self, CommandEnd};
-use crate::registry::{CommandEntry, KeyPlan, wants_all};
+use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
 use crate::routing::OutgoingMessage;
 use crate::worker::{Source, Transaction, Worker};
 
@@ -98,8 +98,8 @@ pub fn run_locked(
         && let Some((_, hash)) = caller.known
     {
         let shard = w.engine.keyspace.shard_of(hash.slot);
-        if locked.shard(shard).dbs[caller.db as usize].has_expired_beside(hash, w.now_ms) {
-            expire_beside(w, caller.db, hash, locked);
+        if locked.shard(shard).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
+            expire_in_bucket(w, caller.db, hash, locked);
         }
     }
     let on_expired = expired_key_policy(w, entry.is(Flags::WRITE));
@@ -108,7 +108,7 @@ pub fn run_locked(
     data.access.no_touch = caller.no_touch;
     data.on_expired = on_expired;
     if let Some((i, hash)) = caller.known {
-        data.know(args.get(i as usize), hash);
+        data.cache_hash(args.get(i as usize), hash);
     }
     let mut ctx = Ctx {
         data,
@@ -144,7 +144,7 @@ pub fn run_locked(
     match entry.keys {
         // The command visited the shards one by one and no longer holds their locks. Assume that it saw the latest
         // write to any shard.
-        KeyPlan::Roam => w.saw(w.engine.log.changed_to()),
+        KeyPlan::Roam => w.saw(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
     if entry.is(Flags::WRITE) && w.transaction.is_none() {
@@ -152,7 +152,7 @@ pub fn run_locked(
     }
     report_changes(w, locked);
     if w.tracker.is_some() && entry.is(Flags::READONLY) {
-        remember_read(w, entry, &args.frame(), locked);
+        track_read(w, entry, &args.frame(), locked);
     }
     let ended = CommandEnd {
         entry,
@@ -168,7 +168,7 @@ pub fn run_locked(
 }
 
 #[cold]
-fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
+fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send the invalidations for earlier changes before tracking the keys. Otherwise those changes would invalidate
     // this read, although it already includes them.
     notify_listeners(w, locked, w.client_id);
@@ -180,13 +180,13 @@ fn remember_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked
         .iter()
         .filter(|key| !key.flags.has(KeyFlags::NOT_KEY))
         .map(|key| frame.arg(key.index as usize));
-    remember_keys(w, keys);
+    track_keys(w, keys);
 }
 
 /// Records that the current client has read these keys, if the client has tracking enabled. The keys must still be
 /// locked.
-pub fn remember_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
-    if let Some(client) = w.tracker.as_deref().filter(|c| c.remembers()) {
+pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
+    if let Some(client) = w.tracker.as_deref().filter(|c| c.tracks_reads()) {
         let engine = &w.engine;
         engine
             .tracking
@@ -275,7 +275,7 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
     {
         w.propagation.clear();
         propagate(w, db, Args::new(frame), words.len() > 1);
-        locked.note_logged(w.engine.log.changed_to());
+        locked.note_logged(w.engine.log.last_change_offset());
     }
     report_changes(w, locked);
 }
@@ -431,7 +431,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     remove_one(w, db, key, free_now, |data, key| {
         // Check the role again under the shard lock, where it cannot change. The server may have just become a replica,
         // and a replica would not log the eviction.
-        !engine.leaves_eviction() && data.evict(key, volatile_only)
+        !engine.ignores_maxmemory() && data.evict(key, volatile_only)
     })
 }
 
@@ -512,7 +512,7 @@ pub enum ChunkState {
 /// Removes the expired keys from the hash table bucket that a command is about to write to. Because writes do this
 /// cleanup, short-lived keys are removed as fast as they are created. The command has already locked the shard.
 #[cold]
-fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
+fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
     // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.
     if w.source != Source::Clients
         || w.imports_slots
@@ -522,7 +522,7 @@ fn expire_beside(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>
     {
         return;
     }
-    Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_beside(hash);
+    Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_in_bucket(hash);
     log_removals(w);
     // Report the removals as made by the server (client id 0), so that a NOLOOP client still gets the invalidations.
     notify_listeners(w, locked, 0);
@@ -613,7 +613,7 @@ pub fn add_shards_of_queue(
     mut all: ShardSet,
 ) -> ShardSet {
     for (entry, owned) in queue {
-        if wants_all(entry) {
+        if locks_all_shards(entry) {
             return ShardSet::All;
         }
         let Some(frame) = owned.frame() else { continue };

@@ -71,7 +71,7 @@ impl Open {
     };
 
     /// Returns `true` if a reply that depends on `offset` may be sent. `wrote` is set if the reply reflects a write.
-    pub fn lets_through(self, offset: u64, wrote: bool) -> bool {
+    pub fn allows_reply(self, offset: u64, wrote: bool) -> bool {
         offset <= if wrote { self.wrote } else { self.read }
     }
 }
@@ -104,8 +104,8 @@ struct Lane {
     /// Tracks the clients that were woken last, to decide whether the next fsync should wait for their next writes.
     round: Mutex<Round>,
     /// True if the thread should poll its sockets again instead of sleeping.
-    lingers: AtomicBool,
-    /// Highest offset that a client has waited for since the last [`Gate::take_asked`], or 0 if no client has waited.
+    should_delay_commit: AtomicBool,
+    /// Highest offset that a client has waited for since the last [`Gate::take_requested_offset`], or 0 if no client has waited.
     /// `times` counts the waits.
     asked: AtomicU64,
     times: AtomicU32,
@@ -141,7 +141,7 @@ impl Gate {
     /// Returns `true` if replies wait for neither the AOF nor replicas, and the role has not changed since the caller
     /// read `era` from `Gate::era`.
     #[inline]
-    pub fn is_wide_open(&self, era: u64) -> bool {
+    pub fn is_fully_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
     }
 
@@ -256,7 +256,7 @@ impl Gate {
     }
 
     /// Closes the connections whose replies are waiting for replicas, because the replicas may never catch up.
-    pub fn end_waiting(&self) {
+    pub fn disconnect_waiting(&self) {
         if self.counts(GateSource::InSyncReplicas) {
             let has = self.has[GateSource::InSyncReplicas as usize].load(Ordering::Acquire);
             let waits = |offset, client: &Client| offset > has && !client.has_flag(flag::NO_REPLICATION_ACKS);
@@ -335,13 +335,13 @@ impl Gate {
         open.wrote < offset && !self.is_stuck()
     }
 
-    /// Returns how many times a thread's clients have started to wait since the last call to [`Self::take_asked`].
-    pub fn times_asked(&self, lane: usize) -> u32 {
+    /// Returns how many times a thread's clients have started to wait since the last call to [`Self::take_requested_offset`].
+    pub fn request_count(&self, lane: usize) -> u32 {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
 
     /// Returns the highest offset that a thread's clients have waited for since the last call.
-    pub fn take_asked(&self, lane: usize) -> Option<u64> {
+    pub fn take_requested_offset(&self, lane: usize) -> Option<u64> {
         let lane = &self.lanes[lane];
         lane.times.store(0, Ordering::Relaxed);
         match lane.asked.swap(0, Ordering::Relaxed) {
@@ -352,17 +352,17 @@ impl Gate {
 
     /// Returns `true` if the idle thread `lane` should poll its sockets for more writes before it commits the AOF.
     /// `longest` is the maximum delay, measured from when the thread last woke its waiting clients.
-    pub fn lingers(&self, lane: usize, longest: Duration) -> bool {
+    pub fn should_delay_commit(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
             return false;
         }
-        let lingers = lane.round.lock().waits(Instant::now(), longest);
-        if lingers {
-            lane.lingers.store(true, Ordering::Relaxed);
+        let should_delay_commit = lane.round.lock().waits(Instant::now(), longest);
+        if should_delay_commit {
+            lane.should_delay_commit.store(true, Ordering::Relaxed);
             lane.waker.wake();
         }
-        lingers
+        should_delay_commit
     }
 
     /// Returns the number of entries in the wait lists. This can be slightly higher than the number of waiting
@@ -377,7 +377,10 @@ impl Gate {
         std::future::poll_fn(|cx| {
             self.lanes[lane].waker.register(cx.waker());
             self.released(lane);
-            if self.lanes[lane].lingers.swap(false, Ordering::Relaxed) {
+            if self.lanes[lane]
+                .should_delay_commit
+                .swap(false, Ordering::Relaxed)
+            {
                 // Yielding makes the runtime poll for events, without blocking, before it runs this task again.
                 let _pending = pin!(tokio::task::yield_now()).poll(cx);
             }
@@ -436,9 +439,9 @@ mod tests {
     }
 
     #[test]
-    fn opens_as_far_as_the_slowest_who_counts() {
+    fn opens_to_the_slowest_enabled_source() {
         let gate = Gate::new(2);
-        assert!(gate.is_wide_open(0));
+        assert!(gate.is_fully_open(0));
         assert_eq!(gate.open_to(), u64::MAX);
         gate.turn_on(GateSource::AppendOnlyFile, 10);
         gate.turn_on(GateSource::InSyncReplicas, 20);
@@ -454,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_let_go_in_time_and_once() {
+    fn waiter_is_released_promptly_and_once() {
         let gate = Gate::new(2);
         gate.turn_on(GateSource::AppendOnlyFile, 0);
         let (a, b) = (client(1), client(2));
@@ -497,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_when_the_role_changes_never_leaves() {
+    fn replies_pending_at_role_change_are_never_sent() {
         let gate = Gate::new(1);
         gate.turn_on(GateSource::InSyncReplicas, 5);
         let waits = client(1);
@@ -506,27 +509,27 @@ mod tests {
         assert_eq!(gate.waiting(), 0, "it is woken to see that");
         let open = gate.open_for(&waits, 0);
         assert!(open.is_over);
-        assert!(open.lets_through(5, true), "the replicas had it");
-        assert!(!open.lets_through(6, false));
-        assert!(!gate.is_wide_open(0) && gate.is_wide_open(1));
+        assert!(open.allows_reply(5, true), "the replicas had it");
+        assert!(!open.allows_reply(6, false));
+        assert!(!gate.is_fully_open(0) && gate.is_fully_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
         // After a second role change, no reply from before the first one may be sent.
         gate.end_era();
-        assert!(!gate.open_for(&waits, 0).lets_through(1, true));
+        assert!(!gate.open_for(&waits, 0).allows_reply(1, true));
     }
 
     #[test]
-    fn without_enough_replicas_reads_go_on_and_writes_end() {
+    fn too_few_replicas_allows_reads_and_fails_writes() {
         let gate = Gate::new(1);
         gate.turn_on(GateSource::InSyncReplicas, 5);
         let (writes, reads) = (client(1), client(2));
         assert!(gate.wait(0, 9, &writes) && gate.wait(0, 9, &reads));
         gate.set_stuck_source(GateSource::InSyncReplicas, true);
         assert_eq!(gate.waiting(), 0, "both look again");
-        assert!(gate.open_for(&reads, 0).lets_through(9, false));
-        assert!(!gate.open_for(&writes, 0).lets_through(9, true));
+        assert!(gate.open_for(&reads, 0).allows_reply(9, false));
+        assert!(!gate.open_for(&writes, 0).allows_reply(9, true));
         assert!(!gate.wait(0, 9, &writes));
-        gate.end_waiting();
+        gate.disconnect_waiting();
         assert!(writes.is_killed() && !reads.is_killed());
     }
 
@@ -543,23 +546,23 @@ mod tests {
     }
 
     #[test]
-    fn data_of_before_are_told_once_the_replicas_have_them() {
+    fn earlier_data_is_served_once_replicated() {
         let gate = Gate::new(1);
         gate.set_floor(7);
         assert_eq!((gate.depends_on(0), gate.depends_on(9)), (7, 9));
     }
 
     #[test]
-    fn a_lane_knows_what_it_was_asked_for() {
+    fn lane_tracks_requested_offset() {
         let gate = Gate::new(2);
         gate.turn_on(GateSource::AppendOnlyFile, 0);
-        assert_eq!(gate.take_asked(0), None);
+        assert_eq!(gate.take_requested_offset(0), None);
         for offset in [5, 9, 7] {
             assert!(gate.wait(0, offset, &client(1)));
         }
-        assert_eq!((gate.times_asked(0), gate.times_asked(1)), (3, 0));
-        assert_eq!(gate.take_asked(0), Some(9));
-        assert_eq!((gate.times_asked(0), gate.take_asked(0)), (0, None));
+        assert_eq!((gate.request_count(0), gate.request_count(1)), (3, 0));
+        assert_eq!(gate.take_requested_offset(0), Some(9));
+        assert_eq!((gate.request_count(0), gate.take_requested_offset(0)), (0, None));
     }
 
     #[tokio::test]

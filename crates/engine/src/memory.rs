@@ -90,7 +90,7 @@ pub fn rss() -> u64 {
 pub const ALLOCATOR: &str = "jemalloc-5.3.0";
 
 /// Returns the machine's total memory, in bytes.
-pub fn of_machine() -> u64 {
+pub fn system_total() -> u64 {
     let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kilobytes: u64 = info
         .lines()
@@ -102,7 +102,7 @@ pub fn of_machine() -> u64 {
 }
 
 /// Returns the memory that the process may use, in bytes: the machine's memory or the cgroup limit, whichever is lower.
-pub fn available_at_most() -> u64 {
+pub fn process_limit() -> u64 {
     let limits = [
         "/sys/fs/cgroup/memory.max",
         "/sys/fs/cgroup/memory/memory.limit_in_bytes",
@@ -111,7 +111,7 @@ pub fn available_at_most() -> u64 {
         .iter()
         .filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
     limits
-        .chain([of_machine()])
+        .chain([system_total()])
         .filter(|bytes| *bytes > 0)
         .min()
         .unwrap_or(u64::MAX)

@@ -189,13 +189,17 @@ impl PubSub {
         self.sharded.names(pattern)
     }
 
-    /// Returns `true` if the client is subscribed to a forbidden channel or pattern. `may_listen(name, is_pattern)`
+    /// Returns `true` if the client is subscribed to a forbidden channel or pattern. `may_subscribe(name, is_pattern)`
     /// says which ones are allowed.
-    pub fn listens_beyond(&self, client: u64, may_listen: impl Fn(&[u8], bool) -> bool) -> bool {
+    pub fn has_forbidden_subscription(
+        &self,
+        client: u64,
+        may_subscribe: impl Fn(&[u8], bool) -> bool,
+    ) -> bool {
         let beyond = |names: &ByName, is_pattern| {
             names
                 .iter()
-                .any(|(name, listeners)| listeners.contains_key(&client) && !may_listen(name, is_pattern))
+                .any(|(name, listeners)| listeners.contains_key(&client) && !may_subscribe(name, is_pattern))
         };
         let parts = self.channels.parts.iter().chain(&self.sharded.parts);
         parts.into_iter().any(|part| beyond(&part.lock(), false)) || beyond(&self.patterns.read(), true)
@@ -207,7 +211,7 @@ impl PubSub {
     }
 
     /// Returns the number of subscribers of a shard channel.
-    pub fn shard_listeners(&self, channel: &[u8]) -> usize {
+    pub fn shard_subscriber_count(&self, channel: &[u8]) -> usize {
         self.sharded.listeners(channel)
     }
 

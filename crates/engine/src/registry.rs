@@ -370,7 +370,7 @@ fn key_plan(spec: &Spec) -> KeyPlan {
 
 /// Returns `true` if the command needs all shards locked. This is the default for server commands, because INFO, DEBUG,
 /// MEMORY and others may access any data. The exceptions are listed in the function body.
-pub fn wants_all(entry: &CommandEntry) -> bool {
+pub fn locks_all_shards(entry: &CommandEntry) -> bool {
     match (entry.run, entry.keys) {
         (Run::Server(_), _) => !matches!(
             entry.spec.name,
@@ -386,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_have_the_names_that_they_are_given() {
+    fn commands_can_be_renamed() {
         let registry = Registry::build([]);
         let mut names = registry.by_name.clone();
         let hidden = b"B840FC02d524045429941cc15f59e41cb7be6c52";

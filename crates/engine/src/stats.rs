@@ -238,11 +238,11 @@ impl Stats {
             errors.insert(code.into(), 1);
         } else {
             drop(errors);
-            self.stop_errors();
+            self.disable_error_stats();
         }
     }
 
-    fn stop_errors(&self) {
+    fn disable_error_stats(&self) {
         if !self.errors_off.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "Errorstats stopped adding new errors because the number of errors reached the limit ({MAX_ERROR_CODES}). CONFIG RESETSTAT resets them."
@@ -260,7 +260,7 @@ impl Stats {
             }
         }
         if totals.len() > MAX_ERROR_CODES {
-            self.stop_errors();
+            self.disable_error_stats();
         }
         if self.errors_off.load(Ordering::Relaxed) {
             totals = BTreeMap::from([("ERRORSTATS_DISABLED".into(), 1)]);

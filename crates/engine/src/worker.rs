@@ -257,7 +257,7 @@ impl Worker {
 
     /// Returns the highest offset [recorded](Self::saw) since the last call.
     #[inline]
-    pub fn take_saw(&mut self) -> Option<u64> {
+    pub fn take_read_dependency(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)
     }
 

@@ -39,7 +39,7 @@ use sha2::Sha256;
 const MAGIC: &[u8; 8] = b"HOLDFENC";
 const VERSION: u8 = 1;
 const AES_256_GCM_STREAM: u8 = 1;
-const SALT: usize = 32;
+const SALT_BYTES: usize = 32;
 const TAG: usize = 16;
 /// Plaintext size of a full block, in bytes.
 const BLOCK: usize = 64 << 10;
@@ -114,13 +114,13 @@ pub fn is_encrypted(beginning: &[u8]) -> bool {
 /// Derives a new encryption key for each segment (a fixed number of blocks) of a file.
 struct Segments {
     master: zeroize::Zeroizing<[u8; 32]>,
-    salt: [u8; SALT],
+    salt: [u8; SALT_BYTES],
     /// Number of the next segment.
     next: u32,
 }
 
 impl Segments {
-    fn new(master: &[u8; 32], salt: [u8; SALT]) -> Self {
+    fn new(master: &[u8; 32], salt: [u8; SALT_BYTES]) -> Self {
         Self {
             master: zeroize::Zeroizing::new(*master),
             salt,

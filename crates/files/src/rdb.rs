@@ -51,7 +51,7 @@ pub trait Watcher {
     /// Returns the delay after each key, for tests.
     fn delay(&self) -> Duration;
     /// Returns `true` to sync the file incrementally rather than only at the end.
-    fn in_pieces(&self) -> bool {
+    fn incremental_fsync(&self) -> bool {
         true
     }
 }
@@ -74,7 +74,7 @@ pub fn save(
     let mut failed = None;
     let mut bytes = 0;
     let written = replace(fs, path, temporary, |out| {
-        let mut out = Writeback::new(out, watcher.in_pieces());
+        let mut out = Writeback::new(out, watcher.incremental_fsync());
         let mut before = 0;
         loop {
             let progress = match walker.step(&mut file) {

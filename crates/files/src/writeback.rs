@@ -23,7 +23,7 @@ const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 /// A writer that syncs its file incrementally.
 pub struct Writeback<'a> {
     out: &'a mut dyn WriteFile,
-    in_pieces: bool,
+    incremental_fsync: bool,
     written: u64,
     unsynced: usize,
     synced_at: Instant,
@@ -31,11 +31,11 @@ pub struct Writeback<'a> {
 }
 
 impl<'a> Writeback<'a> {
-    /// Wraps an empty file. If `in_pieces` is false, nothing is synced until the final sync.
-    pub fn new(out: &'a mut dyn WriteFile, in_pieces: bool) -> Self {
+    /// Wraps an empty file. If `incremental_fsync` is false, nothing is synced until the final sync.
+    pub fn new(out: &'a mut dyn WriteFile, incremental_fsync: bool) -> Self {
         Self {
             out,
-            in_pieces,
+            incremental_fsync,
             written: 0,
             unsynced: 0,
             synced_at: Instant::now(),
@@ -62,7 +62,7 @@ impl<'a> Writeback<'a> {
         Write::write_all(self.out, bytes)?;
         self.written += bytes.len() as u64;
         self.unsynced += bytes.len();
-        if !self.in_pieces || self.unsynced < SYNC_INTERVAL_BYTES {
+        if !self.incremental_fsync || self.unsynced < SYNC_INTERVAL_BYTES {
             return Ok(());
         }
         let began = Instant::now();
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn it_syncs_however_long_that_takes_and_tells_what_fails() {
+    fn syncs_even_if_slow_and_reports_errors() {
         let mut file = SlowFile::default();
         let mut behind = Writeback::new(&mut file, true);
         let part = vec![0; SYNC_INTERVAL_BYTES / 2];
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn it_leaves_all_to_the_end_if_told_so() {
+    fn syncs_only_at_the_end_if_not_incremental() {
         let mut file = SlowFile::default();
         let mut behind = Writeback::new(&mut file, false);
         behind.write(&vec![0; 2 * MAX_UNSYNCED_BYTES]).unwrap();

@@ -189,7 +189,7 @@ impl History {
 }
 
 /// Converts a log offset to a `PSYNC` offset: the 1-based number of the next byte.
-pub fn first_wanted(offset: u64) -> u64 {
+pub fn to_psync_offset(offset: u64) -> u64 {
     offset + 1
 }
 
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_can_be_had() {
+    fn retained_offsets_allow_partial_resync() {
         let history = History::new(id(1));
         for (offset, answer) in [
             (101, PsyncAnswer::Continue(100)),

@@ -12,7 +12,7 @@ mod position;
 pub mod replica;
 mod sync_throttle;
 
-pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, first_wanted};
+pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, to_psync_offset};
 pub use log::{Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog};
 pub use peer::{Introduction, Misfit, Said, SnapshotContent};
 pub use position::{LogPosition, MAX_OFFSET};

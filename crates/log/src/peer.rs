@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_told() {
+    fn invalid_options_are_reported() {
         let long = "a".repeat(2000);
         for (option, value, text) in [
             ("listening-port", "x", "value is not an integer or out of range"),

@@ -127,14 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_little_slows_nobody() {
+    fn small_backlog_does_not_throttle() {
         let (most, written) = run(2_000, 50_000, 50_000);
         assert_eq!(written, 2_000 * 50_000);
         assert!(most <= 100_000, "{most}");
     }
 
     #[test]
-    fn a_replica_that_takes_nothing_does_not_fill_the_memory() {
+    fn stalled_replica_does_not_exhaust_memory() {
         let (most, written) = run(60_000, 100_000, 0);
         assert!(most <= BOUND + 60 * MIN_BYTES_PER_SEC, "{most}");
         assert!(written > BOUND / 10 * 9, "writers go on, slower: {written}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn writers_do_not_stand_still_while_a_replica_loads() {
+    fn writers_do_not_stall_while_a_replica_loads() {
         for rate in [100, 10_000, 100_000] {
             let (_, before, _) = run_and_wait(120_000, rate, 0);
             let (_, written, longest) = run_and_wait(180_000, rate, 0);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn writers_come_to_go_as_fast_as_the_replica() {
+    fn write_rate_converges_to_replica_rate() {
         let (most, written) = run(60_000, 100_000, 10_000);
         assert!(most <= BOUND, "{most}");
         let taken = 60_000 * 10_000;

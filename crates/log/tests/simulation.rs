@@ -179,7 +179,7 @@ impl World {
         let id = self.chance.id();
         let node = &mut self.nodes[n];
         if let Role::Replica { .. } = node.role {
-            let end = node.log.select_again();
+            let end = node.log.force_select();
             node.history.promoted(id, end);
             node.role = Role::Primary;
             self.counts.promoted += 1;
@@ -406,7 +406,7 @@ impl World {
     }
 
     /// Stops injecting faults and makes the first server the only primary. All servers must end up with the same data.
-    fn come_to_rest(&mut self) {
+    fn quiesce(&mut self) {
         for n in 1..NODES {
             let was_primary = matches!(self.nodes[n].role, Role::Primary);
             // Form a chain in which each server replicates from the previous one.
@@ -442,18 +442,18 @@ fn contains(bytes: &[u8], word: &[u8]) -> bool {
 }
 
 #[test]
-fn no_two_servers_at_one_place_of_a_history_ever_differ() {
+fn servers_at_the_same_replication_offset_have_equal_data() {
     let steps: u64 = std::env::var("SIMULATION_STEPS")
         .ok()
         .and_then(|steps| steps.parse().ok())
         .unwrap_or(1_000_000);
-    const PER_SEED: u64 = 50_000;
+    const STEPS_PER_SEED: u64 = 50_000;
     let mut sum = Counts::default();
-    for seed in 1..=steps.div_ceil(PER_SEED) {
+    for seed in 1..=steps.div_ceil(STEPS_PER_SEED) {
         let mut world = World::new(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let run = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            (0..PER_SEED).for_each(|_| world.step());
-            world.come_to_rest();
+            (0..STEPS_PER_SEED).for_each(|_| world.step());
+            world.quiesce();
         }));
         assert!(run.is_ok(), "seed {seed}");
         let c = &world.counts;

@@ -72,7 +72,7 @@ pub trait HistoryKeeper {
     /// Called at startup after the snapshot file is loaded. `loaded` is `None` if there is no file.
     fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
     /// Called at startup with the log position read from the last line of the append-only file.
-    fn restore_place(&self, all: &Locked<'_>, place: LogPosition);
+    fn restore_position(&self, all: &Locked<'_>, place: LogPosition);
     /// Returns the log position to record at shutdown, or `None` if no other server shares this replication history.
     fn place(&self, all: &Locked<'_>) -> Option<LogPosition>;
 }

@@ -20,7 +20,7 @@ use crate::directory_lock::Neighbours;
 use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose};
 
 /// Minimum time between a failed save and the next automatic attempt, in seconds.
-const RETRY_S: i64 = 5;
+const RETRY_DELAY_S: i64 = 5;
 
 /// Error message for a BGSAVE that cannot start immediately.
 pub const SNAPSHOT_BUSY_ERROR: &str = "Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order \
@@ -46,7 +46,7 @@ pub struct Saving {
     /// True if the last background save failed.
     last_failed: AtomicBool,
     /// Duration of the last background save in seconds, or -1 if there was none.
-    last_took_s: AtomicI64,
+    last_duration_s: AtomicI64,
     /// Number of successful saves.
     saves: AtomicU64,
     /// True if a snapshot was saved for shutdown. Any later changes must then be saved after all workers have stopped.
@@ -66,7 +66,7 @@ impl Saving {
             saved_at_ms: AtomicI64::new(now_ms),
             tried_at_ms: AtomicI64::new(0),
             last_failed: AtomicBool::new(false),
-            last_took_s: AtomicI64::new(-1),
+            last_duration_s: AtomicI64::new(-1),
             saves: AtomicU64::new(0),
             saved_for_shutdown: AtomicBool::new(false),
         }
@@ -83,8 +83,8 @@ impl Saving {
     }
 
     /// Returns the duration of the last background save in seconds, or -1 if there was none.
-    pub fn last_took_s(&self) -> i64 {
-        self.last_took_s.load(Ordering::Relaxed)
+    pub fn last_duration_s(&self) -> i64 {
+        self.last_duration_s.load(Ordering::Relaxed)
     }
 
     /// Returns the number of successful saves.
@@ -92,7 +92,7 @@ impl Saving {
         self.saves.load(Ordering::Relaxed)
     }
 
-    /// Records whether the shutdown has saved a snapshot. If so, [`save_the_rest`] saves any later changes.
+    /// Records whether the shutdown has saved a snapshot. If so, [`save_remaining_changes`] saves any later changes.
     pub fn set_saved_for_shutdown(&self, saved: bool) {
         self.saved_for_shutdown.store(saved, Ordering::Relaxed);
     }
@@ -148,7 +148,7 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
             let saved = saved.unwrap_or_else(|error| Err(NotSaved::Failed(error)));
             let saving = &persistence.saving;
             saving
-                .last_took_s
+                .last_duration_s
                 .store(began.elapsed().as_secs() as i64, Ordering::Relaxed);
             match &saved {
                 Ok(()) => tracing::info!("Background saving terminated with success"),
@@ -211,7 +211,7 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
 pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result<(), String> {
     let libraries = persistence.engine.scripts.libraries.get();
     let file = snapshots::begin_file(persistence, locked, &libraries, HeaderOptions::default());
-    let mut places = locked_places(locked).into_iter();
+    let mut places = locked_shard_dbs(locked).into_iter();
     let path = path(persistence);
     let saved = rdb::save_all(&*persistence.saving.fs, &path, &temporary(&path), file, |file| {
         let Some((shard, db)) = places.next() else {
@@ -234,7 +234,7 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
 }
 
 /// Returns all (shard, database) pairs, ordered by database.
-fn locked_places(locked: &mut Locked<'_>) -> Vec<(u16, u32)> {
+fn locked_shard_dbs(locked: &mut Locked<'_>) -> Vec<(u16, u32)> {
     let shards: Vec<u16> = locked.each().map(|(number, _)| number).collect();
     let databases = locked.keyspace().databases();
     (0..databases)
@@ -271,7 +271,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
         |at_ms: &AtomicI64| (persistence.engine.steady_ms() - at_ms.load(Ordering::Relaxed)) / 1000;
     let changes = changes(persistence);
     let since_save = seconds_since(&saving.saved_at_ms);
-    let may_retry = !saving.last_failed() || seconds_since(&saving.tried_at_ms) > RETRY_S;
+    let may_retry = !saving.last_failed() || seconds_since(&saving.tried_at_ms) > RETRY_DELAY_S;
     let due = persistence
         .engine
         .config
@@ -305,7 +305,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
 ///
 /// Also removes the temporary file of a cancelled save. The thread that created the file may be blocked on the disk and
 /// unable to remove it.
-pub fn save_the_rest(persistence: &Persistence) {
+pub fn save_remaining_changes(persistence: &Persistence) {
     if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed)
         && changes(persistence) > 0
         && let Some(claim) = persistence.snapshots.claim(Purpose::Save)
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scheduled_save_whose_turn_another_walk_takes_stays_scheduled() {
+    fn scheduled_save_stays_scheduled_if_another_snapshot_starts() {
         let persistence = crate::testing::persistence(Arc::new(MemoryFs::new()), &[]);
 
         let saving = &persistence.saving;
@@ -350,12 +350,12 @@ mod tests {
 
     /// The temporary file must be removed at shutdown. Its name contains the pid, so no later save would replace it.
     #[test]
-    fn what_an_unfinished_save_has_written_goes_at_the_end() {
+    fn unfinished_save_is_removed_at_shutdown() {
         let disk = MemoryFs::new();
         let persistence = crate::testing::persistence(Arc::new(disk.clone()), &[]);
         let unfinished = temporary(&path(&persistence));
         drop(disk.create(&unfinished).expect("memory has room"));
-        save_the_rest(&persistence);
+        save_remaining_changes(&persistence);
         assert_eq!(disk.content(&unfinished), None);
     }
 }

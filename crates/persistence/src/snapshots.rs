@@ -94,7 +94,7 @@ impl Snapshots {
 
     /// Waits until no snapshot is running, then claims the right to start a new one. If `ask_to_stop` is set, first
     /// cancels any running snapshot.
-    pub fn claim_in_turn(self: &Arc<Self>, purpose: Purpose, ask_to_stop: bool) -> Claim {
+    pub fn claim_when_free(self: &Arc<Self>, purpose: Purpose, ask_to_stop: bool) -> Claim {
         let mut running = self.running.lock();
         while running.is_some() {
             if ask_to_stop {
@@ -363,7 +363,7 @@ impl Watcher for Progress<'_> {
     }
 
     /// Returns `aof-rewrite-incremental-fsync` for a rewrite, and `rdb-save-incremental-fsync` otherwise.
-    fn in_pieces(&self) -> bool {
+    fn incremental_fsync(&self) -> bool {
         let rewrites = self.0.snapshots.running_for(&[Purpose::Rewrite]).is_some();
         self.0.engine.config.flag(match rewrites {
             true => Param::AofRewriteIncrementalFsync,
@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_walk_at_a_time() {
+    fn one_snapshot_at_a_time() {
         let snapshots = Arc::new(Snapshots::default());
         let claim = snapshots.claim(Purpose::Rewrite).expect("nobody else walks");
         assert!(snapshots.claim(Purpose::Save).is_none());
@@ -389,7 +389,7 @@ mod tests {
         );
         let other = Arc::clone(&snapshots);
         let waiting = std::thread::spawn(move || {
-            let claim = other.claim_in_turn(Purpose::Save, true);
+            let claim = other.claim_when_free(Purpose::Save, true);
             assert!(
                 !other.cancelled.load(Ordering::Relaxed),
                 "that was for the one before"
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_wanted_any_more_stops_nobody() {
+    fn obsolete_claim_cancels_no_snapshot() {
         let snapshots = Arc::new(Snapshots::default());
         let claim = snapshots.claim(Purpose::Save).expect("nobody else walks");
         assert!(snapshots.claim_unless(Purpose::FullSync, || true).is_none());

@@ -59,7 +59,7 @@ pub fn configure(config: &Config) {
 }
 
 /// Sets the role shown in log lines.
-pub fn show_role(is_replica: bool) {
+pub fn set_log_role(is_replica: bool) {
     IS_REPLICA.store(is_replica, Relaxed);
 }
 

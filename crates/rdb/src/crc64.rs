@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_checksum_of_redis() {
+    fn checksum_matches_redis() {
         // The expected value is the standard check value of the Jones polynomial. The checksum also matches a DUMP from
         // redis-server 7.0.15 (SET k v).
         assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);

@@ -28,7 +28,7 @@ mod op {
     pub const SLOT_INFO: u8 = 0xF4;
     pub const FUNCTION: u8 = 0xF5;
     /// Functions in the format of the Redis 7.0 release candidates.
-    pub const FUNCTION_EARLY: u8 = 0xF6;
+    pub const FUNCTION_PRE_GA: u8 = 0xF6;
     pub const MODULE_AUX: u8 = 0xF7;
     pub const IDLE: u8 = 0xF8;
     pub const FREQ: u8 = 0xF9;

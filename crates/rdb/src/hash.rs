@@ -31,8 +31,8 @@ pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, dialect: Dialec
     }
     if let Some(earliest) = hash.next_expiry_ms() {
         return match dialect {
-            Dialect::Redis => write_timed(w, hash, earliest),
-            Dialect::Valkey => write_timed_for_valkey(w, hash),
+            Dialect::Redis => write_with_expiry(w, hash, earliest),
+            Dialect::Valkey => write_with_expiry_for_valkey(w, hash),
         };
     }
     w.len(hash.len() as u64)?;
@@ -44,7 +44,7 @@ pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, dialect: Dialec
 
 /// Writes a hash with expiring fields. Already expired fields are written too, because the server that loads the hash
 /// should use its own clock to decide which fields have expired.
-fn write_timed<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
+fn write_with_expiry<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io::Result<()> {
     w.millis(earliest)?;
     w.len(hash.iter_all().count() as u64)?;
     hash.iter_all().try_for_each(|(field, value, at_ms)| {
@@ -55,7 +55,7 @@ fn write_timed<W: Write>(w: &mut RdbWriter<W>, hash: &Hash, earliest: i64) -> io
     })
 }
 
-fn write_timed_for_valkey<W: Write>(w: &mut RdbWriter<W>, hash: &Hash) -> io::Result<()> {
+fn write_with_expiry_for_valkey<W: Write>(w: &mut RdbWriter<W>, hash: &Hash) -> io::Result<()> {
     w.len(hash.iter_all().count() as u64)?;
     hash.iter_all().try_for_each(|(field, value, at_ms)| {
         w.item(field)?;
@@ -113,7 +113,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &HashLimits) -> 
             if ty == Type::HashListpackEx {
                 let _earliest = read::millis(input)?; // not needed: recomputed from the fields
             }
-            of_timed_listpack(&read_listpack(input)?, limits)
+            from_expiry_listpack(&read_listpack(input)?, limits)
         }
         _ => {
             debug_assert_eq!(ty, Type::Hash);
@@ -162,7 +162,7 @@ fn add(
     Ok(())
 }
 
-fn of_timed_listpack(pack: &Listpack, limits: &HashLimits) -> Result<Hash, RdbError> {
+fn from_expiry_listpack(pack: &Listpack, limits: &HashLimits) -> Result<Hash, RdbError> {
     let (mut hash, mut items) = (Hash::new(), pack.iter());
     while let Some(field) = items.next() {
         let (Some(value), Some(at_ms)) = (items.next(), items.next()) else {

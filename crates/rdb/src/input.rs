@@ -86,11 +86,11 @@ impl<R: Read> StreamInput<R> {
 
     /// Returns the checksum of the bytes consumed so far, or `None` if checksumming is off.
     pub fn checksum(&mut self) -> Option<u64> {
-        self.sum_up();
+        self.update_checksum();
         self.crc.as_ref().map(Crc64::get)
     }
 
-    fn sum_up(&mut self) {
+    fn update_checksum(&mut self) {
         if let Some(crc) = &mut self.crc {
             crc.update(&self.buffer[self.summed..self.from]);
         }
@@ -100,7 +100,7 @@ impl<R: Read> StreamInput<R> {
     /// Consumes and returns up to `most` bytes. Returns an empty slice at the end of the stream.
     fn some(&mut self, most: usize) -> Result<&[u8], RdbError> {
         if self.from == self.to {
-            self.sum_up();
+            self.update_checksum();
             self.before += self.to as u64;
             (self.from, self.to, self.summed) = (0, 0, 0);
             self.to = loop {
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_counts_and_sums_what_was_taken() {
+    fn stream_counts_and_checksums_consumed_bytes() {
         let bytes: Vec<u8> = (0..200_000u32).map(|i| (i * 7) as u8).collect();
         let mut whole = StreamInput::new(&bytes[..], true);
         let mut drops = StreamInput::new(Drops(&bytes[..1000]), true);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_lies_costs_little() {
+    fn bogus_length_allocates_little() {
         let mut stream = StreamInput::new(&b"abc"[..], false);
         let mut out = Vec::new();
         assert!(matches!(

@@ -45,8 +45,8 @@ pub(crate) fn write_packed<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::R
 
 pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ListLimits) -> Result<List, RdbError> {
     let list = match ty {
-        Type::ListQuicklist => of_nodes(input, limits, ziplist_node)?,
-        Type::ListQuicklist2 => of_nodes(input, limits, node)?,
+        Type::ListQuicklist => read_nodes(input, limits, ziplist_node)?,
+        Type::ListQuicklist2 => read_nodes(input, limits, node)?,
         Type::ListZiplist => {
             let bytes = read::string(input)?;
             let mut list = List::new();
@@ -71,7 +71,7 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ListLimits) -> 
     Ok(list)
 }
 
-fn of_nodes<I: RdbInput>(
+fn read_nodes<I: RdbInput>(
     input: &mut I,
     limits: &ListLimits,
     read: impl Fn(&mut I) -> Result<Option<ListNode>, RdbError>,

@@ -7,9 +7,9 @@
 //! ```
 
 /// Maximum length of a literal run, in bytes.
-const MAX_LITERAL: usize = 32;
+const MAX_LITERAL_BYTES: usize = 32;
 /// Maximum length of a back-reference, in bytes.
-const MAX_COPY: usize = 264;
+const MAX_COPY_BYTES: usize = 264;
 /// Maximum distance of a back-reference, in bytes.
 const MAX_OFFSET: usize = 8192;
 /// Controls how quickly the compressor skips incompressible data: its step size grows by one byte for every 2^7 bytes
@@ -19,8 +19,8 @@ const STEP_SHIFT: u32 = 7;
 const HASH_BITS: u32 = 13;
 
 /// Returns the maximum decompressed size of `len` compressed bytes. Three bytes can expand to 264.
-pub(crate) fn unfolds_to_at_most(len: u64) -> u64 {
-    len.saturating_mul(MAX_COPY as u64 / 3)
+pub(crate) fn max_decompressed_len(len: u64) -> u64 {
+    len.saturating_mul(MAX_COPY_BYTES as u64 / 3)
 }
 
 /// The compressor's position table, reused across strings.
@@ -71,7 +71,7 @@ impl Compressor {
                 }
                 continue;
             };
-            let most = MAX_COPY.min(input.len() - at);
+            let most = MAX_COPY_BYTES.min(input.len() - at);
             let len = common_len(&input[at..at + most], &input[at - back..at - back + most]);
             put_literals(out, &input[literal..at]);
             put_copy(out, back - 1, len - 2);
@@ -111,7 +111,7 @@ fn common_len(a: &[u8], b: &[u8]) -> usize {
 }
 
 fn put_literals(out: &mut Vec<u8>, literals: &[u8]) {
-    for run in literals.chunks(MAX_LITERAL) {
+    for run in literals.chunks(MAX_LITERAL_BYTES) {
         out.push(run.len() as u8 - 1);
         out.extend_from_slice(run);
     }
@@ -128,7 +128,7 @@ fn put_copy(out: &mut Vec<u8>, offset: usize, len: usize) {
     out.push(offset as u8);
 }
 
-/// Decompresses `input` to exactly `len` bytes. The caller must have checked `len` against [`unfolds_to_at_most`].
+/// Decompresses `input` to exactly `len` bytes. The caller must have checked `len` against [`max_decompressed_len`].
 /// Returns `None` if the input is not valid LZF or decompresses to a different length.
 pub(crate) fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
@@ -213,7 +213,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_packed_unfolds(texts in prop::collection::vec(prop::collection::vec(0_u8..4, 0..2000), 1..4)) {
+        fn compression_round_trips(texts in prop::collection::vec(prop::collection::vec(0_u8..4, 0..2000), 1..4)) {
             let mut compressor = Compressor::new();
             for text in texts {
                 let mut out = Vec::new();
@@ -225,9 +225,9 @@ mod tests {
         }
 
         #[test]
-        fn bytes_of_any_origin_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), len in 0_usize..5000) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), len in 0_usize..5000) {
             if let Some(out) = decompress(&bytes, len) {
-                prop_assert!(out.len() as u64 <= unfolds_to_at_most(bytes.len() as u64));
+                prop_assert!(out.len() as u64 <= max_decompressed_len(bytes.len() as u64));
             }
         }
     }

@@ -8,8 +8,8 @@
 //!   11000011 + two lengths + bytes     LZF string: compressed length, then uncompressed length
 //! ```
 
-use holdfast_storage::encoding::entry::{INLINE_MAX, KEY_MAX};
-use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT, parse_canonical};
+use holdfast_storage::encoding::entry::{KEY_MAX, MAX_INLINE_BYTES};
+use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use holdfast_storage::numeric::parse_f64;
 
 use crate::error::RdbError;
@@ -17,7 +17,7 @@ use crate::input::RdbInput;
 use crate::lzf;
 
 /// Maximum string length in bytes. Equal to the key size limit, because any string may be a key.
-pub const MAX_STRING: u64 = KEY_MAX as u64;
+pub const MAX_STRING_BYTES: u64 = KEY_MAX as u64;
 
 /// A length, or the code of a special encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +116,9 @@ pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
         return None;
     };
     let (text, rest) = rest.split_at_checked(usize::try_from(len).ok()?)?;
-    if text.len() > INLINE_MAX || (text.len() <= MAX_INTEGER_TEXT && parse_canonical(text).is_some()) {
+    if text.len() > MAX_INLINE_BYTES
+        || (text.len() <= MAX_INTEGER_TEXT_BYTES && parse_canonical(text).is_some())
+    {
         return None;
     }
     *input = rest;
@@ -150,7 +152,7 @@ fn text_into(input: &mut impl RdbInput, out: &mut Vec<u8>) -> Result<Option<i64>
             let packed_len = len(input)?;
             let text_len = len(input)?;
             check_size(text_len)?;
-            if text_len > lzf::unfolds_to_at_most(packed_len) {
+            if text_len > lzf::max_decompressed_len(packed_len) {
                 return Err(RdbError::Lzf);
             }
             let mut packed = Vec::new();
@@ -180,8 +182,8 @@ pub(crate) fn string_size(input: &mut impl RdbInput) -> Result<u64, RdbError> {
 }
 
 fn check_size(len: u64) -> Result<(), RdbError> {
-    if len > MAX_STRING {
-        return Err(RdbError::TooLarge(MAX_STRING as usize));
+    if len > MAX_STRING_BYTES {
+        return Err(RdbError::TooLarge(MAX_STRING_BYTES as usize));
     }
     Ok(())
 }

@@ -153,9 +153,9 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type) -> Result<Stream, RdbErr
             max_deleted_id: id(input)?,
             entries_added: read::len(input)?,
         };
-        stream.restore_numbers(&numbers)?;
+        stream.restore_metadata(&numbers)?;
     } else {
-        stream.restore_old(len, last_id)?;
+        stream.restore_legacy_metadata(len, last_id)?;
     }
     for _ in 0..read::len(input)? {
         let (name, last_id) = (read::string(input)?, id(input)?);
@@ -244,7 +244,7 @@ fn read_dedup(input: &mut impl RdbInput, stream: &mut Stream) -> Result<(), RdbE
             .ok_or(RdbError::Stream(Damaged::Dedup))
     };
     stream.set_dedup_limits(DedupLimits {
-        duration_s: limit(DedupLimits::DURATION_S)?,
+        duration_s: limit(DedupLimits::DURATION_RANGE_S)?,
         max_size: limit(DedupLimits::MAX_SIZE)?,
     });
     for _ in 0..read::len(input)? {

@@ -19,7 +19,7 @@ macro_rules! types {
                 }
             }
 
-            fn of_code(code: u8) -> Option<Self> {
+            fn from_code(code: u8) -> Option<Self> {
                 #[allow(unreachable_patterns, reason = "22 is there twice, and the first one is meant")]
                 match code {
                     $($code => Some(Self::$name),)*
@@ -104,7 +104,7 @@ pub enum Dialect {
 
 impl Dialect {
     /// Returns the RDB type for a hash with expiring fields.
-    pub const fn timed_hash(self) -> Type {
+    pub const fn field_expiry_hash_type(self) -> Type {
         match self {
             Self::Redis => Type::HashMetadata,
             Self::Valkey => Type::HashValkey,
@@ -124,7 +124,7 @@ impl Type {
     /// # Errors
     /// Returns an error if the code is unknown.
     pub fn new(code: u8, version: u16) -> Result<Self, RdbError> {
-        match Self::of_code(code) {
+        match Self::from_code(code) {
             Some(Self::HashMetadataEarly) if version >= FIRST_VALKEY_VERSION => Ok(Self::HashValkey),
             Some(ty) => Ok(ty),
             None if code == KEY_METADATA => Err(RdbError::KeyMetadata),

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use holdfast_storage::encoding::entry::INLINE_MAX;
-use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT, parse_canonical};
+use holdfast_storage::encoding::entry::MAX_INLINE_BYTES;
+use holdfast_storage::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use holdfast_storage::encoding::listpack::{self, Item, Listpack};
 use holdfast_storage::types::hash::HashLimits;
 use holdfast_storage::types::list::ListLimits;
@@ -41,7 +41,7 @@ pub fn type_of(value: ValueRef<'_>, format: RdbFormat) -> Type {
         ValueRef::Set(set) if set.as_intset().is_some() => Type::SetIntset,
         ValueRef::Set(_) => Type::Set,
         ValueRef::Hash(hash) if hash.as_listpack().is_some() => Type::HashListpack,
-        ValueRef::Hash(hash) if hash.expiring_len() > 0 => format.dialect().timed_hash(),
+        ValueRef::Hash(hash) if hash.expiring_len() > 0 => format.dialect().field_expiry_hash_type(),
         ValueRef::Hash(_) => Type::Hash,
         ValueRef::Zset(zset) if zset.as_listpack().is_some() => Type::ZsetListpack,
         ValueRef::Zset(_) => Type::Zset2,
@@ -103,11 +103,11 @@ pub fn read_value(input: &mut impl RdbInput, ty: Type, limits: &EncodingLimits) 
 fn read_string(input: &mut impl RdbInput) -> Result<Value, RdbError> {
     Ok(match read::text(input)? {
         EncodedString::Int(int) => Value::Int(int),
-        EncodedString::Bytes(text) if text.len() <= MAX_INTEGER_TEXT => match parse_canonical(&text) {
+        EncodedString::Bytes(text) if text.len() <= MAX_INTEGER_TEXT_BYTES => match parse_canonical(&text) {
             Some(int) => Value::Int(int),
             None => Value::Str(text.into()),
         },
-        EncodedString::Bytes(text) if text.len() <= INLINE_MAX => Value::Str(text.into()),
+        EncodedString::Bytes(text) if text.len() <= MAX_INLINE_BYTES => Value::Str(text.into()),
         EncodedString::Bytes(text) => Value::Heap(Box::new(HeapStr::Shared(Bytes::from(text)))),
     })
 }

@@ -12,7 +12,7 @@ const COMPRESS_THRESHOLD_BYTES: usize = 20;
 /// Minimum number of bytes that compression must save.
 const MIN_SAVED_BYTES: usize = 4;
 /// Maximum length in bytes of a string that can be integer-encoded.
-const MAX_INT_TEXT: usize = 11;
+const MAX_INT_TEXT_BYTES: usize = 11;
 
 /// A writer of RDB primitives that optionally compresses strings. Nothing is written after an error.
 pub struct RdbWriter<W> {
@@ -116,7 +116,7 @@ impl<W: Write> RdbWriter<W> {
 
     /// Writes a string in the shortest encoding.
     pub fn string(&mut self, text: &[u8]) -> io::Result<()> {
-        if text.len() <= MAX_INT_TEXT
+        if text.len() <= MAX_INT_TEXT_BYTES
             && let Some(int) = parse_canonical(text)
         {
             return self.int(int);
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(lens in prop::collection::vec(any::<u64>().prop_map(|n| n >> (n % 64)), 0..20), text in prop::collection::vec(0_u8..3, 0..300), compress: bool, int: i64) {
+        fn write_read_round_trip(lens in prop::collection::vec(any::<u64>().prop_map(|n| n >> (n % 64)), 0..20), text in prop::collection::vec(0_u8..3, 0..300), compress: bool, int: i64) {
             let bytes = written(compress, |w| {
                 lens.iter().try_for_each(|len| w.len(*len))?;
                 w.string(&text)?;

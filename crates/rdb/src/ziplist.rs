@@ -216,7 +216,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn corruption_is_detected() {
         let good = ziplist(&[b"abc", b"1000", b"x"]);
         for (at, byte) in [
             (0, 0),
@@ -239,7 +239,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn bytes_of_any_origin_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 11..60), count in 0_u16..6) {
+        fn arbitrary_bytes_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 11..60), count in 0_u16..6) {
             let total = bytes.len() as u32;
             bytes[..4].copy_from_slice(&total.to_le_bytes());
             bytes[4..8].copy_from_slice(&10_u32.to_le_bytes());

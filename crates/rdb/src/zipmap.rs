@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_of_any_origin_never_panic(bytes in prop::collection::vec(prop_oneof![0_u8..6, any::<u8>()], 0..40)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![0_u8..6, any::<u8>()], 0..40)) {
             let _either = pairs(&bytes);
         }
     }

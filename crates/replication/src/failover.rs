@@ -68,13 +68,13 @@ pub struct Failover {
     /// The number of the current failover attempt. A thread that belongs to an earlier attempt must stop.
     attempt: Mutex<u64>,
     /// Number of times the target has been asked to take over.
-    times_asked: AtomicU64,
+    request_count: AtomicU64,
     /// True while CLUSTER FAILOVER forbids appending to the replication log.
-    holds_log: AtomicBool,
+    is_log_frozen: AtomicBool,
 }
 
 /// The error that a primary returns for `PSYNC ... FAILOVER`.
-pub const NOT_TO_A_PRIMARY: &str = "PSYNC FAILOVER can't be sent to a master.";
+pub const PSYNC_FAILOVER_ERROR: &str = "PSYNC FAILOVER can't be sent to a master.";
 
 /// Interval between checks of whether the target has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -90,23 +90,23 @@ impl Failover {
     }
 
     /// Returns `true` if the next PSYNC should include FAILOVER, which asks the target to take over. In that case, also
-    /// increments `times_asked`.
-    pub fn note_asked(&self) -> bool {
+    /// increments `request_count`.
+    pub fn record_failover_request(&self) -> bool {
         let asks = self.state() == FailoverState::InProgress;
         if asks {
-            self.times_asked.fetch_add(1, Ordering::Relaxed);
+            self.request_count.fetch_add(1, Ordering::Relaxed);
         }
         asks
     }
 
     /// Forbids or allows appending to the replication log, for CLUSTER FAILOVER.
-    pub fn hold_log(&self, on: bool) {
-        self.holds_log.store(on, Ordering::Release);
+    pub fn set_log_frozen(&self, on: bool) {
+        self.is_log_frozen.store(on, Ordering::Release);
     }
 
     /// Returns `true` while CLUSTER FAILOVER forbids appending to the replication log.
-    pub fn holds_log(&self) -> bool {
-        self.holds_log.load(Ordering::Acquire)
+    pub fn is_log_frozen(&self) -> bool {
+        self.is_log_frozen.load(Ordering::Acquire)
     }
 
     /// Returns `true` while a FAILOVER is running, during which the log should not grow.
@@ -151,9 +151,9 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
     }
     *attempt += 1;
     let number = *attempt;
-    failover.times_asked.store(0, Ordering::Relaxed);
+    failover.request_count.store(0, Ordering::Relaxed);
     failover.set(FailoverState::WaitingForSync);
-    replication.engine.hold_writes(WritePause::Failover, true);
+    replication.engine.set_write_pause(WritePause::Failover, true);
     drop(attempt);
     let thread = {
         let replication = Arc::clone(replication);
@@ -191,7 +191,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         // The reply to an earlier request may have been lost. If a retry finds that the target is already a primary,
         // the failover has succeeded.
         let has_taken_over =
-            failover.times_asked.load(Ordering::Relaxed) > 1 && refusal.contains(NOT_TO_A_PRIMARY);
+            failover.request_count.load(Ordering::Relaxed) > 1 && refusal.contains(PSYNC_FAILOVER_ERROR);
         if !has_taken_over {
             tracing::warn!("The failover target replied: {refusal}");
             end(replication, "Failover target rejected psync request");
@@ -200,7 +200,7 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
     }
     *failover.attempt.lock() += 1;
     failover.set(FailoverState::None);
-    replication.engine.hold_writes(WritePause::Failover, false);
+    replication.engine.set_write_pause(WritePause::Failover, false);
     tracing::info!("Failover completed: the target is the primary now.");
 }
 
@@ -215,7 +215,7 @@ fn end(replication: &Arc<Replication>, why: &str) {
         replica::unfollow(replication, &mut all, &functions);
     }
     failover.set(FailoverState::None);
-    replication.engine.hold_writes(WritePause::Failover, false);
+    replication.engine.set_write_pause(WritePause::Failover, false);
     drop(attempt);
     tracing::warn!("Aborting failover: {why}");
 }

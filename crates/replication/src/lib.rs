@@ -77,7 +77,7 @@ struct ReplicationState {
 impl ReplicationState {
     /// Returns the position that was loaded from the files, if nothing has been logged since. In that case the data is
     /// unchanged, and other servers still identify it by the old replication id.
-    fn known_place(&self, end: u64) -> Option<LogPosition> {
+    fn loaded_position(&self, end: u64) -> Option<LogPosition> {
         self.taken_up.filter(|place| place.offset == end)
     }
 }
@@ -119,7 +119,7 @@ impl Replication {
 
     /// Returns `true` if this node, when it is a replica, must write a command to its AOF before acknowledging it.
     /// Otherwise the node could lose acknowledged writes if it were promoted and then restarted.
-    pub fn acknowledges_from_file(&self) -> bool {
+    pub fn acks_after_aof_write(&self) -> bool {
         self.engine.routing.get().is_some()
             && self.engine.config.replication_acks() == ReplicationAcks::InSync
     }
@@ -127,9 +127,9 @@ impl Replication {
     /// Returns the log offset that this replica may acknowledge.
     pub fn offset_to_acknowledge(&self) -> u64 {
         let end = self.engine.log.end_offset();
-        let stored = self.persistence.aof.stored_to(&self.persistence);
+        let stored = self.persistence.aof.stored_offset(&self.persistence);
         stored
-            .filter(|stored| self.acknowledges_from_file() && *stored < self.engine.log.changed_to())
+            .filter(|stored| self.acks_after_aof_write() && *stored < self.engine.log.last_change_offset())
             .unwrap_or(end)
     }
 
@@ -153,7 +153,7 @@ impl Replication {
             PsyncAnswer::Continue(offset) => {
                 state.taken_up = None; // the peer is sent our replication id
                 log.reader(offset).ok_or(Why::NotKept {
-                    wanted: holdfast_log::first_wanted(offset) as i64,
+                    wanted: holdfast_log::to_psync_offset(offset) as i64,
                 })
             }
             PsyncAnswer::Full(why) => Err(why),
@@ -162,7 +162,7 @@ impl Replication {
 
     /// Appends commands that do not modify data, such as PING, to the log. Returns the new end offset. Returns `None`
     /// if this server is a replica or the log is frozen for a failover.
-    pub fn append_aside(&self, commands: &[u8]) -> Option<u64> {
+    pub fn append_control(&self, commands: &[u8]) -> Option<u64> {
         if self.failover.is_running() {
             return None;
         }
@@ -182,7 +182,7 @@ impl Replication {
 
     /// Records that this server's current replication id is about to be sent to replicas. The id that was loaded from
     /// the files is no longer used afterwards.
-    pub fn note_told(&self) {
+    pub fn mark_id_shared(&self) {
         self.state.lock().taken_up = None;
     }
 
@@ -200,7 +200,7 @@ impl Replication {
             let mut state = self.state.lock();
             state.role = ConfiguredRole::Replica { host, port, node };
             self.engine.role.set_replica(true);
-            let known = state.known_place(self.engine.log.end_offset());
+            let known = state.loaded_position(self.engine.log.end_offset());
             state.taken_up = None;
             known
         };
@@ -229,8 +229,8 @@ impl Replication {
                 return false;
             }
             // Restart the `repl-backlog-ttl` timer, so that the old primary's other replicas have time to connect.
-            self.primary.note_alone(self);
-            let end = self.engine.log.select_again();
+            self.primary.record_no_replicas(self);
+            let end = self.engine.log.force_select();
             state.history.promoted(new_id(), end);
             state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
@@ -253,7 +253,7 @@ impl Replication {
             state.history.replaced(id);
             self.engine.log.start_at(offset);
         }
-        self.primary.forget_questions();
+        self.primary.reset_getack_offset();
         self.follower.has_synced.store(true, Ordering::Relaxed);
         self.disconnect_replicas();
     }
@@ -319,13 +319,13 @@ impl Replication {
             if self.engine.log.end_offset() == offset {
                 // This server may still become a replica and resume replication at this offset. A resumed stream does
                 // not begin with a SELECT, so any file that starts at this offset must record the selected database.
-                self.engine.log.mirrors_from_here(db);
+                self.engine.log.start_mirroring(db);
             }
-            self.primary.note_alone(self);
+            self.primary.record_no_replicas(self);
             tracing::info!(
                 "The history {id} goes on as {} from offset {}",
                 history.id(),
-                holdfast_log::first_wanted(offset)
+                holdfast_log::to_psync_offset(offset)
             );
         }
     }
@@ -333,7 +333,7 @@ impl Replication {
     /// Selects the database for commands from the primary. It stays selected until the primary sends a SELECT.
     pub fn select_in_stream(&self, db: u32) {
         self.follower.set_stream_db(db);
-        self.engine.log.mirrors_from_here(db);
+        self.engine.log.start_mirroring(db);
     }
 
     /// Starts a new history, preventing partial resyncs from the old one (DEBUG CHANGE-REPL-ID).
@@ -364,9 +364,10 @@ impl RoleOwner for Replication {
     /// because FAILOVER notices that the log has grown and waits for the replica to catch up again.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
-        let may_grow =
-            state.role == ConfiguredRole::Primary && !state.is_shutting_down && !self.failover.holds_log();
-        may_grow.then(|| self.engine.log.append_aside(commands))
+        let may_grow = state.role == ConfiguredRole::Primary
+            && !state.is_shutting_down
+            && !self.failover.is_log_frozen();
+        may_grow.then(|| self.engine.log.append_control(commands))
     }
 
     /// Returns the replication id to record in a file that ends at offset `end`. Other servers identify the file's data
@@ -374,7 +375,7 @@ impl RoleOwner for Replication {
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
         state
-            .known_place(end)
+            .loaded_position(end)
             .map_or_else(|| state.history.id(), |place| place.id)
     }
 
@@ -386,7 +387,7 @@ impl RoleOwner for Replication {
 impl HistoryKeeper for Replication {
     fn before_snapshot_load(&self) {
         if !self.engine.role.is_replica() {
-            self.primary.note_alone(self);
+            self.primary.record_no_replicas(self);
             // Loading may append key deletions to the log. Enable the backlog, so that replicas can receive these
             // deletions later.
             self.primary.keep_backlog(self);
@@ -402,7 +403,7 @@ impl HistoryKeeper for Replication {
 
     /// Restores the history from the position in the AOF's last line, like [`Self::restore`]. Must be called before
     /// anything is logged.
-    fn restore_place(&self, all: &Locked<'_>, place: LogPosition) {
+    fn restore_position(&self, all: &Locked<'_>, place: LogPosition) {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         self.engine.log.start_at(place.offset);
         if !self.engine.role.is_replica() {

@@ -52,9 +52,9 @@ impl Default for DecodeLimits {
 }
 
 /// Maximum number of arguments before authentication.
-const UNAUTHENTICATED_ARGS: usize = 10;
+const MAX_UNAUTHENTICATED_ARGS: usize = 10;
 /// Maximum argument length before authentication, in bytes.
-const UNAUTHENTICATED_BULK_LEN: usize = 16 << 10;
+const MAX_UNAUTHENTICATED_BULK_BYTES: usize = 16 << 10;
 /// Maximum number of arguments in a command. As in Redis, the count must fit in a C `int`.
 const MAX_ARGS: usize = i32::MAX as usize;
 
@@ -63,7 +63,7 @@ impl DecodeLimits {
         if self.authenticated {
             MAX_ARGS
         } else {
-            UNAUTHENTICATED_ARGS
+            MAX_UNAUTHENTICATED_ARGS
         }
     }
 
@@ -71,7 +71,7 @@ impl DecodeLimits {
         if self.authenticated {
             self.max_bulk_len
         } else {
-            self.max_bulk_len.min(UNAUTHENTICATED_BULK_LEN)
+            self.max_bulk_len.min(MAX_UNAUTHENTICATED_BULK_BYTES)
         }
     }
 }
@@ -126,7 +126,7 @@ impl DecodeScratch {
 pub type BigRead<'a> = bytes::buf::Limit<&'a mut Vec<u8>>;
 
 /// Maximum capacity that `DecodeScratch::slots` keeps between commands, in arguments.
-const KEPT_SLOTS: usize = 16 << 10;
+const MAX_RETAINED_SLOTS: usize = 16 << 10;
 
 /// A connection's command decoder. It takes only a pointer's worth of memory unless a command is partly received.
 ///
@@ -181,12 +181,12 @@ impl CommandDecoder {
                     None => return Ok(None),
                     Some(b'*') => {
                         scratch.slots.clear();
-                        if let Some(end) = take_whole(input, &mut scratch.slots, limits) {
+                        if let Some(end) = take_complete_command(input, &mut scratch.slots, limits) {
                             let (command, rest) = input.split_at(end);
                             *input = rest;
                             return Ok(Some(Frame::in_place(command, &scratch.slots)));
                         }
-                        scratch.slots.shrink_to(KEPT_SLOTS);
+                        scratch.slots.shrink_to(MAX_RETAINED_SLOTS);
                     }
                     Some(_) => {}
                 }
@@ -220,9 +220,12 @@ impl CommandDecoder {
             None => {}
         }
         let mut at = 0;
-        while scratch.batch.len() < max && scratch.slots.len() < KEPT_SLOTS && input.get(at) == Some(&b'*') {
+        while scratch.batch.len() < max
+            && scratch.slots.len() < MAX_RETAINED_SLOTS
+            && input.get(at) == Some(&b'*')
+        {
             let kept = scratch.slots.len();
-            let Some(len) = take_whole(&input[at..], &mut scratch.slots, limits) else {
+            let Some(len) = take_complete_command(&input[at..], &mut scratch.slots, limits) else {
                 scratch.slots.truncate(kept);
                 break;
             };
@@ -283,7 +286,7 @@ impl CommandDecoder {
 /// Returns `None` if the command is incomplete, empty, over a limit or malformed. The caller must then ignore any
 /// entries that were added to `slots`.
 #[inline]
-fn take_whole(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Option<usize> {
+fn take_complete_command(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Option<usize> {
     let window = &input[..input.len().min(limits.max_query_buffer).min(Slot::MAX_OFFSET)];
     let (count, mut at) = take_length(window, 1)?;
     if count == 0 || count > limits.args() {

@@ -64,7 +64,7 @@ impl Reply {
     }
 
     /// Sets the buffer size limit, in bytes. A string that does not fit within the limit is omitted, which makes the
-    /// reply invalid. Use [`Reply::take_cut`] to detect this case.
+    /// reply invalid. Use [`Reply::take_truncated`] to detect this case.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
@@ -72,7 +72,7 @@ impl Reply {
     /// Returns `true` if the size limit caused a string to be omitted since the last call. The reply is then incomplete
     /// and must not be sent.
     #[inline]
-    pub fn take_cut(&mut self) -> bool {
+    pub fn take_truncated(&mut self) -> bool {
         std::mem::take(&mut self.is_cut)
     }
 

@@ -170,7 +170,7 @@ impl<'i> RespParser<'i> {
                 None => RespValue::Null,
             },
             b'!' => {
-                let len = self.some_len()?;
+                let len = self.non_null_len()?;
                 RespValue::Error(self.bytes(len)?.to_vec())
             }
             b'=' => self.verbatim()?,
@@ -179,19 +179,19 @@ impl<'i> RespParser<'i> {
                 None => RespValue::Null,
             },
             b'~' => {
-                let len = self.some_len()?;
+                let len = self.non_null_len()?;
                 RespValue::Set(self.elements(len, depth)?)
             }
             b'>' => {
-                let len = self.some_len()?;
+                let len = self.non_null_len()?;
                 RespValue::Push(self.elements(len, depth)?)
             }
             b'%' => {
-                let len = self.some_len()?;
+                let len = self.non_null_len()?;
                 RespValue::Map(self.pairs(len, depth)?)
             }
             b'|' => {
-                let len = self.some_len()?;
+                let len = self.non_null_len()?;
                 RespValue::Attribute(self.pairs(len, depth)?, Box::new(self.value(depth + 1)?))
             }
             b'_' => match self.line()? {
@@ -227,7 +227,7 @@ impl<'i> RespParser<'i> {
     }
 
     fn verbatim(&mut self) -> Result<RespValue, Stop> {
-        let len = self.some_len()?;
+        let len = self.non_null_len()?;
         match self.bytes(len)? {
             [a, b, c, b':', text @ ..] => Ok(RespValue::Verbatim([*a, *b, *c], text.to_vec())),
             _ => Err(RespValueError::InvalidLength.into()),
@@ -243,7 +243,7 @@ impl<'i> RespParser<'i> {
         }
     }
 
-    fn some_len(&mut self) -> Result<usize, Stop> {
+    fn non_null_len(&mut self) -> Result<usize, Stop> {
         self.len()?.ok_or(Stop::Invalid(RespValueError::InvalidLength))
     }
 

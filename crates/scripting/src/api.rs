@@ -19,7 +19,7 @@ use crate::strings;
 /// Maximum time that a library's code may run during loading.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between checks for whether the server wants to abort a running script.
-const ASK_INTERVAL: Duration = Duration::from_millis(1);
+const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Size limit for reusing the argument buffer, in bytes. A larger buffer is freed.
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 
@@ -71,7 +71,7 @@ impl ApiState {
             return Ok(());
         }
         let now = Instant::now();
-        let is_due = self.asked.get().map(|asked| now - asked >= ASK_INTERVAL);
+        let is_due = self.asked.get().map(|asked| now - asked >= ABORT_CHECK_INTERVAL);
         if is_due != Some(false) {
             self.asked.set(Some(now));
         }

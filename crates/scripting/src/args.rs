@@ -117,7 +117,7 @@ impl<'a> LuaArgs<'a> {
     }
 
     /// Adds the script location of the current call to `error`. The error must not already include a location.
-    pub(crate) fn placed(&self, error: Error) -> Error {
+    pub(crate) fn with_location(&self, error: Error) -> Error {
         match error {
             Error::RuntimeError(message) => self.raise(&message),
             other => other,

@@ -31,7 +31,7 @@ pub struct KeyArgs {
 pub type KeysOf<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<KeyArgs>>;
 
 /// Returns `true` if the script is guaranteed to use only its declared keys.
-pub fn uses_only_its_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
+pub fn uses_only_declared_keys(source: &[u8], keys_of: KeysOf<'_>) -> bool {
     if source.len() > MAX_SOURCE_BYTES {
         return false;
     }
@@ -67,10 +67,10 @@ fn tokens(source: &[u8]) -> Option<Vec<LuaToken<'_>>> {
             b' ' | 9..=13 => (None, 1),
             b'-' if rest.starts_with(b"--") => {
                 let end = memchr::memchr2(b'\n', b'\r', rest).unwrap_or(rest.len());
-                (None, long_text(&rest[2..]).map_or(end, |len| len + 2))
+                (None, long_string_len(&rest[2..]).map_or(end, |len| len + 2))
             }
-            b'[' if long_text(rest).is_some() => {
-                let len = long_text(rest)?;
+            b'[' if long_string_len(rest).is_some() => {
+                let len = long_string_len(rest)?;
                 (Some(Other(&rest[..len])), len)
             }
             b'"' | b'\'' => quoted(rest)?,
@@ -101,7 +101,7 @@ fn tokens(source: &[u8]) -> Option<Vec<LuaToken<'_>>> {
 }
 
 /// Returns the length of the long string (`[[...]]`, `[=[...]=]` and so on) at the start of `rest`, if any.
-fn long_text(rest: &[u8]) -> Option<usize> {
+fn long_string_len(rest: &[u8]) -> Option<usize> {
     let level = rest.get(1..)?.iter().take_while(|byte| **byte == b'=').count();
     if rest[0] != b'[' || rest.get(level + 1) != Some(&b'[') {
         return None;
@@ -189,7 +189,7 @@ impl<'s> AnalyzedScript<'s> {
 
     /// If a `KEYS[...]` expression starts at token index `at`, returns the index of the first token after the
     /// expression.
-    fn behind_key(&self, at: usize) -> Option<usize> {
+    fn index_after_key(&self, at: usize) -> Option<usize> {
         let is_key = self.name(at) == Some(b"KEYS") && self.is(at + 1, "[");
         is_key.then(|| self.closing(at + 1)).flatten().map(|end| end + 1)
     }
@@ -241,7 +241,7 @@ impl<'s> AnalyzedScript<'s> {
         let mut value = equals.map(|at| at + 1);
         for name in names {
             let end = value
-                .and_then(|at| self.behind_key(at))
+                .and_then(|at| self.index_after_key(at))
                 .filter(|end| self.ends_value(*end));
             match end {
                 Some(_) => self.keys.insert(name),
@@ -310,7 +310,7 @@ impl<'s> AnalyzedScript<'s> {
                 Some(b"KEYS") => {
                     let is_length = at > 0 && self.is(at - 1, "#");
                     let is_read =
-                        is_length || self.behind_key(at).is_some() || self.is_list(at.checked_sub(2)?);
+                        is_length || self.index_after_key(at).is_some() || self.is_list(at.checked_sub(2)?);
                     is_read.then_some(())?;
                 }
                 Some(b"redis" | b"server") => {
@@ -381,7 +381,7 @@ impl<'s> AnalyzedScript<'s> {
             let name = self.name(arg.start).filter(|_| arg.len() == 1);
             name.is_some_and(|name| self.keys.contains(name) && !self.others.contains(name))
         };
-        self.behind_key(arg.start) == Some(arg.end) || is_name()
+        self.index_after_key(arg.start) == Some(arg.end) || is_name()
     }
 }
 
@@ -417,7 +417,7 @@ mod tests {
             "local function f(x) return x + 1 end return redis.call('set', KEYS[1], f(redis.call('get', KEYS[2])))",
             "redis.call('ping') return {KEYS[1], [[redis.call('get', 'x')]]}",
         ] {
-            assert!(uses_only_its_keys(source.as_bytes(), &keys_of), "{source}");
+            assert!(uses_only_declared_keys(source.as_bytes(), &keys_of), "{source}");
         }
     }
 
@@ -460,7 +460,7 @@ mod tests {
             "return redis.call('g\\101t', 'x')",
             "return redis.call('get', KEYS[1",
         ] {
-            assert!(!uses_only_its_keys(source.as_bytes(), &keys_of), "{source}");
+            assert!(!uses_only_declared_keys(source.as_bytes(), &keys_of), "{source}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! | a Lua state and the methods that run code in it | [`Vm`] |
 //! | the interface from a script to the server | [`Host`] |
 //! | the first line of a script or library (`#!lua name=x flags=a,b`) | [`script_header`], [`library_header`] |
-//! | whether a script uses only its declared keys | [`uses_only_its_keys`] |
+//! | whether a script uses only its declared keys | [`uses_only_declared_keys`] |
 //! | flags of scripts and functions | [`ScriptFlags`] |
 //! | the libraries `bit`, `struct`, `cjson`, `cmsgpack` | [`install_libraries`] |
 //!
@@ -42,7 +42,7 @@ mod vm;
 pub use cjson::CjsonSettings;
 pub use header::{HeaderError, LibraryHeader, ScriptFlags, ScriptHeader, library_header, script_header};
 pub use host::{Called, Host, LogLevel, Tick};
-pub use key_use::{KeyArgs, KeysOf, uses_only_its_keys};
+pub use key_use::{KeyArgs, KeysOf, uses_only_declared_keys};
 pub use libraries::install as install_libraries;
 pub use library::{LibraryLoadError, Registered};
 pub use numbers::sha1_hex;

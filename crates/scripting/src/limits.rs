@@ -4,4 +4,4 @@
 /// lower value for speed.
 ///
 /// Without a limit, a few small tables that reference each other could produce unbounded output.
-pub(crate) const MAX_OUTPUT: usize = if cfg!(test) { 4 << 20 } else { 512 << 20 };
+pub(crate) const MAX_OUTPUT_BYTES: usize = if cfg!(test) { 4 << 20 } else { 512 << 20 };

@@ -12,7 +12,7 @@ use memchr::memmem;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use crate::args::{LuaArgs, add};
-use crate::limits::MAX_OUTPUT;
+use crate::limits::MAX_OUTPUT_BYTES;
 use crate::numbers::c_int;
 use crate::step_counter::StepCounter;
 
@@ -138,7 +138,7 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
         count += 1;
         out.extend_from_slice(&text[from..found.begin]);
         matcher.expand(&replacement.as_bytes(), found, &mut out)?;
-        if out.len() > MAX_OUTPUT {
+        if out.len() > MAX_OUTPUT_BYTES {
             return Err(Error::MemoryError("not enough memory".to_owned()));
         }
         at = behind(found, &text, &mut out);
@@ -559,7 +559,7 @@ mod tests {
     /// Compares this implementation with Lua's built-in functions. The built-in functions are a valid reference as long
     /// as strings and patterns are short.
     #[test]
-    fn they_do_what_those_of_lua_do() {
+    fn behavior_matches_lua() {
         const PIECES: [&str; 34] = [
             "a", "b", "c", "1", " ", ".", "%a", "%d", "%S", "%w", "%%", "%", "[ab]", "[^a]", "[a-c1]",
             "[%d_]", "[]a]", "[^]]", "[", "]", "(", ")", "()", "%1", "%2", "%b()", "%bab", "%f[%w]", "%f",

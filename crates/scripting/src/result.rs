@@ -4,7 +4,7 @@ use holdfast_resp::{Deferred, Proto, Reply};
 use mlua::{Error, Result, Table, Value};
 
 use crate::args::truncate;
-use crate::limits::MAX_OUTPUT;
+use crate::limits::MAX_OUTPUT_BYTES;
 use crate::reply::ReplyFieldNames;
 
 /// Maximum nesting depth of tables. Each level uses one of Lua's 8,000 stack slots.
@@ -18,7 +18,7 @@ const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
 /// Work charged against `MAX_STEPS` for each table. Tables cost extra because of lookups of fields such as `err`.
 const TABLE_STEPS: usize = 8;
 /// Work charged against `MAX_STEPS` for each member of a map or set, which is buffered before it is written.
-const KEPT_STEPS: usize = 8;
+const BUFFERED_MEMBER_STEPS: usize = 8;
 /// Moving this many bytes counts as one step toward `MAX_STEPS`. Bytes move when an array's length is inserted in front
 /// of its elements.
 const BYTES_PER_STEP: usize = 64;
@@ -69,7 +69,7 @@ pub(crate) fn write(
     most: usize,
 ) -> Result<()> {
     let mut budget = ResultBudget {
-        end: reply.len().saturating_add(most.min(MAX_OUTPUT)),
+        end: reply.len().saturating_add(most.min(MAX_OUTPUT_BYTES)),
         steps: MAX_STEPS,
     };
     // Use an explicit stack. With recursion, a script could overflow the native stack by returning deeply nested
@@ -166,7 +166,7 @@ fn begin_table(
         let mut rest = Vec::new();
         for pair in map.pairs::<Value, Value>() {
             let (key, value) = pair?;
-            budget.spend(2 * KEPT_STEPS, reply)?;
+            budget.spend(2 * BUFFERED_MEMBER_STEPS, reply)?;
             rest.push(key);
             rest.push(value);
         }
@@ -177,7 +177,7 @@ fn begin_table(
     if let Value::Table(set) = table.raw_get(&names.set)? {
         let mut members = Vec::new();
         for pair in set.pairs::<Value, Value>() {
-            budget.spend(KEPT_STEPS, reply)?;
+            budget.spend(BUFFERED_MEMBER_STEPS, reply)?;
             members.push(pair?.0);
         }
         reply.set(members.len());

@@ -6,7 +6,7 @@ use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 use crate::args::{LuaArgs, MAX_RESULTS, add, truncate};
 
 /// Size of the widest integer, in bytes.
-const MAX_INTEGER: usize = 32;
+const MAX_INTEGER_BYTES: usize = 32;
 /// Default alignment in bytes, used when the `!` format option has no number.
 const NATIVE_ALIGNMENT: usize = 8;
 
@@ -61,8 +61,8 @@ impl<'a> StructFormat<'a> {
 
     fn integer_size(&mut self) -> Result<usize> {
         let size = self.number(4)?;
-        if size > MAX_INTEGER {
-            let message = format!("integral size {size} is larger than limit of {MAX_INTEGER}");
+        if size > MAX_INTEGER_BYTES {
+            let message = format!("integral size {size} is larger than limit of {MAX_INTEGER_BYTES}");
             return Err(self.args.raise(&message));
         }
         Ok(size)
@@ -192,7 +192,7 @@ fn to_word(n: f64) -> u64 {
 }
 
 fn put_integer(out: &mut Vec<u8>, value: u64, size: usize, big_endian: bool) {
-    let mut bytes = [0; MAX_INTEGER];
+    let mut bytes = [0; MAX_INTEGER_BYTES];
     bytes[..8].copy_from_slice(&value.to_le_bytes());
     let start = out.len();
     out.extend_from_slice(&bytes[..size]);
@@ -338,7 +338,7 @@ mod tests {
     use crate::lua_testing::check;
 
     #[test]
-    fn packs_what_it_unpacks() {
+    fn pack_unpack_round_trip() {
         check(
             "struct.unpack('>bBhHiIlLTfds', struct.pack('>bBhHiIlLTfds', -1, 2, -3, 4, -5, 6, -7, 8, 9, 1.5, 2.5, 'abc'))",
             "-1 2 -3 4 -5 6 -7 8 9 1.5 2.5 \"abc\" 55",

@@ -146,7 +146,7 @@ fn calls() {
 }
 
 #[test]
-fn errors_say_where() {
+fn errors_include_the_location() {
     assert_eq!(eval("error('foo')"), "-ERR user_script:1: foo at @user_script:1");
     assert_eq!(eval("\nerror({err='My x'})"), "-My x at @user_script:2");
     assert_eq!(eval("error({})"), "-ERR unknown error at @user_script:1");
@@ -200,7 +200,7 @@ fn nothing_can_be_changed_for_other_scripts() {
 }
 
 #[test]
-fn the_outside_is_not_there() {
+fn sandbox_hides_the_host() {
     for name in [
         "print", "io", "require", "dofile", "loadfile", "debug", "package", "setfenv", "getfenv", "newproxy",
         "module",
@@ -226,7 +226,7 @@ fn the_outside_is_not_there() {
 }
 
 #[test]
-fn random_numbers_are_those_of_redis() {
+fn random_numbers_match_redis() {
     let numbers = "return {math.random(100), math.random(100), math.random() * 1000000}";
     assert_eq!(eval(numbers), "*3 :40 :85 :353336");
     assert_eq!(
@@ -282,7 +282,7 @@ fn recursion_is_bounded() {
 }
 
 #[test]
-fn a_run_that_must_end_ends() {
+fn script_can_be_aborted() {
     for loop_ in [
         "while true do end",
         "while true do pcall(function() while true do end end) end",
@@ -313,7 +313,7 @@ fn a_run_that_must_end_ends() {
 }
 
 #[test]
-fn long_calls_end_as_well() {
+fn long_library_calls_can_be_aborted() {
     for call in [
         "string.find(string.rep('a', 1000), string.rep('.-', 12) .. 'b')",
         "pcall(string.match, string.rep('a', 1000), string.rep('a*', 12) .. 'b')",

@@ -208,7 +208,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const MIN_BUDGET_PERMILLE: u32 = 50;
     let engine = Arc::clone(&w.engine);
     let is_frozen = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
-    if is_frozen || !engine.keyspace.has_timed_hashes() {
+    if is_frozen || !engine.keyspace.has_expiring_fields() {
         return;
     }
     let began = Instant::now();

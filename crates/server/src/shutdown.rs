@@ -100,7 +100,7 @@ impl Shutdown {
             return false;
         }
         tracing::info!("Shutdown manually aborted.");
-        server.engine.hold_writes(WritePause::Shutdown, false);
+        server.engine.set_write_pause(WritePause::Shutdown, false);
         let asked = state.leave(server);
         drop(state);
         self.aborted.notify_all();
@@ -165,7 +165,7 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     if saved.is_ok() || options.force {
         return true;
     }
-    server.engine.hold_writes(WritePause::Shutdown, false);
+    server.engine.set_write_pause(WritePause::Shutdown, false);
     server.shutdown.give_up(server);
     false
 }
@@ -205,7 +205,7 @@ fn timeout(server: &Server) -> Duration {
 /// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` after SHUTDOWN ABORT,
 /// in which case the caller has nothing to clean up.
 fn wait_for_replicas(server: &Server) -> bool {
-    if !primary::has_replicas_behind(&server.replication) {
+    if !primary::has_lagging_replicas(&server.replication) {
         return true;
     }
     let until = Instant::now() + timeout(server);
@@ -215,13 +215,13 @@ fn wait_for_replicas(server: &Server) -> bool {
         let mut state = shutdown.state.lock();
         state.stage = ShutdownStage::Waiting(until);
         state.waits += 1;
-        server.engine.hold_writes(WritePause::Shutdown, true);
+        server.engine.set_write_pause(WritePause::Shutdown, true);
         state.waits
     };
     // Lock all shards once, to wait for writes that started before the pause.
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
-    server.replication.primary.ask_for_acks(&server.replication, end);
+    server.replication.primary.request_acks(&server.replication, end);
     let mut state = shutdown.state.lock();
     loop {
         // Stop if this shutdown was aborted. Comparing `waits` detects this even if a new shutdown has started since.
@@ -232,7 +232,7 @@ fn wait_for_replicas(server: &Server) -> bool {
         if behind == 0 || Instant::now() >= until {
             state.stage = ShutdownStage::Saving;
             drop(state);
-            primary::name_those_behind(&server.replication, end);
+            primary::log_lagging_replicas(&server.replication, end);
             let all = server.replication.primary.count();
             tracing::info!(
                 "{} of {all} replicas are in sync when shutting down.",
@@ -303,7 +303,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
     // during the save would be missing from the file.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
-    let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, true);
+    let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, true);
     let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
     if saved.is_err() {
         tracing::warn!("Error trying to save the DB, can't exit.");

@@ -170,7 +170,7 @@ server.update_oom_score();
                 loaded = async { loading.as_mut().expect("checked by the condition").await }, if loading.is_some() => {
                     loading = None;
                     if let Ok(Err(error)) | Err(error) = loaded.map_err(|_| "the loading thread has exited".to_owned()) {
-                        let back = server.cluster.get().and_then(|cluster| cluster.way_back()).unwrap_or_default();
+                        let back = server.cluster.get().and_then(|cluster| cluster.rollback_hint()).unwrap_or_default();
                         return Err(io::Error::other(format!("Fatal error loading the DB: {error}{back}")));
                     }
                     if let Some(cluster) = server.cluster.get() {
@@ -178,7 +178,7 @@ server.update_oom_score();
                     }
                     server.engine.check_empty_start();
                     server.engine.set_loading(false);
-                    say_ready(&server.engine.config);
+                    log_ready(&server.engine.config);
                     server.supervisor.ready();
                 }
                 Some(reply) = rebinds.recv() => {
@@ -197,7 +197,7 @@ server.update_oom_score();
         cluster.plane().stop();
     }
     aof::end(&server.persistence, &*server.replication);
-    saving::save_the_rest(&server.persistence);
+    saving::save_remaining_changes(&server.persistence);
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");
         let _best_effort = std::fs::remove_file(path);
@@ -211,7 +211,7 @@ server.update_oom_score();
     Ok(())
 }
 
-fn say_ready(config: &Config) {
+fn log_ready(config: &Config) {
     let listening = [
         (config.int(Param::Port) != 0, "tcp"),
         (config.int(Param::TlsPort) != 0, "tls"),

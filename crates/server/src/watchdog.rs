@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
-use holdfast_engine::observe::runs_others;
+use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::scripting::busy::ScriptKind;
@@ -28,7 +28,7 @@ use crate::server::Server;
 /// Interval between checks of the workers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
-const LONG_BATCH: Duration = Duration::from_secs(1);
+const SLOW_BATCH_THRESHOLD: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for a stuck worker if all acknowledged writes are safe. This is below the ten seconds
 /// after which a stopping container is killed.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -54,7 +54,7 @@ impl ThreadWatch {
             row,
             batch,
             since: Instant::now(),
-            report_at: LONG_BATCH,
+            report_at: SLOW_BATCH_THRESHOLD,
         }
     }
 
@@ -68,14 +68,14 @@ impl ThreadWatch {
             return None;
         }
         let took = self.since.elapsed();
-        if took < LONG_BATCH {
+        if took < SLOW_BATCH_THRESHOLD {
             return None;
         }
         let is_due = took >= self.report_at;
         if is_due {
             // Do not count a stall for the cron thread. It is not a client event loop, and is usually just waiting for
             // a stalled worker's locks.
-            if self.report_at == LONG_BATCH && self.row != server.engine.rows.of(RowOwner::Cron) {
+            if self.report_at == SLOW_BATCH_THRESHOLD && self.row != server.engine.rows.of(RowOwner::Cron) {
                 server.engine.activity.count_stall();
             }
             self.report_at = took * 2;
@@ -94,7 +94,7 @@ impl ThreadWatch {
         } else if took >= Duration::from_millis(threshold)
             && let Some(kind) = script_on(server, self.row)
         {
-            busy.note_silent(self.row, kind);
+            busy.mark_unresponsive(self.row, kind);
         }
     }
 }
@@ -143,14 +143,14 @@ pub fn run(server: &Arc<Server>) {
                 "A thread has been stuck for {ms} ms. It runs {command}. {others} other threads are also waiting."
             );
         }
-        if must_end_without(server, *took) {
-            end_without(server, *row);
+        if must_force_exit(server, *took) {
+            force_exit(server, *row);
         }
     }
 }
 
 /// Returns `true` if the shutdown should stop waiting for a stuck thread. `took` is how long the thread has been stuck.
-fn must_end_without(server: &Server, took: Duration) -> bool {
+fn must_force_exit(server: &Server, took: Duration) -> bool {
     let is_kept = server.engine.shutdown.is_cancelled() || server.persistence.aof.state() == AofState::On;
     let most = if is_kept {
         STUCK_WORKER_TIMEOUT
@@ -161,7 +161,7 @@ fn must_end_without(server: &Server, took: Duration) -> bool {
 }
 
 /// Flushes the append-only file and exits the process without waiting for the stuck thread.
-fn end_without(server: &Arc<Server>, row: usize) -> ! {
+fn force_exit(server: &Arc<Server>, row: usize) -> ! {
     let changes = saving::changes(&server.persistence);
     let lost = if server.persistence.aof.state() == AofState::On {
         "Nothing that was acknowledged is lost".to_owned()
@@ -200,5 +200,5 @@ fn script_on(server: &Server, row: usize) -> Option<ScriptKind> {
         true => ScriptKind::Function,
         false => ScriptKind::Script,
     };
-    runs_others(entry).then_some(kind)
+    runs_script(entry).then_some(kind)
 }

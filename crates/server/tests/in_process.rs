@@ -19,7 +19,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_server::{Server, parse_command_line, run_periodic_jobs};
 use holdfast_tests::reply::{DecodeError, Reply, encode_command};
 use holdfast_tests::transcript::{Endpoint, Received, Transcript, run};
-use holdfast_tests::wait::look_for;
+use holdfast_tests::wait::poll_until;
 
 /// The allocator of the real server. The server needs jemalloc to measure its memory use.
 #[global_allocator]
@@ -186,7 +186,7 @@ impl Endpoint for InProcess {
 
     fn receive(&mut self, connection: u32, wait: Duration) -> Result<Received> {
         self.open(connection);
-        let received = look_for(wait, || {
+        let received = poll_until(wait, || {
             let link = self
                 .links
                 .get_mut(&connection)
@@ -221,7 +221,7 @@ impl Drop for InProcess {
 }
 
 #[test]
-fn transcripts_hold_in_process() -> Result<()> {
+fn transcripts_pass_in_process() -> Result<()> {
     let mut failures = Vec::new();
     for transcript in Transcript::selected()?
         .iter()

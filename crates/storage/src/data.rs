@@ -103,7 +103,7 @@ impl<'a, 'k> Data<'a, 'k> {
     /// Caches the hash of `key` to avoid recomputing it. The cached hash is used only for a slice with the same address
     /// and length.
     #[inline]
-    pub fn know(&mut self, key: &[u8], hash: KeyHash) {
+    pub fn cache_hash(&mut self, key: &[u8], hash: KeyHash) {
         self.known = (key.as_ptr().addr(), key.len(), hash);
     }
 
@@ -118,9 +118,9 @@ impl<'a, 'k> Data<'a, 'k> {
     }
 
     /// Releases the current shard and locks `shard` instead. This lets a command scan all shards without blocking other
-    /// commands. See [`Locked::roam`].
-    pub fn roam(&mut self, shard: u16) {
-        self.locked.roam(shard);
+    /// commands. See [`Locked::switch_shard`].
+    pub fn switch_shard(&mut self, shard: u16) {
+        self.locked.switch_shard(shard);
     }
 
     #[inline]
@@ -165,10 +165,10 @@ impl<'a, 'k> Data<'a, 'k> {
     fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: RemovalCause, key: &[u8]) {
         let keyspace = self.keyspace();
         let shard = self.locked.shard(s);
-        keep_state(shard, db, pos);
+        save_pre_image(shard, db, pos);
         let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
         shard.touch(db, key);
-        note_gone(self.effects, shard, db, key, &entry);
+        signal_key_removed(self.effects, shard, db, key, &entry);
         discard(self.effects, entry.into_value());
         self.effects.removals.push(Removal {
             db,
@@ -179,7 +179,7 @@ impl<'a, 'k> Data<'a, 'k> {
         match why {
             RemovalCause::Expired => self.effects.event(db, Event::EXPIRED, key),
             RemovalCause::Evicted => self.effects.event(db, Event::EVICTED, key),
-            RemovalCause::Emptied => self.tell_emptied(db, key),
+            RemovalCause::Emptied => self.notify_emptied(db, key),
         }
     }
 
@@ -214,7 +214,7 @@ impl<'a, 'k> Data<'a, 'k> {
             Some((s, pos)) => {
                 let (access, now_ms, keyspace) = (self.access, self.now_ms, self.keyspace());
                 let shard = self.locked.shard(s);
-                keep_state(shard, db, pos);
+                save_pre_image(shard, db, pos);
                 let d = &mut shard.dbs[db as usize];
                 let table = &mut d.table;
                 let entry = table.get_mut(pos);
@@ -252,7 +252,7 @@ impl<'a, 'k> Data<'a, 'k> {
                     Expiry::Clear | Expiry::Keep => None,
                     Expiry::At(ms) => Some(ms),
                 };
-                self.insert_made(db, key, create(at));
+                self.insert_prebuilt(db, key, create(at));
                 self.announce_new(db, key);
             }
         }
@@ -279,10 +279,10 @@ impl<'a, 'k> Data<'a, 'k> {
     fn remove_at(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> (Value, Option<i64>) {
         let keyspace = self.keyspace();
         let shard = self.locked.shard(s);
-        keep_state(shard, db, pos);
+        save_pre_image(shard, db, pos);
         let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
         shard.touch(db, key);
-        note_gone(self.effects, shard, db, key, &entry);
+        signal_key_removed(self.effects, shard, db, key, &entry);
         let at = entry.expire_at_ms();
         (entry.into_value(), at)
     }
@@ -312,10 +312,10 @@ impl<'a, 'k> Data<'a, 'k> {
     }
 
     fn insert_entry(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) -> (u16, Pos) {
-        self.insert_made(db, key, Entry::new(key, value, expire_at_ms))
+        self.insert_prebuilt(db, key, Entry::new(key, value, expire_at_ms))
     }
 
-    fn insert_made(&mut self, db: u32, key: &[u8], mut entry: Entry) -> (u16, Pos) {
+    fn insert_prebuilt(&mut self, db: u32, key: &[u8], mut entry: Entry) -> (u16, Pos) {
         entry.set_access(self.access.fresh(self.now_ms));
         let h = self.hash(key);
         let keyspace = self.keyspace();
@@ -346,7 +346,7 @@ impl<'a, 'k> Data<'a, 'k> {
         };
         let db = self.db as usize;
         let shard = self.locked.shard(s);
-        keep_state(shard, self.db, pos);
+        save_pre_image(shard, self.db, pos);
         let table = &mut shard.dbs[db].table;
         table.get_mut(pos).set_expire_at_ms(at);
         table.note_expiry(pos);
@@ -393,7 +393,7 @@ impl<'a, 'k> Data<'a, 'k> {
 
     /// Removes the expired keys from the table bucket that `hash` maps to. Also removes expired fields from at most one
     /// Redis hash in the same shard.
-    pub fn expire_beside(&mut self, hash: KeyHash) {
+    pub fn expire_in_bucket(&mut self, hash: KeyHash) {
         /// Maximum number of keys removed per call. A bucket holds fewer keys than this, but its overflow entries move
         /// in as keys are removed.
         const MAX_EXPIRED_KEYS: usize = 16;
@@ -401,7 +401,7 @@ impl<'a, 'k> Data<'a, 'k> {
         let (db, now_ms) = (self.db, self.now_ms);
         for _ in 0..MAX_EXPIRED_KEYS {
             let table = &self.locked.shard(s).dbs[db as usize].table;
-            let Some(pos) = table.expired_beside(hash.hash, now_ms) else {
+            let Some(pos) = table.expired_in_bucket(hash.hash, now_ms) else {
                 break;
             };
             let key: Box<[u8]> = table.get(pos).key().into();
@@ -419,18 +419,18 @@ impl<'a, 'k> Data<'a, 'k> {
 }
 
 impl Db {
-    /// Returns `true` if [`Data::expire_beside`] has expired keys or fields to remove. If nothing has expired, the
+    /// Returns `true` if [`Data::expire_in_bucket`] has expired keys or fields to remove. If nothing has expired, the
     /// check costs only two comparisons.
     #[inline]
-    pub fn has_expired_beside(&self, hash: KeyHash, now_ms: i64) -> bool {
-        self.fields.is_due(now_ms) || self.table.expired_beside(hash.hash, now_ms).is_some()
+    pub fn has_expired_in_bucket(&self, hash: KeyHash, now_ms: i64) -> bool {
+        self.fields.is_due(now_ms) || self.table.expired_in_bucket(hash.hash, now_ms).is_some()
     }
 }
 
 /// Saves an entry's current value for a running snapshot that has not visited the entry yet. Called before the entry is
 /// changed or removed.
 #[inline]
-fn keep_state(shard: &mut Shard, db: u32, pos: Pos) {
+fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
     if let Some(cut) = &shard.snapshot {
         let Db { table, cut_db, .. } = &mut shard.dbs[db as usize];
         let entry = table.get_mut(pos);
@@ -456,7 +456,7 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
 
 /// If the removed key was a stream, wakes the consumers that are blocked on it, because their consumer group no longer
 /// exists.
-fn note_gone(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
+fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_stand_in_the_order_of_their_times() {
+    fn keys_are_ordered_by_expiry() {
         let mut index = FieldIndex::default();
         assert!(index.is_empty() && !index.is_due(i64::MAX - 1));
         assert_eq!(index.note(b"a", None, Some(20)), 1);

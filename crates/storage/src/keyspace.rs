@@ -76,7 +76,7 @@ impl Locked<'_> {
     /// Returns the features that the data uses. All shards must be locked.
     pub fn features(&mut self) -> DataFeatures {
         let mut features =
-            DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_timed_hashes());
+            DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_expiring_fields());
         for (_, shard) in self.each() {
             for db in shard.dbs.iter().filter(|db| !db.table.is_empty()) {
                 features = db.features.add_to(features);
@@ -114,11 +114,11 @@ impl Keyspace {
     }
 
     /// Returns the running snapshot, if any.
-    pub(crate) fn running_cut(&self) -> Option<Arc<SnapshotCut>> {
+    pub(crate) fn running_snapshot(&self) -> Option<Arc<SnapshotCut>> {
         self.cut.lock().upgrade().filter(|cut| !cut.is_over())
     }
 
-    pub(crate) fn set_cut(&self, cut: &Arc<SnapshotCut>) {
+    pub(crate) fn set_running_snapshot(&self, cut: &Arc<SnapshotCut>) {
         *self.cut.lock() = Arc::downgrade(cut);
     }
 
@@ -146,7 +146,7 @@ impl Keyspace {
     }
 
     /// Returns `true` if any hash has expiring fields.
-    pub fn has_timed_hashes(&self) -> bool {
+    pub fn has_expiring_fields(&self) -> bool {
         self.timed_hashes.load(Ordering::Relaxed) > 0
     }
 

@@ -11,7 +11,7 @@ const _: () = assert!(SLOTS.is_power_of_two());
 
 /// Keys up to this length (in bytes) are searched for `{` by an inline loop that checks 8 bytes at a time. Only longer
 /// keys use `memchr`, because its setup cost outweighs its speed on short keys.
-const INLINE_SCAN_MAX: usize = 64;
+const MAX_INLINE_SCAN_BYTES: usize = 64;
 
 /// Returns the hash slot (`0..SLOTS`) of `key`.
 ///
@@ -25,7 +25,7 @@ pub fn key_slot(key: &[u8]) -> u16 {
 /// Returns the non-empty hash tag of `key`, without its braces, if it has one.
 #[inline]
 pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    if key.len() <= INLINE_SCAN_MAX && !may_hold_open_brace(key) {
+    if key.len() <= MAX_INLINE_SCAN_BYTES && !may_hold_open_brace(key) {
         return None;
     }
     let open = memchr::memchr(b'{', key)?;
@@ -166,12 +166,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn crc_is_the_bitwise_one(data in prop::collection::vec(any::<u8>(), 0..70)) {
+        fn crc_matches_bitwise_reference(data in prop::collection::vec(any::<u8>(), 0..70)) {
             prop_assert_eq!(crc16(&data), bitwise_crc16(&data));
         }
 
         #[test]
-        fn tag_is_what_the_specification_says(key in "[a-c{}]{0,90}") {
+        fn hash_tag_matches_the_specification(key in "[a-c{}]{0,90}") {
             let naive = key.split_once('{').and_then(|(_, rest)| rest.split_once('}')).map(|(tag, _)| tag);
             let naive = naive.filter(|tag| !tag.is_empty()).map(str::as_bytes);
             prop_assert_eq!(hash_tag(key.as_bytes()), naive);

@@ -272,7 +272,7 @@ fn shortest(times: &mut Times, others: Times) {
 }
 
 #[test]
-fn a_big_value_is_seen_as_it_was_whatever_changes() {
+fn big_value_snapshot_is_unaffected_by_changes() {
     let count = std::env::var("HOLDFAST_ELEMENTS").map_or(20_000, |n| n.parse().expect("a number"));
     println!("{count} elements; longest step, longest change meanwhile");
     let kinds = [

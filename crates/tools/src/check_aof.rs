@@ -14,7 +14,7 @@ use holdfast_files::fs::Fs;
 
 use crate::check_rdb::{self, Checked};
 use crate::cli::CheckAof;
-use crate::files::{at, file_system, hold_directory, manifests, read_small};
+use crate::files::{at, file_system, lock_directory, manifests, read_small};
 use crate::log_keys::LogKeys;
 use crate::progress::ProgressReporter;
 
@@ -28,7 +28,7 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Runs the tool. Returns `false` if the AOF is corrupt and was not repaired.
 pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -> Result<bool, String> {
     let fs = file_system(options.key_file.as_deref())?;
-    let path = the_file(&options.file)?;
+    let path = resolve_file(&options.file)?;
     let mut check = Check {
         fs: &fs,
         options,
@@ -47,7 +47,7 @@ pub fn run(options: &CheckAof, answers: &mut dyn BufRead, out: &mut dyn Write) -
 
 /// Returns the file to check. If `path` is a directory, this is the manifest in that directory. Otherwise it is `path`
 /// itself.
-fn the_file(path: &Path) -> Result<PathBuf, String> {
+fn resolve_file(path: &Path) -> Result<PathBuf, String> {
     if !path.is_dir() {
         return Ok(path.to_owned());
     }
@@ -97,7 +97,7 @@ struct AofFault {
 /// The result of reading a file.
 struct AofFindings {
     /// End offset of the last complete command or transaction.
-    good_to: u64,
+    valid_up_to: u64,
     /// Line number of the first line after the valid part of the file.
     line: u64,
     /// Offset of the first command after the requested timestamp.
@@ -154,11 +154,11 @@ impl Check<'_> {
         if let Some(fault) = &read.fault {
             say!(self, "{}", fault.what);
         }
-        let (good_to, line) = (read.good_to, read.line);
+        let (valid_up_to, line) = (read.valid_up_to, read.line);
         say!(
             self,
-            "AOF analyzed: filename={name}, size={size}, ok_up_to={good_to}, ok_up_to_line={line}, diff={}",
-            size.saturating_sub(good_to)
+            "AOF analyzed: filename={name}, size={size}, ok_up_to={valid_up_to}, ok_up_to_line={line}, diff={}",
+            size.saturating_sub(valid_up_to)
         );
         let Some(fault) = read.fault else {
             return Ok(true);
@@ -183,15 +183,15 @@ impl Check<'_> {
         }
         say!(
             self,
-            "This will shrink the AOF {name} from {size} bytes, with {} bytes, to {good_to} bytes",
-            size.saturating_sub(good_to)
+            "This will shrink the AOF {name} from {size} bytes, with {} bytes, to {valid_up_to} bytes",
+            size.saturating_sub(valid_up_to)
         );
         if !self.options.yes && !self.is_wanted()? {
             say!(self, "Aborting...");
             return Ok(false);
         }
-        let _held = hold_directory(path)?;
-        self.fs.truncate(path, good_to).map_err(at(path))?;
+        let _held = lock_directory(path)?;
+        self.fs.truncate(path, valid_up_to).map_err(at(path))?;
         say!(self, "Successfully truncated AOF {name}");
         Ok(true)
     }
@@ -228,29 +228,29 @@ impl Check<'_> {
     /// Reads the commands starting at offset `begin`. Returns the findings and the file's size in bytes. For an
     /// encrypted file, the size covers only the readable part.
     fn commands(&mut self, path: &Path, begin: u64, on_disk: u64) -> Result<(AofFindings, u64), String> {
-        let (good_to, cut) = match ending(self.fs, path).map_err(at(path))? {
+        let (valid_up_to, cut) = match ending(self.fs, path).map_err(at(path))? {
             Some(IncrementTail::Torn(at)) => (at, Some("the last commands are incomplete")),
             Some(IncrementTail::Damaged(at)) => {
                 (at, Some("commands that have changed since they were written"))
             }
             Some(IncrementTail::Room(_)) | None => (u64::MAX, None),
         };
-        let mut file = self.open(path)?.take(good_to);
+        let mut file = self.open(path)?.take(valid_up_to);
         io::copy(&mut file.by_ref().take(begin), &mut io::sink()).map_err(at(path))?;
         let mut reader = AofReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file), begin);
         let mut progress = ProgressReporter::new(on_disk);
         self.counts.keys.begin_part();
         let mut read = AofFindings {
-            good_to: begin,
+            valid_up_to: begin,
             line: 1,
             late_from: None,
             fault: None,
         };
         let end = loop {
-            let (before, whole) = (reader.position(), reader.good_to());
+            let (before, whole) = (reader.position(), reader.valid_up_to());
             match reader.next_item() {
                 Ok(Some(item)) => {
-                    if reader.good_to() == reader.position() {
+                    if reader.valid_up_to() == reader.position() {
                         read.line = reader.lines() + 1;
                     }
                     self.counts.add(&item, reader.position() - before);
@@ -268,7 +268,7 @@ impl Check<'_> {
                 Err(error) => break Some(error),
             }
         };
-        read.good_to = reader.good_to();
+        read.valid_up_to = reader.valid_up_to();
         let mut seen = reader.position();
         let encrypted = self.fs.key_of(path).map_err(at(path))?;
         if encrypted.is_none() {
@@ -276,7 +276,7 @@ impl Check<'_> {
         }
         if let Some(what) = cut {
             read.fault = Some(AofFault {
-                what: format!("{good_to:#18x}: {what}"),
+                what: format!("{valid_up_to:#18x}: {what}"),
                 mendable: true,
             });
         }
@@ -319,7 +319,7 @@ impl Check<'_> {
             say!(self, "AOF {name} has nothing before timestamp {to}, aborting...");
             return Ok(false);
         }
-        let _held = hold_directory(path)?;
+        let _held = lock_directory(path)?;
         self.fs.truncate(path, from).map_err(at(path))?;
         say!(self, "Successfully truncated AOF {name} to timestamp {to}");
         Ok(true)

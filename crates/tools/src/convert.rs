@@ -155,7 +155,7 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Co
         return Err(format!("{} is not a regular file", from.display()));
     }
     // Do not copy unused preallocated space.
-    let good_to = match ending(&RealFs, from).map_err(at(from))? {
+    let valid_up_to = match ending(&RealFs, from).map_err(at(from))? {
         None => meta.len(),
         Some(IncrementTail::Room(at)) => at,
         Some(IncrementTail::Torn(at) | IncrementTail::Damaged(at)) => {
@@ -167,8 +167,8 @@ fn convert_file(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Co
     };
     let mode = meta.permissions().mode();
     make(target, mode, |file| {
-        let mut progress = ProgressReporter::new(good_to);
-        let source = source.take(good_to);
+        let mut progress = ProgressReporter::new(valid_up_to);
+        let source = source.take(valid_up_to);
         let mut sink = BufWriter::with_capacity(CHUNK_BYTES, file);
         let done = match to {
             To::Plain => transfer(source, keys, &mut sink, &mut progress)?,

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
 /// Maximum manifest size, in bytes. This is ample for a million incremental files.
-const MANIFEST_MAX: u64 = 64 << 20;
+const MAX_MANIFEST_BYTES: u64 = 64 << 20;
 
 /// Returns a function that formats an I/O error with the file's path.
 pub fn at(path: &Path) -> impl FnOnce(io::Error) -> String + '_ {
@@ -44,10 +44,10 @@ pub fn file_system(key_file: Option<&Path>) -> Result<EncryptedFs, String> {
 pub fn read_small(path: &Path) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let file = File::open(path).map_err(at(path))?;
-    file.take(MANIFEST_MAX + 1)
+    file.take(MAX_MANIFEST_BYTES + 1)
         .read_to_end(&mut text)
         .map_err(at(path))?;
-    if text.len() as u64 > MANIFEST_MAX {
+    if text.len() as u64 > MAX_MANIFEST_BYTES {
         return Err(format!("{} is too long for a manifest", path.display()));
     }
     Ok(text)
@@ -71,7 +71,7 @@ pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// Acquires all server lock files in the directory that contains `file`. This prevents a server from using the
 /// directory until the returned locks are dropped.
-pub fn hold_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
+pub fn lock_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
     let dir = directory_of(file);
     let mut held = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(at(dir))? {

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_who_serves() {
+    fn reports_whether_the_server_is_serving() {
         assert_eq!(asked(b"+PONG\r\n"), Ok(true));
         assert_eq!(asked(b"-NOAUTH Authentication required.\r\n"), Ok(true));
         assert_eq!(
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn says_who_cannot_be_reached() {
+    fn reports_an_unreachable_server() {
         let port = TcpListener::bind("127.0.0.1:0")
             .unwrap()
             .local_addr()

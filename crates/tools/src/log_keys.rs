@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_much_is_kept_among_any_number_of_keys() {
+    fn largest_keys_survive_pruning() {
         let mut keys = LogKeys::default();
         for i in 0..10_000 {
             add(&mut keys, &format!("SET key:{i} v"));

@@ -36,7 +36,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
         ));
     }
     let shown = file.display();
-    let mut store = DiskStore::open_used(file).map_err(|error| match error {
+    let mut store = DiskStore::open_existing(file).map_err(|error| match error {
         StoreError::InUse => format!("{shown}: {error}: the node is running, stop it first"),
         error => format!("{shown}: {error}"),
     })?;
@@ -71,7 +71,7 @@ pub fn run(options: &RecoverCluster, out: &mut dyn Write) -> Result<bool, String
         }
     }
     if !options.yes_the_others_are_gone {
-        name_lost(&kept, &silent, out).map_err(|error| error.to_string())?;
+        report_unreachable(&kept, &silent, out).map_err(|error| error.to_string())?;
         return Ok(false);
     }
     if !answering.is_empty() && !options.even_if_they_answer {
@@ -142,7 +142,7 @@ fn tell(
 }
 
 /// Lists the unreachable nodes, warns that they may hold the only copy of some keys, and explains the next steps.
-fn name_lost(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
+fn report_unreachable(kept: &StoredStateSummary, silent: &[&Node], out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
         "\nNothing has been changed. These nodes do not answer; --yes-the-others-are-gone treats them as lost:"

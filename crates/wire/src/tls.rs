@@ -29,7 +29,7 @@ use rustls::{
 
 /// Size of the TLS session cache when `tls-session-cache-size` is 0. This large value approximates Redis, where 0 means
 /// no limit.
-const MANY_SESSIONS: usize = 1 << 20;
+const UNLIMITED_CACHE_SESSIONS: usize = 1 << 20;
 
 /// Why TLS cannot be used as configured. The text is for the log.
 #[derive(Debug, thiserror::Error)]
@@ -109,7 +109,7 @@ impl Tls {
 }
 
 /// Returns `true` for the directives that [`Tls::configure`] reads.
-pub fn concerns(param: Param) -> bool {
+pub fn is_tls_param(param: Param) -> bool {
     matches!(
         param,
         Param::TlsPort
@@ -202,7 +202,7 @@ fn incoming(
         .map_err(|e| TlsError::Certificate(own.path.clone(), e))?;
     if config.flag(Param::TlsSessionCaching) {
         let size = match config.int(Param::TlsSessionCacheSize) as usize {
-            0 => MANY_SESSIONS,
+            0 => UNLIMITED_CACHE_SESSIONS,
             size => size,
         };
         made.session_storage = ServerSessionMemoryCache::new(size);
@@ -312,7 +312,7 @@ pub fn pems(config: &Config) -> Result<Pems, TlsError> {
     let certificate = text(config, Param::TlsCertFile);
     let key = text(config, Param::TlsKeyFile);
     let mut authorities = Vec::new();
-    for path in authority_files(config)? {
+    for path in ca_files(config)? {
         authorities.extend(read(&path)?);
         authorities.push(b'\n');
     }
@@ -324,7 +324,7 @@ pub fn pems(config: &Config) -> Result<Pems, TlsError> {
 }
 
 /// Returns the paths of the CA file and of all certificate files in the CA directory.
-fn authority_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
+fn ca_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
     let (file, dir) = (
         text(config, Param::TlsCaCertFile),
         text(config, Param::TlsCaCertDir),
@@ -353,7 +353,7 @@ fn roots(config: &Config) -> Result<Option<Arc<RootCertStore>>, TlsError> {
         return Ok(None);
     }
     let mut roots = RootCertStore::empty();
-    for path in authority_files(config)? {
+    for path in ca_files(config)? {
         for certificate in certificates(&path)? {
             match roots.add(certificate) {
                 Ok(()) => {}

@@ -88,7 +88,7 @@ pub fn planned_pauses(role: Role, failovers: usize) -> Result<Vec<Duration>> {
     let cluster = Cluster::start(Setup::new(role))?;
     let key = &tags()[usize::from(SLOT)];
     let fail_over = |_| {
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         let mut writer = client(&cluster);
         let old = writer.owner(SLOT)?;
         let primary = cluster.addresses().iter().position(|address| *address == old);

@@ -87,7 +87,7 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
             Ok([load.per_second / 1000.0, cpu_us])
         };
         let names = [format!("{}, 1000/s", row.name), format!("{}, CPU us", row.name)];
-        lines.extend(in_turns(rounds, names, [&plain, &encrypted], one)?);
+        lines.extend(measure_alternately(rounds, names, [&plain, &encrypted], one)?);
     }
     for server in [&plain, &encrypted] {
         let mut client = server.connect()?;
@@ -105,7 +105,12 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
         Ok(seconds)
     };
     let names = ["SAVE, s", "loading what was saved, s"].map(str::to_owned);
-    lines.extend(in_turns(rounds, names, [&plain, &encrypted], save_and_load)?);
+    lines.extend(measure_alternately(
+        rounds,
+        names,
+        [&plain, &encrypted],
+        save_and_load,
+    )?);
     Ok(lines)
 }
 
@@ -124,7 +129,7 @@ fn start(folder: &TempDir, encrypted: bool) -> Result<Server> {
 }
 
 /// Measures two metrics per server in each round, alternating which server runs first.
-fn in_turns(
+fn measure_alternately(
     rounds: usize,
     names: [String; 2],
     servers: [&Server; 2],

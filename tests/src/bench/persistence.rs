@@ -162,7 +162,7 @@ fn one_round(role: Role, keys: u64, samples: &mut Samples) -> Result<()> {
     drop(client);
     server.kill()?;
     let server = Server::start(role, &options)?;
-    samples.load_s.push(loaded_in(&server.log())?);
+    samples.load_s.push(parse_load_time(&server.log())?);
     Ok(())
 }
 
@@ -172,7 +172,7 @@ fn rate_of(written: &AtomicU64, before: u64, began: Instant) -> f64 {
 }
 
 /// Parses the load time in seconds from the line that both servers log after loading a file.
-fn loaded_in(log: &str) -> Result<f64> {
+fn parse_load_time(log: &str) -> Result<f64> {
     let line = log
         .lines()
         .find_map(|line| line.split("DB loaded from disk: ").nth(1))
@@ -392,7 +392,7 @@ mod tests {
     #[test]
     fn the_time_is_read_off_the_log() {
         let log = "1:M 1 Jan 2026 * Done loading RDB\n1:M 1 Jan 2026 * DB loaded from disk: 1.534 seconds\n";
-        assert_eq!(loaded_in(log).unwrap(), 1.534);
-        assert!(loaded_in("nothing").is_err());
+        assert_eq!(parse_load_time(log).unwrap(), 1.534);
+        assert!(parse_load_time("nothing").is_err());
     }
 }

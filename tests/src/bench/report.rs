@@ -345,7 +345,7 @@ mod tests {
     use super::replace_part;
 
     #[test]
-    fn a_part_takes_the_place_of_the_old_one() {
+    fn new_section_replaces_the_old_one() {
         let document = "# Title\n\n## A\n\nold\n\n### By hand\n\n## B\n\nb\n";
         let new = "# Title\n\n## A\n\nnew\n";
         assert_eq!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use holdfast_tests::cluster::Setup;
-use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, slow_links, stand_still};
+use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{kills, moved};
 use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::server::Role;
@@ -152,7 +152,7 @@ fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
         ("cut off", Box::new(|setup| cut_off(setup, Cut::Both))),
         ("hears nothing", Box::new(|setup| cut_off(setup, Cut::Deaf))),
         ("is not heard", Box::new(|setup| cut_off(setup, Cut::Mute))),
-        ("stands still", Box::new(stand_still)),
+        ("stands still", Box::new(freeze_primary)),
         (
             "links 20 ms slower",
             Box::new(|setup| slow_links(setup, Duration::from_millis(20))),

@@ -48,10 +48,10 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
             .with_context(|| format!("round {round}: nodes {victims:?} were killed"))?;
         found.push(Round { leader, outage });
         for victim in victims {
-            cluster.start_again(victim)?;
+            cluster.restart_node(victim)?;
         }
         cluster
-            .wait_until_whole()
+            .wait_until_healthy()
             .with_context(|| format!("round {round}"))?;
     }
     write_to_every_slot(&cluster)?;

@@ -45,7 +45,7 @@ struct Shared {
 }
 
 impl Shared {
-    fn note_trouble(&self, text: String) {
+    fn record_failure(&self, text: String) {
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = text;
     }
 }
@@ -75,7 +75,7 @@ impl Writer {
                 match write(&mut client, &own.tag, number, wait) {
                     Ok(replicated) => {
                         if !replicated {
-                            own.note_trouble(format!("write {number}: no replica has it"));
+                            own.record_failure(format!("write {number}: no replica has it"));
                         }
                         let write = Write {
                             number,
@@ -91,7 +91,7 @@ impl Writer {
                     }
                     // The write may or may not have been applied. Back off before retrying to avoid a busy loop.
                     Err(error) => {
-                        own.note_trouble(format!("write {number}: {error:#}"));
+                        own.record_failure(format!("write {number}: {error:#}"));
                         std::thread::park_timeout(BACK_OFF);
                     }
                 }
@@ -226,10 +226,10 @@ fn write(client: &mut Routed, tag: &str, number: u64, wait: bool) -> Result<bool
 
 /// Creates a cluster client with the writers' timeout.
 pub fn client(cluster: &Cluster) -> Routed {
-    client_within(cluster, TIMEOUT)
+    client_with_timeout(cluster, TIMEOUT)
 }
 
-fn client_within(cluster: &Cluster, wait: Duration) -> Routed {
+fn client_with_timeout(cluster: &Cluster, wait: Duration) -> Routed {
     let connect = cluster.connect_from(cluster.clients(), wait);
     Routed::new(connect, cluster.addresses(), wait)
 }
@@ -258,14 +258,14 @@ pub fn writers(cluster: &Cluster) -> Vec<Writer> {
 pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> Result<Duration> {
     // Build the table of hash tags before probing, because building it is slow.
     tags();
-    let mut client = client_within(cluster, PROBE_TIMEOUT);
+    let mut client = client_with_timeout(cluster, PROBE_TIMEOUT);
     let mut last = String::new();
     let waited = wait_until("slots are writable", || {
         for slot in slots {
             if let Err(why) = probe(&mut client, *slot) {
                 last = why;
                 // The client's slot map may be stale.
-                client = client_within(cluster, PROBE_TIMEOUT);
+                client = client_with_timeout(cluster, PROBE_TIMEOUT);
                 return Ok(false);
             }
         }

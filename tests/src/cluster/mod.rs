@@ -42,7 +42,7 @@ mod redis_cli;
 mod setup;
 pub mod torture;
 
-pub use redis_cli::{ask_redis_cli, redis_cli};
+pub use redis_cli::{redis_cli, run_redis_cli};
 pub use setup::Setup;
 
 /// Number of hash slots in a cluster.
@@ -148,7 +148,7 @@ impl Cluster {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let said = cluster.redis_cli(&words).with_context(|| cluster.logs())?;
         ensure!(said.contains("[OK] All 16384 slots covered."), "{said}");
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         Ok(cluster)
     }
 
@@ -379,7 +379,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the node does not start.
-    pub fn start_again(&mut self, node: usize) -> Result<()> {
+    pub fn restart_node(&mut self, node: usize) -> Result<()> {
         self.start_at(node, self.nodes[node].place)
     }
 
@@ -405,7 +405,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if a node does not exit.
-    pub fn becomes(&mut self, role: Role) -> Result<()> {
+    pub fn switch_implementation(&mut self, role: Role) -> Result<()> {
         for node in &mut self.nodes {
             node.server.take().map_or(Ok(()), Server::wait_for_end)?;
         }
@@ -417,22 +417,22 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the wait times out. The error includes the last problem and the logs.
-    pub fn wait_until_whole(&self) -> Result<()> {
-        let mut amiss = String::new();
+    pub fn wait_until_healthy(&self) -> Result<()> {
+        let mut health_problem = String::new();
         let waited = wait_until("the cluster is whole", || {
             // Retry on errors, because a node closes connections while it changes role.
-            amiss = match self.amiss() {
+            health_problem = match self.health_problem() {
                 Ok(None) => return Ok(true),
                 Ok(Some(what)) => what,
                 Err(error) => format!("{error:#}"),
             };
             Ok(false)
         });
-        waited.with_context(|| format!("{amiss}\n{}", self.logs()))
+        waited.with_context(|| format!("{health_problem}\n{}", self.logs()))
     }
 
     /// Describes why the cluster is unhealthy, or returns `None` if it is healthy.
-    fn amiss(&self) -> Result<Option<String>> {
+    fn health_problem(&self) -> Result<Option<String>> {
         let count = self.count().to_string();
         let mut primaries = 0;
         for node in 0..self.count() {

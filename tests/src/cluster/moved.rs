@@ -43,14 +43,14 @@ pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) 
     let mut report = Report::default();
     for seed in seeds {
         write(&cluster, seed, &mut written)?;
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         let round = Round::new(&cluster, seed);
         let outage = round
             .run(&mut cluster, late)
             .with_context(|| format!("seed {seed}: {round:?}"))?;
         report.outages.push(outage);
         cluster
-            .wait_until_whole()
+            .wait_until_healthy()
             .and_then(|()| wait_until_equal(&cluster))
             .with_context(|| format!("seed {seed}: {round:?}"))?;
         let lost = lost(&cluster, &written)?;

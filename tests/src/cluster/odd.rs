@@ -61,7 +61,7 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
             .is_some_and(|left| (86_400..86_400 + 2 * HOUR_SECONDS).contains(&left));
         ensure!(fits, "{key} lives for {left:?} s");
     }
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     check(&cluster, writers)
 }
 
@@ -114,14 +114,14 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
         cluster.disk()?.free()?;
         cluster.disk()?.remount("size=16m")?;
         if killed {
-            cluster.start_again(0)?;
+            cluster.restart_node(0)?;
         }
         wait_until("it knows what was agreed on", || {
             let told = cluster.ask(0, "FCALL_RO version 0");
             Ok(told.is_ok_and(|told| told == version.to_string()))
         })
         .with_context(|| cluster.logs())?;
-        cluster.wait_until_whole()?;
+        cluster.wait_until_healthy()?;
         ensure!(cluster.cluster_info(0, "cluster_raft_last_write_status")? == "ok");
     }
     check(&cluster, writers)

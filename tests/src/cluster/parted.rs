@@ -69,10 +69,10 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     let begin = Instant::now();
     for other in (0..cluster.count()).filter(|node| *node != old) {
         if cut != Cut::Deaf {
-            network.cut_way(old, other);
+            network.cut_one_way(old, other);
         }
         if cut != Cut::Mute {
-            network.cut_way(other, old);
+            network.cut_one_way(other, old);
         }
         network.cut(his, other);
     }
@@ -85,7 +85,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     }
     let acked = stubborn.finish();
     network.heal_all();
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let late = acked.writes.iter().filter(|write| write.sent > served).count();
     let last = acked.writes.last().map(|write| write.sent);
     let (acked, lost) = check(&cluster, writers)?;
@@ -103,7 +103,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
-pub fn stand_still(setup: Setup) -> Result<Outcome> {
+pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     let mut cluster = Cluster::start(setup)?;
     let old = owner(&cluster, SLOT)?;
     let writers = writers(&cluster);
@@ -130,7 +130,7 @@ pub fn stand_still(setup: Setup) -> Result<Outcome> {
         late += usize::from(reply.text() == Some("OK"));
     }
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let (acked, lost) = check(&cluster, writers)?;
     Ok(Outcome {
         outage: Some(outage),
@@ -154,7 +154,7 @@ pub fn slow_links(setup: Setup, delay: Duration) -> Result<Outcome> {
     (0..cluster.count()).for_each(|node| network.slow(node, delay));
     writers.iter().try_for_each(|writer| writer.wait_for(50))?;
     (0..cluster.count()).for_each(|node| network.slow(node, Duration::ZERO));
-    cluster.wait_until_whole()?;
+    cluster.wait_until_healthy()?;
     let after = cluster.primaries();
     ensure!(
         before == after,

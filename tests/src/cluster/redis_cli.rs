@@ -12,7 +12,7 @@ use crate::server::tool;
 /// # Errors
 /// Fails if redis-cli fails. The error includes its output.
 pub fn redis_cli(words: &[&str]) -> Result<String> {
-    let (text, well) = ask_redis_cli(words)?;
+    let (text, well) = run_redis_cli(words)?;
     ensure!(well, "redis-cli {words:?}: {text}");
     Ok(text)
 }
@@ -21,7 +21,7 @@ pub fn redis_cli(words: &[&str]) -> Result<String> {
 ///
 /// # Errors
 /// Fails if redis-cli is not installed.
-pub fn ask_redis_cli(words: &[&str]) -> Result<(String, bool)> {
+pub fn run_redis_cli(words: &[&str]) -> Result<(String, bool)> {
     let mut child = Command::new(tool("redis-cli", "apt-get install redis-tools")?)
         .args(words)
         .stdin(Stdio::piped())

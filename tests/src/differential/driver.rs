@@ -11,7 +11,7 @@ use super::judge::Judge;
 use super::pool::{Args, cmd};
 use super::side::{Scanned, Side, scan_all};
 use super::state;
-use super::stream::{Unit, is_left_to_chance};
+use super::stream::{Unit, has_random_reply};
 use super::{Config, Servers, events};
 use crate::reply::Reply;
 use crate::words::join_short;
@@ -176,7 +176,7 @@ impl<'a> Driver<'a> {
         let connection = *connection;
         let commands: Vec<Args> = batch.into_iter().map(|(_, args)| args).collect();
         // Both servers can run the batch concurrently, unless Redis must copy a random choice made by Holdfast.
-        let together = !commands.iter().any(|args| is_left_to_chance(args));
+        let together = !commands.iter().any(|args| has_random_reply(args));
         self.subject.send(connection, &commands)?;
         if together {
             self.oracle.send(connection, &commands)?;

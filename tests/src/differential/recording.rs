@@ -14,7 +14,7 @@ use super::judge::Judge;
 use super::oracle::Oracle;
 use super::pool::Args;
 use super::side::Side;
-use super::stream::{Stream, Unit, is_left_to_chance};
+use super::stream::{Stream, Unit, has_random_reply};
 use crate::reply::Reply;
 use crate::server::{Options, Role, Server};
 use crate::words::{join, quote, split};
@@ -102,7 +102,7 @@ fn output(program: &Path, argument: &str) -> Result<String> {
 fn is_recordable(args: &Args) -> bool {
     let name = args[0].to_ascii_uppercase();
     let reads_clock = name.ends_with(b"TTL") || name.ends_with(b"TIME");
-    !reads_clock && !is_left_to_chance(args) && args.concat().len() <= MAX_COMMAND_BYTES
+    !reads_clock && !has_random_reply(args) && args.concat().len() <= MAX_COMMAND_BYTES
 }
 
 fn encode(reply: &Reply) -> Vec<u8> {

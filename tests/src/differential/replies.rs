@@ -52,7 +52,7 @@ pub fn compare(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &Repl
         Rule::PairsInAnyOrder => in_any_order(2),
         Rule::Near(distance) => near(subject, oracle, distance),
         Rule::SameType => same_type(subject, oracle),
-        Rule::Stream => timeless(against, subject) == timeless(against, oracle),
+        Rule::Stream => strip_times(against, subject) == strip_times(against, oracle),
         Rule::Page => page(subject, oracle),
     };
     if same {
@@ -112,7 +112,7 @@ pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
 
 /// Strips times and time-derived values from a stream reply. Also strips the fields that the oracle lacks, or
 /// computes differently from Redis 8.8.
-fn timeless(against: Oracle, reply: &Reply) -> Reply {
+fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     const REDIS8_FIELDS: [&str; 7] = [
         "idmp-duration",
         "idmp-maxsize",
@@ -160,7 +160,7 @@ fn timeless(against: Oracle, reply: &Reply) -> Reply {
                 if is_left_out(element) {
                     rest.next();
                 } else {
-                    kept.push(timeless(against, element));
+                    kept.push(strip_times(against, element));
                 }
             }
             Reply::Array(kept)
@@ -169,7 +169,7 @@ fn timeless(against: Oracle, reply: &Reply) -> Reply {
             pairs
                 .iter()
                 .filter(|(name, _)| !is_left_out(name))
-                .map(|(name, value)| (name.clone(), timeless(against, value)))
+                .map(|(name, value)| (name.clone(), strip_times(against, value)))
                 .collect(),
         ),
         other => other.clone(),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_lets_through_what_it_should() {
+    fn each_rule_accepts_its_expected_differences() {
         assert_eq!(outcome("GET k", b"$1\r\na\r\n", b"$1\r\na\r\n"), Some(Same::Yes));
         assert_eq!(outcome("GET k", b"$1\r\na\r\n", b"$1\r\nb\r\n"), None);
         assert_eq!(

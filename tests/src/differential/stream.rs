@@ -140,7 +140,7 @@ impl Stream {
             };
             let name = args[0].to_ascii_uppercase();
             let apart = name == b"RESET" || name == b"HELLO" || name.starts_with(b"SORT");
-            if !is_left_to_chance(&args) && !apart {
+            if !has_random_reply(&args) && !apart {
                 return args;
             }
         }
@@ -198,7 +198,7 @@ impl Iterator for Stream {
             2 => self.scan(),
             3 => Unit::Commands(vec![(self.connection, bad_scan(&mut self.pool))]),
             _ => {
-                let commands = if_sort_on_a_copy(self.command());
+                let commands = add_sort_setup(self.command());
                 Unit::Commands(commands.into_iter().map(|args| (self.connection, args)).collect())
             }
         };
@@ -211,7 +211,7 @@ impl Iterator for Stream {
 /// - SORT converts a small sorted set to a skiplist. The setup copies the key, and SORT runs on the copy.
 /// - SORT sees a stale `errno` from earlier commands. The setup clears `errno` with a command that successfully parses
 ///   a number.
-fn if_sort_on_a_copy(mut args: Args) -> Vec<Args> {
+fn add_sort_setup(mut args: Args) -> Vec<Args> {
     const COPY: &str = "sort:copy";
     let sorts = args
         .first()
@@ -233,7 +233,7 @@ fn if_sort_on_a_copy(mut args: Args) -> Vec<Args> {
 }
 
 /// Returns `true` if the command's reply is random.
-pub fn is_left_to_chance(args: &[Vec<u8>]) -> bool {
+pub fn has_random_reply(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()
         .map(|name| name.to_ascii_uppercase())
@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_stream() {
+    fn same_seed_gives_the_same_stream() {
         let units = |seed| {
             Stream::new(seed, &[], Oracle::Redis8)
                 .take(2000)
@@ -345,13 +345,13 @@ mod tests {
     }
 
     #[test]
-    fn chance_stays_outside_of_transactions() {
+    fn transactions_contain_no_random_commands() {
         for unit in Stream::new(3, &[], Oracle::Redis8).take(20_000) {
             if let Unit::Commands(commands) = unit
                 && commands.iter().any(|(_, args)| args[0] == b"MULTI")
             {
                 assert!(
-                    commands.iter().all(|(_, args)| !is_left_to_chance(args)),
+                    commands.iter().all(|(_, args)| !has_random_reply(args)),
                     "{commands:?}"
                 );
             }

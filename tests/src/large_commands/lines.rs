@@ -150,7 +150,7 @@ pub(super) const BLOCKING: &[&str] = &[
 
 /// Commands that are skipped. Each one shuts the server down, makes it a replica, never replies, or waits for a time
 /// that the caller chooses.
-pub(super) const LEFT_OUT: &[&str] = &[
+pub(super) const EXCLUDED: &[&str] = &[
     "BGREWRITEAOF",
     "BGSAVE",
     "DEBUG",

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 
 use super::writers::{self, Seen};
 use super::{Nodes, SLOTS, has_ended, migration};
-use crate::wait::look_for;
+use crate::wait::poll_until;
 
 /// The node killed in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub fn run(rounds: usize, seed: u64) -> Result<Report> {
         // its end.
         let wait = Duration::from_millis(rng.random_range(0..1500));
         let mut client = nodes.nodes[owner].connect()?;
-        look_for(wait, || Ok(migration(&mut client, &name)?.filter(has_ended)))?;
+        poll_until(wait, || Ok(migration(&mut client, &name)?.filter(has_ended)))?;
         match victim {
             Victim::Source => bounce(&mut nodes, owner)?,
             Victim::Target => bounce(&mut nodes, other)?,

@@ -206,7 +206,7 @@ impl Campaign {
                 logged: self.config.policy != Policy::Snapshots && !self.config.convert,
             }),
         };
-        let lasts = self
+        let pause_duration = self
             .rng
             .random_range(Duration::from_millis(50)..self.config.longest);
         let ending = match self.rng.random_range(0..6) {
@@ -225,7 +225,7 @@ impl Campaign {
             let courier = scope.spawn(|| courier.run(round.address, &round.stop));
             let disturber = scope.spawn(|| round.disturb());
             // This sleep only randomizes the moment of the kill. It does not wait for a condition.
-            std::thread::sleep(lasts);
+            std::thread::sleep(pause_duration);
             if let Ok(info) = server.connect().and_then(|mut c| c.command("INFO persistence")) {
                 let has = |field: &str| info.text().is_some_and(|t| t.contains(field));
                 report.in_rewrite += u32::from(has("aof_rewrite_in_progress:1"));

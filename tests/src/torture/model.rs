@@ -12,7 +12,7 @@ pub const ACCOUNTS: u64 = 16;
 /// Number of databases that the writers use.
 pub const DATABASES: usize = 3;
 /// Base expiry time in Unix ms, late enough that nothing expires during the test.
-const FAR_MS: u64 = 9_000_000_000_000;
+const FAR_FUTURE_MS: u64 = 9_000_000_000_000;
 /// Number of elements kept in a list, and of entries kept in a stream.
 const MAX_KEPT_ELEMENTS: usize = 30;
 
@@ -230,7 +230,7 @@ impl Maker<'_> {
             }
             17 => {
                 let key = self.key("text", 12);
-                let at = (FAR_MS + self.rng.random_range(0..1_000_000)).to_string();
+                let at = (FAR_FUTURE_MS + self.rng.random_range(0..1_000_000)).to_string();
                 words(&[b"PEXPIREAT", &key, at.as_bytes()])
             }
             18 => {

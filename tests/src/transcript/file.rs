@@ -84,14 +84,14 @@ impl Transcript {
         let mut steps: Vec<Step> = Vec::new();
         let mut occurrences = BTreeMap::new();
         let mut paragraph_reason = None;
-        let mut in_step = false;
+        let mut wait_until_synced = false;
         for (number, line) in (1..).zip(text.lines()) {
             let place = || format!("{name}:{number}");
-            let current = steps.last_mut().filter(|_| in_step);
+            let current = steps.last_mut().filter(|_| wait_until_synced);
             if line.trim().is_empty() {
-                (in_step, paragraph_reason) = (false, None);
+                (wait_until_synced, paragraph_reason) = (false, None);
             } else if line == "#" || line.starts_with("# ") {
-                in_step = false;
+                wait_until_synced = false;
             } else if let Some(reason) = line.strip_prefix(REASON) {
                 ensure!(!reason.trim().is_empty(), "{}: the reason is missing", place());
                 *current.map_or(&mut paragraph_reason, |step| &mut step.reason_line) = Some(number);
@@ -105,7 +105,7 @@ impl Transcript {
                     expected: Vec::new(),
                     reason_line: paragraph_reason,
                 });
-                in_step = true;
+                wait_until_synced = true;
             } else {
                 let step = current.with_context(|| format!("{}: a reply without a command", place()))?;
                 step.expected.push(line.to_owned());

@@ -39,14 +39,14 @@ fn reply_difference(wanted: &[String], got: &[String], any_order: bool) -> Optio
     let (head, found) = (wanted[0].trim_start(), got[0].trim_start());
     if !line_matches(head, got) {
         // Omit a value that fails a wildcard, because it probably changes between runs.
-        let volatile = is_form(head) && !found.starts_with('-');
+        let volatile = is_wildcard(head) && !found.starts_with('-');
         return Some(if volatile {
             format!("not {head}")
         } else {
             found.to_owned()
         });
     }
-    if is_form(head) {
+    if is_wildcard(head) {
         return None;
     }
     if any_order {
@@ -107,7 +107,7 @@ fn is_map(head: &str) -> bool {
 }
 
 /// Returns `true` if the line is a wildcard for a whole reply.
-fn is_form(line: &str) -> bool {
+fn is_wildcard(line: &str) -> bool {
     line == "(any)"
         || ["(integer ", "(error ", "(text "]
             .iter()
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_leave_room() {
+    fn wildcards_match() {
         assert!(check("*2\n  (any)\n  (integer 1..5)", "*2\n  *1\n    :9\n  :5"));
         assert!(!check("(integer 1..5)", ":6"));
         assert!(check("(error ERR)", "-ERR whatever"));

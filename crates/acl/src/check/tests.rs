@@ -69,7 +69,7 @@ fn channels_match_patterns_and_patterns_must_be_the_same() {
 }
 
 #[test]
-fn databases_are_those_named_and_the_selected_one_for_data() {
+fn checks_named_and_selected_databases() {
     let denied = |db| Err(Denied::Database(db));
     assert_eq!(check("+@all ~* db=1,2", "get k"), denied(0));
     assert_eq!(check("+@all ~* db=0,2", "get k"), Ok(()));
@@ -106,7 +106,7 @@ fn one_selector_must_allow_everything() {
 }
 
 #[test]
-fn sort_reads_other_keys_only_with_the_right_to_all() {
+fn sort_patterns_require_access_to_all_keys() {
     let forbidden = |rules: &str, line: &str| {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let id = defaults().catalog.find(b"sort").expect("it is there");

@@ -19,7 +19,7 @@ fn a_file_reads_back() {
 }
 
 #[test]
-fn every_wrong_line_is_named_and_no_user_comes_out() {
+fn reports_every_invalid_line_and_loads_no_users() {
     let end = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
     for (file, faults) in [
         (

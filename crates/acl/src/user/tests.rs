@@ -95,7 +95,7 @@ fn command_rules_are_kept_as_they_were_given() {
 }
 
 #[test]
-fn wrong_rules() {
+fn invalid_rules() {
     use RuleError::*;
     for (rules, expected) in [
         (&["foo"][..], Some(Syntax)),
@@ -148,7 +148,7 @@ fn passwords() {
 }
 
 #[test]
-fn a_user_does_not_grow_without_end() {
+fn user_size_is_bounded() {
     let mut user = User::new(&defaults());
     let error = (0..=MAX_ITEMS).find_map(|i| user.apply(format!(">{i}").as_bytes(), &defaults()).err());
     assert_eq!(error, Some(RuleError::TooMany));
@@ -204,7 +204,7 @@ fn any_rule() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn what_is_printed_reads_back_as_the_same_user(
+    fn printed_user_round_trips(
         rules in proptest::collection::vec(any_rule(), 0..20),
         all_channels: bool,
     ) {

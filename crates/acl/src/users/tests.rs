@@ -11,7 +11,7 @@ fn names(users: &Users) -> Vec<String> {
 }
 
 #[test]
-fn a_change_is_seen_at_the_next_look() {
+fn change_is_visible_on_next_access() {
     let users = Users::new(&defaults());
     set(&users, "a", "on nopass +@all ~* &*").unwrap();
     let mut login = Login::new(users.authenticate(b"a", b"x").expect("any password will do"));
@@ -88,7 +88,7 @@ fn the_default_user_is_open_until_it_has_a_password() {
 }
 
 #[test]
-fn who_is_removed_may_do_nothing_more() {
+fn removed_user_loses_all_permissions() {
     let users = Users::new(&defaults());
     set(&users, "a", "on nopass +@all ~* &*").unwrap();
     let mut login = Login::new(users.get(b"a").unwrap());
@@ -99,7 +99,7 @@ fn who_is_removed_may_do_nothing_more() {
 }
 
 #[test]
-fn a_new_table_keeps_the_accounts_that_stay() {
+fn replacing_all_users_keeps_surviving_accounts() {
     let users = Users::new(&defaults());
     set(&users, "a", "on").unwrap();
     set(&users, "b", "on").unwrap();

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_area() {
+    fn rejects_degenerate_polygons() {
         assert_eq!(Polygon::new(vec![at(0.0, 0.0), at(1.0, 1.0)]), None);
         let line = polygon(&[(0.0, 0.0), (1.0, 1.0), (2.0, 2.0)]);
         assert!(!line.contains(at(1.5, 0.5)));

@@ -41,7 +41,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn order_is_that_of_doubles(a in any::<f64>(), b in any::<f64>(), near in -1.0f64..1.0) {
+        fn ordering_matches_f64(a in any::<f64>(), b in any::<f64>(), near in -1.0f64..1.0) {
             for (a, b) in [(a, b), (a, a), (near, -near), (near, near / 3.0), (a, 0.0), (-0.0, 0.0)] {
                 prop_assume!(!a.is_nan() && !b.is_nan());
                 let (x, y) = (LongDouble::from(a), LongDouble::from(b));

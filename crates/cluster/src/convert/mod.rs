@@ -57,7 +57,7 @@ pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
     let (converting, kept) = (beside(path, "converting"), beside(path, "redis"));
     let named =
         |error: &dyn std::fmt::Display| format!("The cluster configuration file {}: {error}", path.display());
-    let is_new = move_away(path, &converting).map_err(|error| named(&error))?;
+    let is_new = move_redis_file_aside(path, &converting).map_err(|error| named(&error))?;
     let text = match fs::read_to_string(&converting) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text.map_err(|error| named(&error))?,
@@ -111,7 +111,7 @@ fn free(path: &Path) -> PathBuf {
 }
 
 /// Renames the file if it is a valid Redis `nodes.conf`, to free the path for Holdfast's own file.
-fn move_away(path: &Path, to: &Path) -> io::Result<bool> {
+fn move_redis_file_aside(path: &Path, to: &Path) -> io::Result<bool> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         file => file?,
@@ -282,7 +282,7 @@ impl Cluster {
     }
 
     /// Returns a hint on how to roll back to Redis, if the conversion is unfinished.
-    pub fn way_back(&self) -> Option<String> {
+    pub fn rollback_hint(&self) -> Option<String> {
         let conversion = self.conversion.lock().clone()?;
         let file = conversion.converting.display();
         Some(format!(
@@ -314,7 +314,7 @@ pub fn look(cluster: &Arc<Cluster>) {
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
         // Do not report this node's former slots yet, because they must not be served before the data is loaded.
-    } else if is_told(cluster, &view) {
+    } else if has_reported(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());
     } else if !cluster.forming.swap(true, Ordering::AcqRel) {
@@ -342,7 +342,7 @@ pub fn look(cluster: &Arc<Cluster>) {
 
 /// Returns `true` if this node has reported its former role and the report is still accurate. The report says whether
 /// the node has any keys, so it can be out of date after a restart.
-fn is_told(cluster: &Cluster, view: &View) -> bool {
+fn has_reported(cluster: &Cluster, view: &View) -> bool {
     let told = view.state.former.told.get(&view.me);
     told.is_some_and(|told| (told.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use holdfast_consensus::state::{Former, MAX_NODES};
 use holdfast_consensus::{NodeId, SLOTS, SlotSet};
-use holdfast_engine::routing::BUS_OFFSET;
+use holdfast_engine::routing::BUS_PORT_OFFSET;
 
 /// A node listed in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ fn parse_address(text: &str) -> Option<(&str, u16, u16)> {
     let port: u16 = port.parse().ok()?;
     let bus_port = match bus_port {
         Some(bus_port) => bus_port.parse().ok()?,
-        None => port.checked_add(BUS_OFFSET)?,
+        None => port.checked_add(BUS_PORT_OFFSET)?,
     };
     Some((host, port, bus_port))
 }
@@ -155,7 +155,7 @@ vars currentEpoch 6 lastVoteEpoch 0
     }
 
     #[test]
-    fn it_says_who_was_what() {
+    fn parses_node_roles() {
         assert!(is_one(FILE.as_bytes()) && is_one(b"vars currentEpoch 0 lastVoteEpoch 0\n"));
         assert!(!is_one(b"redb\x1a\x0a") && !is_one(b"") && !is_one(&[b'a'; 41]));
         let conf = parse(FILE).unwrap();
@@ -177,7 +177,7 @@ vars currentEpoch 6 lastVoteEpoch 0
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_its_line() {
+    fn errors_include_the_line_number() {
         let mut lines: Vec<&str> = FILE.lines().collect();
         lines.push("67ed2db8d677e59ec4a4cefb06858cf2a1a89fa1");
         assert_eq!(

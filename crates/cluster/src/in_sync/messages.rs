@@ -37,7 +37,7 @@ impl HeldMessages {
         Some(message)
     }
 
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_congested(&self) -> bool {
         self.bytes >= THROTTLE_BYTES
     }
 }

@@ -239,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_everything_stays_without_a_connection() {
+    fn caught_up_member_stays_while_disconnected() {
         let mut run = Run::new(true);
         run.replica.is_connected = false;
         assert_eq!(run.until_due().0, u64::MAX);
     }
 
     #[test]
-    fn a_process_that_was_stopped_blames_no_replica() {
+    fn process_pause_removes_no_replica() {
         let mut run = Run::new(true);
         run.step();
         run.end += 1;
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_that_may_be_a_member_is_waited_for_until_its_removal_is_agreed_on() {
+    fn possible_member_is_awaited_until_its_removal_commits() {
         let mut run = Run::new(false);
         assert_eq!(run.until_due().1.add, [node(1)]);
         run.end += 10;
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_far_behind_is_no_candidate() {
+    fn lagging_replica_is_not_a_candidate() {
         let mut run = Run::new(false);
         for _ in 0..100 {
             run.end += 100;

@@ -409,7 +409,7 @@ impl NodeGroupSimulation {
 }
 
 #[test]
-fn no_answered_value_is_lost() {
+fn no_acknowledged_value_is_lost() {
     let seeds = std::env::var("SIMULATION_SEEDS").map_or(1000, |seeds| seeds.parse().unwrap());
     let (mut writes, mut failovers) = (0, 0);
     for seed in 0..seeds {

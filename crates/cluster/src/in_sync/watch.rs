@@ -53,13 +53,15 @@ impl Watch {
     /// received all earlier writes.
     pub fn send_message(&self, cluster: &Cluster, message: OutgoingMessage) {
         let mut inner = self.0.lock();
-        inner.messages.push(cluster.engine.log.changed_to(), message);
+        inner
+            .messages
+            .push(cluster.engine.log.last_change_offset(), message);
         inner.release_messages(cluster);
     }
 
     /// Returns `true` if the message queue is large enough that publishers should be throttled.
-    pub fn is_crowded(&self) -> bool {
-        self.0.lock().messages.is_crowded()
+    pub fn is_congested(&self) -> bool {
+        self.0.lock().messages.is_congested()
     }
 
     /// Returns the offset that a replica has acknowledged, or `None` if it is neither in the in-sync set nor joining
@@ -116,7 +118,7 @@ pub fn end(cluster: &Cluster) {
             .iter()
             .filter(|client| client.has_mail())
         {
-            client.set_flag(flag::MAIL_IS_VOID, true);
+            client.set_flag(flag::MAILBOX_INVALID, true);
             client.kill();
         }
     }
@@ -160,7 +162,7 @@ pub fn look(cluster: &Arc<Cluster>) {
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
     if inner.awaited.len() < inner.least {
-        cluster.engine.gate.end_waiting();
+        cluster.engine.gate.disconnect_waiting();
     }
     // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
     // one of them can take over.
@@ -272,8 +274,12 @@ impl Inner {
         let replicas: Vec<Replica> = replicas.collect();
         let max_lag_ms = u64::try_from(cluster.engine.config.int(Param::ReplicaLagMax)).unwrap_or(0);
         let clock_ms = holdfast_consensus::runtime::monotonic_ms();
-        self.rule
-            .step(clock_ms, cluster.engine.log.changed_to(), max_lag_ms, &replicas)
+        self.rule.step(
+            clock_ms,
+            cluster.engine.log.last_change_offset(),
+            max_lag_ms,
+            &replicas,
+        )
     }
 
     /// Releases the client replies whose writes have reached all replicas in `awaited`. Also notifies clients that are
@@ -298,7 +304,7 @@ impl Inner {
             }
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
-                let end = cluster.engine.log.changed_to();
+                let end = cluster.engine.log.last_change_offset();
                 // The replicas may still lack earlier writes, so delay every reply until they have reached `end`.
                 gate.set_floor(end);
                 gate.turn_on(
@@ -312,7 +318,8 @@ impl Inner {
             }
             // With too few in-sync replicas, allow reads only once the remaining ones have every write. One of them
             // could still be promoted, and a client must not read a value that this failover would lose.
-            let may_read = self.awaited.is_empty() || in_sync.received >= cluster.engine.log.changed_to();
+            let may_read =
+                self.awaited.is_empty() || in_sync.received >= cluster.engine.log.last_change_offset();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
             if !has_too_few {
                 gate.advance(GateSource::InSyncReplicas, in_sync.received);

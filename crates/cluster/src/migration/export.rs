@@ -32,7 +32,7 @@ use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
 use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};
 use super::table::MigrationStage;
-use super::{Migrations, goes_from_here};
+use super::{Migrations, is_outgoing};
 use crate::{Cluster, react};
 use of_slots::OfSlots;
 use pause::Pause;
@@ -77,7 +77,7 @@ enum ExportError {
 /// Starts the export thread if there is a migration to send, unless the thread is already running.
 pub fn follow(cluster: &Arc<Cluster>) {
     if cluster.engine.is_loading()
-        || next_of(&cluster.view()).next().is_none()
+        || outgoing_migrations(&cluster.view()).next().is_none()
         || cluster.migrations.exporting.swap(true, Ordering::AcqRel)
     {
         return;
@@ -93,9 +93,9 @@ pub fn follow(cluster: &Arc<Cluster>) {
 }
 
 /// Returns the migrations that this node has to send.
-fn next_of(view: &View) -> impl Iterator<Item = &Migration> {
+fn outgoing_migrations(view: &View) -> impl Iterator<Item = &Migration> {
     let all = view.state.migrations.values();
-    all.filter(|migration| view.is_primary() && goes_from_here(view, migration))
+    all.filter(|migration| view.is_primary() && is_outgoing(view, migration))
 }
 
 /// The time of the next attempt and the failure count for each migration.
@@ -109,7 +109,7 @@ fn run(cluster: &Arc<Cluster>) {
         let now = Instant::now();
         let at = |migration: &&Migration| due.get(&migration.id).map_or(now, |(at, _)| *at);
         // Pick the migration that has waited longest. Ties go to the one created first.
-        let Some(migration) = next_of(&view).min_by_key(|m| (at(m), m.begun)) else {
+        let Some(migration) = outgoing_migrations(&view).min_by_key(|m| (at(m), m.begun)) else {
             return; // a migration that starts later spawns its own thread; cron is the fallback
         };
         if at(&migration) > now {
@@ -123,7 +123,7 @@ fn run(cluster: &Arc<Cluster>) {
             }
         });
         let result = ExportAttempt::new(cluster, migration).and_then(ExportAttempt::run);
-        cluster.migrations.set_place(None);
+        cluster.migrations.set_position(None);
         let failures = due.get(&id).map_or(0, |(_, failures)| *failures);
         match result {
             Ok(()) => {}
@@ -197,7 +197,8 @@ impl<'a> ExportAttempt<'a> {
 
     fn is_stopped(&self) -> bool {
         let view = self.cluster.view();
-        self.cluster.engine.shutdown.is_cancelled() || !next_of(&view).any(|m| m.id == self.migration.id)
+        self.cluster.engine.shutdown.is_cancelled()
+            || !outgoing_migrations(&view).any(|m| m.id == self.migration.id)
     }
 
     fn check(&self) -> Result<(), ExportError> {
@@ -230,7 +231,7 @@ impl<'a> ExportAttempt<'a> {
             &stopped,
         )?;
         let id = self.migration.id;
-        sender.ask_ok(
+        sender.request_ok(
             &[b"CLUSTER", b"SYNCSLOTS", b"BEGIN", id.as_str().as_bytes()],
             CLEAR_SLOTS_TIMEOUT,
         )?;
@@ -266,7 +267,7 @@ impl<'a> ExportAttempt<'a> {
             (walker, reader, selected.unwrap_or(0))
         };
         let place = reader.place();
-        self.migrations().set_place(Some(place));
+        self.migrations().set_position(Some(place));
         cron::begin_pacing(&cluster.replication);
         let mut sink = OfSlots::new(&self.migration.slots);
         loop {
@@ -274,7 +275,7 @@ impl<'a> ExportAttempt<'a> {
             if sink.commands.pending() >= SNAPSHOT_CHUNK_BYTES || progress == WalkProgress::Done {
                 let bytes = sink.commands.take();
                 sender.send(&bytes, sink.commands.is_whole())?;
-                self.keep_rate(sender.sent, || cluster.persistence.snapshots.is_cancelled())?;
+                self.limit_rate(sender.sent, || cluster.persistence.snapshots.is_cancelled())?;
                 memory::publish();
             }
             self.check()?;
@@ -303,7 +304,7 @@ impl<'a> ExportAttempt<'a> {
 
     /// Sleeps until the average rate of this attempt is within `cluster-slot-migration-max-rate`, or until `hurries`
     /// returns `true`.
-    fn keep_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), ExportError> {
+    fn limit_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), ExportError> {
         loop {
             let rate = self
                 .cluster
@@ -340,7 +341,7 @@ impl<'a> ExportAttempt<'a> {
         // Release the part of the log that was sent. A retry will not need it, because each retry starts from a new
         // snapshot.
         rest.reader.advance_to(rest.read_to);
-        self.migrations().set_place(Some(rest.read_to));
+        self.migrations().set_position(Some(rest.read_to));
         Ok(true)
     }
 
@@ -355,7 +356,7 @@ impl<'a> ExportAttempt<'a> {
             // Exceed the rate limit if needed to read the log twice as fast as it grows. Otherwise the migration might
             // never catch up.
             let done = rest.read_to - from;
-            self.keep_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
+            self.limit_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);
             read = read.max(rest.read_to - from);
             // Estimate the remaining time from the throughput so far.
@@ -372,7 +373,7 @@ impl<'a> ExportAttempt<'a> {
             }
             rest.sender.settle()?;
             self.migrations().table.heard(id, self.cluster.engine.now_ms());
-            if !self.replicas_have(&mut rest, REPLICAS)? {
+            if !self.replicas_caught_up(&mut rest, REPLICAS)? {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
@@ -383,10 +384,12 @@ impl<'a> ExportAttempt<'a> {
     }
 
     /// Returns `true` if all data sent so far has reached every replica that could replace the target in a failover.
-    fn replicas_have(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
+    fn replicas_caught_up(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
         let ms = time_limit.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];
-        let lacking = rest.sender.ask_number(&words, time_limit + self.time_limit())?;
+        let lacking = rest
+            .sender
+            .request_integer(&words, time_limit + self.time_limit())?;
         if lacking > 0 {
             let error = ExportError::Replicas(lacking).to_string();
             let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
@@ -414,7 +417,7 @@ impl<'a> ExportAttempt<'a> {
             self.migrations(),
             self.migration,
         );
-        let left = || timeout.saturating_sub(pause.lasts());
+        let left = || timeout.saturating_sub(pause.pause_duration());
         let end = self.cluster.engine.log.end_offset();
         while rest.read_to < end {
             if left().is_zero() {
@@ -427,13 +430,13 @@ impl<'a> ExportAttempt<'a> {
             return Err(NoPart::Malformed("the last command is incomplete".to_owned()).into());
         }
         rest.sender.settle()?;
-        if left().is_zero() || !self.replicas_have(rest, left())? {
+        if left().is_zero() || !self.replicas_caught_up(rest, left())? {
             self.stage(MigrationStage::Changes);
             return Ok(false);
         }
         self.commit()?;
         // Apply the new view first, so that paused clients are redirected to the new owner.
-        react::to_view(self.cluster);
+        react::on_view_change(self.cluster);
         drop(pause);
         tracing::info!(
             "Migration {} of {} slots is done: {} bytes were sent in {:.3} s",

@@ -7,7 +7,7 @@ use holdfast_consensus::MigrationId;
 use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::routing::import::Importing;
 
-use super::{Migrations, comes_here};
+use super::{Migrations, is_incoming};
 use crate::{Cluster, react};
 
 /// Why a session cannot begin.
@@ -29,17 +29,17 @@ pub enum NotHere {
 pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHere> {
     // Apply the latest cluster state first. Key expiry and the cleanup of unowned slots must know about this migration,
     // or they could delete the imported keys.
-    react::to_view(cluster);
+    react::on_view_change(cluster);
     let migrations = &cluster.migrations;
     let view = cluster.view();
     let migration = view.state.migrations.get(&id).ok_or(NotHere::Unknown)?;
-    if !comes_here(&view, migration) || !view.is_primary() || cluster.engine.role.is_replica() {
+    if !is_incoming(&view, migration) || !view.is_primary() || cluster.engine.role.is_replica() {
         return Err(NotHere::NotTarget);
     }
     if !cluster
         .routing
-        .coming()
-        .is_some_and(|coming| migration.slots.iter().all(|slot| coming.contains(slot)))
+        .incoming_slots()
+        .is_some_and(|incoming_slots| migration.slots.iter().all(|slot| incoming_slots.contains(slot)))
     {
         return Err(NotHere::Unknown); // it has just begun
     }

@@ -37,7 +37,7 @@ use table::MigrationTable;
 pub use export::follow;
 
 /// The reason recorded when an operator cancels a migration.
-pub const BY_OPERATOR: &str = "cancelled by an operator";
+pub const CANCELLED_BY_OPERATOR: &str = "cancelled by an operator";
 
 /// The migrations that this node takes part in.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Migrations {
         Some(self.place.load(Ordering::Acquire)).filter(|place| *place != u64::MAX)
     }
 
-    fn set_place(&self, place: Option<u64>) {
+    fn set_position(&self, place: Option<u64>) {
         self.place.store(place.unwrap_or(u64::MAX), Ordering::Release);
     }
 
@@ -87,13 +87,13 @@ impl Migrations {
 }
 
 /// Returns `true` if this node group is the source of the migration.
-pub fn goes_from_here(view: &View, migration: &Migration) -> bool {
+pub fn is_outgoing(view: &View, migration: &Migration) -> bool {
     view.my_node_group()
         .is_some_and(|node_group| node_group.id == migration.from)
 }
 
 /// Returns `true` if this node group is the target of the migration.
-pub fn comes_here(view: &View, migration: &Migration) -> bool {
+pub fn is_incoming(view: &View, migration: &Migration) -> bool {
     view.my_node_group()
         .is_some_and(|node_group| node_group.id == migration.to)
 }
@@ -102,35 +102,43 @@ pub fn comes_here(view: &View, migration: &Migration) -> bool {
 /// still be running a command when this function returns.
 ///
 /// Returns the slots whose import was abandoned. The keys already imported into these slots must be removed.
-pub fn to_view(
+pub fn on_view_change(
     engine: &Engine,
     routing: &SlotRouting,
     migrations: &Migrations,
     before: Option<&View>,
     view: &View,
 ) -> SlotSet {
-    let mut coming = SlotSet::new();
-    for migration in view.state.migrations.values().filter(|m| comes_here(view, m)) {
-        coming.extend_from(&migration.slots);
+    let mut incoming_slots = SlotSet::new();
+    for migration in view.state.migrations.values().filter(|m| is_incoming(view, m)) {
+        incoming_slots.extend_from(&migration.slots);
     }
     migrations.sessions.lock().retain(|id, over| {
-        let runs = view.is_primary() && view.state.migrations.get(id).is_some_and(|m| comes_here(view, m));
+        let runs = view.is_primary()
+            && view
+                .state
+                .migrations
+                .get(id)
+                .is_some_and(|m| is_incoming(view, m));
         over.fetch_or(!runs, Ordering::AcqRel);
         runs
     });
     let mut left = SlotSet::new();
     if let Some(before) = before {
         let over = before.state.migrations.values();
-        for migration in over.filter(|m| comes_here(before, m) && !view.state.migrations.contains_key(&m.id))
+        for migration in over.filter(|m| is_incoming(before, m) && !view.state.migrations.contains_key(&m.id))
         {
             left.extend_from(&migration.slots);
         }
-        left = left.iter().filter(|slot| !coming.contains(*slot)).collect();
+        left = left
+            .iter()
+            .filter(|slot| !incoming_slots.contains(*slot))
+            .collect();
     }
     // Hide imported keys until this node serves their slots. This node does not expire or evict hidden keys, because
     // that is still the source's job.
-    engine.keyspace.hidden.set(coming.iter());
-    routing.set_coming(coming);
-    migrations.table.to_view(view, engine.now_ms());
+    engine.keyspace.hidden.set(incoming_slots.iter());
+    routing.set_incoming_slots(incoming_slots);
+    migrations.table.on_view_change(view, engine.now_ms());
     left
 }

@@ -124,14 +124,14 @@ impl<'a> SlotSender<'a> {
             words.push(&user);
         }
         words.push(&password);
-        self.ask_ok(&words, self.time_limit)
+        self.request_ok(&words, self.time_limit)
     }
 
     /// Sends a command and waits for its OK.
     ///
     /// # Errors
     /// See [`SendError`].
-    pub fn ask_ok(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<(), SendError> {
+    pub fn request_ok(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<(), SendError> {
         match self.ask(words, time_limit)?.as_slice() {
             b"+OK" => Ok(()),
             _ => Err(SendError::Confused),
@@ -142,7 +142,7 @@ impl<'a> SlotSender<'a> {
     ///
     /// # Errors
     /// See [`SendError`].
-    pub fn ask_number(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<i64, SendError> {
+    pub fn request_integer(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<i64, SendError> {
         let line = self.ask(words, time_limit)?;
         let number = line.strip_prefix(b":").and_then(parse_i64);
         number.ok_or(SendError::Confused)

@@ -7,7 +7,7 @@ use holdfast_consensus::MigrationId;
 use holdfast_consensus::state::{Migration, MigrationPhase, View};
 use parking_lot::Mutex;
 
-use super::{BY_OPERATOR, comes_here, goes_from_here};
+use super::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
 
 /// The stage of a migration on the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,20 +73,20 @@ pub fn ended(migration: &Migration) -> Option<(&'static str, &str)> {
     match &migration.phase {
         MigrationPhase::Running => None,
         MigrationPhase::Committed => Some(("success", "")),
-        MigrationPhase::Cancelled(why) if why == BY_OPERATOR => Some(("cancelled", why)),
+        MigrationPhase::Cancelled(why) if why == CANCELLED_BY_OPERATOR => Some(("cancelled", why)),
         MigrationPhase::Cancelled(why) => Some(("failed", why)),
     }
 }
 
 impl MigrationTable {
     /// Records migrations that have started or ended, and drops those no longer in the cluster state.
-    pub(super) fn to_view(&self, view: &View, now_ms: i64) {
+    pub(super) fn on_view_change(&self, view: &View, now_ms: i64) {
         let mut table = self.0.lock();
         let all = || {
             let state = &view.state;
             state.migrations.values().chain(&state.finished_migrations)
         };
-        let here = |migration: &&Migration| goes_from_here(view, migration) || comes_here(view, migration);
+        let here = |migration: &&Migration| is_outgoing(view, migration) || is_incoming(view, migration);
         for migration in all().filter(here) {
             let told = table.entry(migration.id).or_insert_with(|| MigrationStatus {
                 created_ms: now_ms,

@@ -96,7 +96,7 @@ pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     else {
         return false;
     };
-    if !run.ready.contains(slot) || !is_marked(&view, run.pair, slot) || !cluster.plane().lease_holds() {
+    if !run.ready.contains(slot) || !is_marked(&view, run.pair, slot) || !cluster.plane().is_lease_valid() {
         return false;
     }
     run.advance(slot);
@@ -117,7 +117,7 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     if matches!(mark, SlotMark::Importing) {
         // Apply the view first. If this node has just lost a slot, the loss must be recorded before its old keys can
         // be removed.
-        react::to_view(cluster);
+        react::on_view_change(cluster);
         react::clear_lost(cluster, slot).await;
     }
     let (pair, began) = (mark.pair(&view, slot), Instant::now());
@@ -176,7 +176,7 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
     ) else {
         return false;
     };
-    if !view.state.is_moving_to(target.id, slot) || !cluster.plane().lease_holds() {
+    if !view.state.is_moving_to(target.id, slot) || !cluster.plane().is_lease_valid() {
         return false;
     }
     if own.id == source.id || own.id == target.id {

@@ -56,7 +56,7 @@ impl ReshardWait {
     /// Completes once the view shows the changes, or after a timeout.
     pub async fn finish(self, cluster: &Cluster) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
-        while Instant::now() < deadline && cluster.plane().lease_holds() {
+        while Instant::now() < deadline && cluster.plane().is_lease_valid() {
             let has_work = self.stops_batching && !stop_batching(cluster);
             if !has_work
                 && !cluster

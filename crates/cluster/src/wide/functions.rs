@@ -196,7 +196,7 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
 /// Returns the name and code of each local library that should be proposed to the cluster. Only a primary that has
 /// finished loading its files proposes libraries. Once the cluster has committed any library change, the list is always
 /// empty.
-pub(super) fn to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
+pub(super) fn libraries_to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();
     }

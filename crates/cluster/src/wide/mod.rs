@@ -17,7 +17,7 @@ mod users;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-pub use sync::{adopt, announce, to_view};
+pub use sync::{adopt, announce, on_view_change};
 
 /// A node's local bookkeeping for cluster-wide state.
 #[derive(Debug, Default)]

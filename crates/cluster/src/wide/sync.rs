@@ -11,7 +11,7 @@ use crate::Cluster;
 
 /// Applies the users, functions and settings of the view `now`. `before` is the previously applied view. Calls must not
 /// overlap, and the caller must hold no shard locks.
-pub fn to_view(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
+pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(
             cluster,
@@ -26,7 +26,7 @@ pub fn to_view(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<Vie
 
 /// Proposes local libraries that the cluster does not know yet. Called once a second.
 pub fn announce(cluster: &Arc<Cluster>) {
-    if !functions::to_adopt(&cluster.engine, &cluster.view()).is_empty()
+    if !functions::libraries_to_adopt(&cluster.engine, &cluster.view()).is_empty()
         && cluster.wide.functions.begin_adopting()
     {
         let cluster = Arc::clone(cluster);
@@ -46,7 +46,7 @@ pub fn announce(cluster: &Arc<Cluster>) {
 /// # Errors
 /// Returns an error if a proposal fails.
 pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
-    for (library, code) in functions::to_adopt(&cluster.engine, &cluster.view()) {
+    for (library, code) in functions::libraries_to_adopt(&cluster.engine, &cluster.view()) {
         let code = Some(code);
         cluster
             .plane()

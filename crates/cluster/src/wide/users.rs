@@ -48,7 +48,7 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
     {
         return;
     }
-    let user = acl::user_of_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
+    let user = acl::user_from_rules(name, rules, &defaults(&engine.config)).unwrap_or_else(|error| {
         // The rules could not be parsed, perhaps because a newer server version wrote them. Deny everything rather than
         // risk granting too much.
         let name = String::from_utf8_lossy(name);
@@ -56,14 +56,17 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
         acl::nobody(&engine.config)
     });
     match users.put(name, user, &defaults(&engine.config)) {
-        Ok(account) => note(wide, acl::end_listeners_of(engine, &account, asker(wide), None)),
+        Ok(account) => note(
+            wide,
+            acl::disconnect_denied_subscribers(engine, &account, asker(wide), None),
+        ),
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }
 }
 
 fn remove(engine: &Arc<Engine>, wide: &Wide, name: &[u8]) {
     if let Some(account) = engine.acl.users.remove(name, &defaults(&engine.config)) {
-        note(wide, acl::end_connections_of(engine, &account, asker(wide), None));
+        note(wide, acl::disconnect_user(engine, &account, asker(wide), None));
     }
 }
 

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_propagated() {
+    fn propagation() {
         let mut f = Fixture::new();
         f.check(&[
             ("BITFIELD k SET u8 0 1 SET u8 8 2", "*2 :0 :0"),

@@ -59,7 +59,7 @@ fn move_key(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
     let (from, to) = (ctx.data.db, database(ctx, args.int(2)?)?);
     if from == to {
-        return Err(same_objects());
+        return Err(same_object_error());
     }
     if !ctx.data.exists(key) || ctx.data.exists_in(to, key) {
         return ctx.done_int(0);
@@ -88,7 +88,7 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     }
     if from == to && db == ctx.data.db {
-        return Err(same_objects());
+        return Err(same_object_error());
     }
     let Some(_) = ctx.data.get(from) else {
         return ctx.done_int(0);
@@ -107,7 +107,7 @@ fn copy(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_int(1)
 }
 
-fn same_objects() -> CmdError {
+fn same_object_error() -> CmdError {
     CmdError::msg("ERR source and destination objects are the same")
 }
 

@@ -78,7 +78,7 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let locked = ctx.data.locked();
     let hidden = &locked.keyspace().hidden;
     for shard in 0..locked.keyspace().shard_count() as u16 {
-        locked.roam(shard);
+        locked.switch_shard(shard);
         for entry in locked.look(shard).dbs[db].table.iter() {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             if live && !hidden.has(entry.key()) && (all || glob::matches(pattern, entry.key(), false)) {
@@ -138,7 +138,7 @@ fn dbsize(ctx: &mut Ctx<'_, '_>, _: Args<'_>) -> CmdResult {
 /// Unlocks the current shard and locks `shard`. Returns the new shard's key table for the selected database.
 fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
     let db = ctx.data.db as usize;
-    ctx.data.roam(shard as u16);
+    ctx.data.switch_shard(shard as u16);
     &ctx.data.locked().shard(shard as u16).dbs[db].table
 }
 

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_and_idle_time_come_along() {
+    fn restores_expiry_and_idle_time() {
         let mut f = Fixture::new();
         f.run("SET k v");
         let payload = dumped(&mut f, "k");
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_already_only_deletes() {
+    fn past_expiry_only_deletes() {
         let mut f = Fixture::new();
         f.run("SET k v");
         let payload = dumped(&mut f, "k");

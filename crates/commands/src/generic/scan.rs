@@ -176,7 +176,7 @@ fn walk(ctx: &mut Ctx<'_, '_>, cursor: u64, options: &ScanOptions<'_>, keys: &mu
         if found >= options.count || steps == 0 {
             return (within << bits | shard, found);
         }
-        ctx.data.roam(shard as u16);
+        ctx.data.switch_shard(shard as u16);
         let table = &ctx.data.locked().shard(shard as u16).dbs[db].table;
         if !table.is_empty() {
             steps -= 1;

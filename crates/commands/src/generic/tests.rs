@@ -38,7 +38,7 @@ fn deletion_and_existence() {
 }
 
 #[test]
-fn look_ups_are_counted() {
+fn lookups_are_counted() {
     let mut f = fixture();
     f.effects.clear();
     for line in ["EXISTS k none", "TYPE k", "TYPE none", "TTL none", "TOUCH k none"] {
@@ -83,7 +83,7 @@ fn expiries_are_set() {
 }
 
 #[test]
-fn a_time_that_is_over_deletes() {
+fn past_expiry_deletes_the_key() {
     for line in [
         "EXPIRE k 0",
         "EXPIRE k -1",
@@ -108,7 +108,7 @@ fn a_time_that_is_over_deletes() {
 }
 
 #[test]
-fn expiries_may_depend_on_the_one_before() {
+fn conditional_expiry() {
     // Each case lists a condition, a new TTL in seconds, and two expected results. The first result is for a persistent
     // key, and the second is for a key with a 100-second TTL.
     let cases = [
@@ -169,7 +169,7 @@ fn expiries_may_depend_on_the_one_before() {
 }
 
 #[test]
-fn names_change() {
+fn renames_keys() {
     let mut f = fixture();
     f.check(&[
         ("EXPIRE k 10", ":1"),
@@ -297,7 +297,7 @@ fn whole_databases() {
 }
 
 #[test]
-fn names_are_listed() {
+fn lists_keys() {
     let mut f = Fixture::new();
     f.check(&[
         ("KEYS *", "*0"),
@@ -394,7 +394,7 @@ fn a_scan_finds_every_key_that_stays() {
 }
 
 #[test]
-fn keys_whose_time_is_over_are_not_scanned() {
+fn scan_skips_expired_keys() {
     let mut f = Fixture::new();
     f.check(&[("SET a 1", "+OK"), ("SET b 2", "+OK"), ("PEXPIRE a 5", ":1")]);
     f.now_ms += 5;
@@ -428,7 +428,7 @@ fn cursors_and_options_of_scan() {
 }
 
 #[test]
-fn the_inner_form_of_values() {
+fn object_introspection() {
     let mut f = fixture();
     let no_lfu = "-ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
                   switching between policies at runtime LRU and LFU data will take some time to adjust.";
@@ -465,7 +465,7 @@ fn the_inner_form_of_values() {
 }
 
 #[test]
-fn a_replica_keeps_keys_whose_time_is_over() {
+fn replica_keeps_expired_keys() {
     let mut f = fixture();
     f.run("PEXPIRE k 5");
     f.now_ms += 10;

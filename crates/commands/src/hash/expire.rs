@@ -241,7 +241,7 @@ fn set_expiry(
 ) -> CmdResult {
     let key = args.get(1);
     check_type(ctx, key)?;
-    let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.obeys())?;
+    let at_ms = expiry_ms(args.int(2)?, (unit_ms, base_ms), command, ctx.is_replaying())?;
     let options = FieldExpireOptions::parse(args)?;
     let (condition, fields) = (options.condition, args.from(options.first).take(options.count));
     // An expiry time in the past normally deletes the fields. However, a server does not expire fields while it is

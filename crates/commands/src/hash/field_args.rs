@@ -49,13 +49,13 @@ pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdErr
 
 /// Returns `base_ms + value * unit_ms` as a Unix time in ms. A time above `FIELD_EXPIRY_MAX_MS` is normally an error.
 ///
-/// Set `obeys` if the command is replayed from a log. The time is then clamped to the maximum instead. Valkey has no
+/// Set `is_replaying` if the command is replayed from a log. The time is then clamped to the maximum instead. Valkey has no
 /// such limit, so its logs may contain later times.
 pub(super) fn expiry_ms(
     value: i64,
     (unit_ms, base_ms): (i64, i64),
     command: &'static str,
-    obeys: bool,
+    is_replaying: bool,
 ) -> Result<i64, CmdError> {
     if value < 0 {
         return Err(CmdError::msg("ERR invalid expire time, must be >= 0"));
@@ -64,7 +64,7 @@ pub(super) fn expiry_ms(
         .checked_mul(unit_ms)
         .and_then(|ms| ms.checked_add(base_ms))
         .filter(|at_ms| *at_ms <= FIELD_EXPIRY_MAX_MS)
-        .or(obeys.then_some(FIELD_EXPIRY_MAX_MS))
+        .or(is_replaying.then_some(FIELD_EXPIRY_MAX_MS))
         .ok_or(CmdError::InvalidExpire(command))
 }
 

@@ -82,7 +82,7 @@ proptest! {
     /// Checks that the replies and the stored hash match the model. Also checks that replaying the log on a replica
     /// produces the same hash.
     #[test]
-    fn a_hash_of_a_model(
+    fn hash_matches_model(
         lines in prop::collection::vec(line(), 1..80),
         (entries, value) in (0usize..16, prop::sample::select(vec![4usize, 64])),
         count in -20i64..20,

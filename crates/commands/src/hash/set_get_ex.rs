@@ -188,7 +188,7 @@ impl HashExArgs {
                     args::int(value)?,
                     (unit_ms, base_ms),
                     syntax.command,
-                    ctx.obeys(),
+                    ctx.is_replaying(),
                 )?));
             } else if rest.accept(syntax.word.0) {
                 if times.replace(syntax.word.1).is_some() {
@@ -273,7 +273,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         for field in &removed {
             hash.remove(field);
         }
-        hash.finish2(HSET_EVENT, HDEL_EVENT, removed.len() as u64);
+        hash.finish_with_two_events(HSET_EVENT, HDEL_EVENT, removed.len() as u64);
         log_removed(ctx, key, &removed);
         return ctx.done_int(1);
     }
@@ -290,7 +290,7 @@ fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let count = count.format(parsed.count).as_bytes();
     let mut argv: Vec<&[u8]> = match parsed.times {
         Times::At(at_ms) => {
-            hash.finish2(HSET_EVENT, HEXPIRE_EVENT, parsed.count as u64);
+            hash.finish_with_two_events(HSET_EVENT, HEXPIRE_EVENT, parsed.count as u64);
             let at = at.format(at_ms).as_bytes();
             vec![b"HSETEX", key, b"PXAT", at, b"FIELDS", count]
         }

@@ -1,7 +1,7 @@
 use crate::testing::Fixture;
 
 #[test]
-fn hset_and_its_kin_count_what_is_new() {
+fn hset_variants_count_new_fields() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("HSET h a 1 b 2 a 3", ":2"),
@@ -53,7 +53,7 @@ fn hset_and_its_kin_count_what_is_new() {
 }
 
 #[test]
-fn look_ups_of_fields() {
+fn field_lookups() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("HSET h a 1 b xyz 7 12", ":3"),
@@ -113,7 +113,7 @@ fn look_ups_of_fields() {
 }
 
 #[test]
-fn hincrby_at_its_edges() {
+fn hincrby_edge_cases() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         (
@@ -150,7 +150,7 @@ fn hincrby_at_its_edges() {
 }
 
 #[test]
-fn hincrbyfloat_at_its_edges() {
+fn hincrbyfloat_edge_cases() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("HSET h n 5 s abc e \"\" sp \" 1\" inf inf", ":5"),

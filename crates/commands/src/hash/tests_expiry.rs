@@ -10,7 +10,7 @@ use crate::testing::Fixture;
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 #[test]
-fn the_examples_of_the_documentation() {
+fn doc_examples() {
     let mut f = Fixture::new();
     f.check(&[
         ("HEXPIRE no-key 20 NX FIELDS 2 field1 field2", "*2 :-2 :-2"),
@@ -70,7 +70,7 @@ fn conditions() {
 }
 
 #[test]
-fn what_is_propagated_and_told() {
+fn propagation_and_events() {
     let mut f = Fixture::new();
     f.check_effects(&[
         ("HSET h a 1 b 2 c 3", "=", "hset h", 3),
@@ -124,7 +124,7 @@ fn what_is_propagated_and_told() {
 }
 
 #[test]
-fn fields_go_when_somebody_looks() {
+fn fields_expire_on_access() {
     let mut f = Fixture::new();
     f.run("HSET h a 1 b 2 c 3");
     f.run("HPEXPIRE h 10 FIELDS 1 a");
@@ -143,7 +143,7 @@ fn fields_go_when_somebody_looks() {
         (f.log(), f.events()),
         ("DEL h".into(), "hexpired h; del h".into())
     );
-    assert!(!f.keyspace.has_timed_hashes());
+    assert!(!f.keyspace.has_expiring_fields());
     // A write first removes expired fields, then operates on the rest.
     f.run("HSETEX h PX 5 FIELDS 1 a 1");
     f.run("HSET h b 1");
@@ -155,7 +155,7 @@ fn fields_go_when_somebody_looks() {
 }
 
 #[test]
-fn many_fields_that_end_at_once_go_in_steps() {
+fn mass_field_expiry_is_incremental() {
     let mut f = Fixture::new();
     for i in 0..3_000 {
         f.run(&format!("HSETEX h PX 10 FIELDS 1 f{i} v"));
@@ -186,7 +186,7 @@ fn many_fields_that_end_at_once_go_in_steps() {
 }
 
 #[test]
-fn times_follow_the_hash() {
+fn field_expiries_move_with_the_hash() {
     let mut f = Fixture::new();
     f.run("HSETEX h PX 10 FIELDS 1 a 1");
     f.run("HSET h b 1");
@@ -204,15 +204,15 @@ fn times_follow_the_hash() {
     f.db = 0;
     f.run("HSETEX h PX 10 FIELDS 1 a 1");
     f.check(&[("SET h x", "+OK"), ("FLUSHALL", "+OK")]);
-    assert!(!f.keyspace.has_timed_hashes());
+    assert!(!f.keyspace.has_expiring_fields());
     f.run("HSETEX h PX 10 FIELDS 1 a 1");
-    assert!(f.keyspace.has_timed_hashes());
+    assert!(f.keyspace.has_expiring_fields());
     f.run("FLUSHDB");
-    assert!(!f.keyspace.has_timed_hashes());
+    assert!(!f.keyspace.has_expiring_fields());
 }
 
 #[test]
-fn a_hash_without_pause_hides_and_does_not_remove() {
+fn hide_policy_hides_expired_fields_without_removing_them() {
     use holdfast_storage::data::OnExpired;
     use holdfast_storage::types::hash::Hash;
     let mut f = Fixture::new();
@@ -481,7 +481,7 @@ proptest! {
         expected(&mut model, "HLEN h", now);
         let got = f.value("HGETALL h");
         prop_assert_eq!(
-            f.keyspace.has_timed_hashes(),
+            f.keyspace.has_expiring_fields(),
             model.values().any(|(_, at)| at.is_some())
         );
         let log = f.log();

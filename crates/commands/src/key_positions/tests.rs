@@ -149,7 +149,7 @@ fn ranges_and_counts() {
 }
 
 #[test]
-fn commands_with_a_grammar_of_their_own() {
+fn commands_with_custom_key_syntax() {
     let cases: &[(&Spec, &str, &str)] = &[
         (&SORT, "sort k by w get a get b store d get x", "k d"),
         (&SORT, "sort k store a store b", "k b"),
@@ -173,7 +173,7 @@ fn commands_with_a_grammar_of_their_own() {
 }
 
 #[test]
-fn options_decide_what_happens_to_the_key() {
+fn options_determine_key_flags() {
     let reads = flags!(KeyFlags: RO, ACCESS);
     let both = flags!(KeyFlags: RW, ACCESS, UPDATE);
     let cases: &[(&Spec, &str, KeyFlags)] = &[

@@ -75,7 +75,7 @@ fn linsert(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn lrem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let count = args::int_with_opposite(args.get(2), ctx.obeys())?;
+    let count = args::negatable_int(args.get(2), ctx.is_replaying())?;
     let limits = &ctx.limits.list;
     let Some(mut list) = ctx.data.edit::<List>(args.get(1))? else {
         return ctx.done_int(0);

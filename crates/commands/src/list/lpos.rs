@@ -55,7 +55,7 @@ impl LposOptions {
         };
         while rest.left() > 0 {
             if rest.left() >= 2 && rest.accept("RANK") {
-                let rank = args::int_with_opposite(rest.word()?, false)?;
+                let rank = args::negatable_int(rest.word()?, false)?;
                 if rank == 0 {
                     return Err(CmdError::msg(
                         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
@@ -65,9 +65,9 @@ impl LposOptions {
                 search.skip = rank.unsigned_abs() - 1;
                 search.end = if rank < 0 { ListEnd::Back } else { ListEnd::Front };
             } else if rest.left() >= 2 && rest.accept("COUNT") {
-                search.count = Some(zero_is_all(rest.word()?, "ERR COUNT can't be negative")?);
+                search.count = Some(parse_limit(rest.word()?, "ERR COUNT can't be negative")?);
             } else if rest.left() >= 2 && rest.accept("MAXLEN") {
-                search.max_len = zero_is_all(rest.word()?, "ERR MAXLEN can't be negative")?;
+                search.max_len = parse_limit(rest.word()?, "ERR MAXLEN can't be negative")?;
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -92,7 +92,7 @@ impl LposOptions {
     }
 }
 
-fn zero_is_all(text: &[u8], error: &'static str) -> Result<usize, CmdError> {
+fn parse_limit(text: &[u8], error: &'static str) -> Result<usize, CmdError> {
     let number = args::int(text).ok().and_then(|n| usize::try_from(n).ok());
     match number.ok_or(CmdError::msg(error))? {
         0 => Ok(usize::MAX),

@@ -194,7 +194,7 @@ fn move_element(ctx: &mut Ctx<'_, '_>, args: Args<'_>, from: ListEnd, to: ListEn
         // Pop and push in a single edit, so that a one-element list is not treated as empty between the two steps.
         let element = list.pop(from, limits, |item| item.to_vec()).unwrap_or_default();
         list.push(to, &element, limits);
-        list.finish2(pushed(to), popped(from), 1);
+        list.finish_with_two_events(pushed(to), popped(from), 1);
         ctx.reply.bulk(&element);
         return Ok(true);
     }

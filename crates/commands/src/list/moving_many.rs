@@ -31,7 +31,7 @@ pub(crate) const LMOVEM: Command = Command {
             Arg::key("destination", 1),
             FROM,
             TO,
-            HOW_MANY,
+            COUNT_ARG,
         ],
         ..Spec::DEFAULT
     },
@@ -59,7 +59,7 @@ pub(crate) const BLMOVEM: Command = Command {
             FROM,
             TO,
             Arg::double("timeout"),
-            HOW_MANY,
+            COUNT_ARG,
         ],
         ..Spec::DEFAULT
     },
@@ -69,7 +69,7 @@ pub(crate) const BLMOVEM: Command = Command {
 const ENDS: &[Arg] = &[Arg::word("left", "LEFT"), Arg::word("right", "RIGHT")];
 const FROM: Arg = Arg::one_of("wherefrom", ENDS);
 const TO: Arg = Arg::one_of("whereto", ENDS);
-const HOW_MANY: Arg = Arg::block(
+const COUNT_ARG: Arg = Arg::block(
     "how-many",
     &[
         Arg::one_of(
@@ -189,7 +189,7 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
     if source == destination {
         list.pop_many(what.from, count, limits, |_| ());
         put(&mut list, what.to, &elements, limits);
-        list.finish2(pushed(what.to), popped(what.from), 1);
+        list.finish_with_two_events(pushed(what.to), popped(what.from), 1);
     } else {
         list.unchanged();
         // As with LMOVE, the push event comes before the pop event.
@@ -266,7 +266,7 @@ mod tests {
     use crate::testing::Fixture;
 
     #[test]
-    fn the_examples_of_the_documentation() {
+    fn doc_examples() {
         let mut f = Fixture::new();
         f.check(&[
             ("RPUSH mylist 1 2 3 4", ":4"),
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_several_elements_is_asked_at_each_push() {
+    fn multi_element_waiter_is_retried_on_each_push() {
         let mut f = Fixture::new();
         f.run("RPUSH l a");
         let shard = f.keyspace.shard_of(f.keyspace.hash(b"l").slot);

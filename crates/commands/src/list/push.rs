@@ -89,11 +89,11 @@ fn rpush(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn lpushx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push_if_there(ctx, args, ListEnd::Front)
+    push_if_exists(ctx, args, ListEnd::Front)
 }
 
 fn rpushx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    push_if_there(ctx, args, ListEnd::Back)
+    push_if_exists(ctx, args, ListEnd::Back)
 }
 
 fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
@@ -107,7 +107,7 @@ fn push(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     ctx.done_int(len as i64)
 }
 
-fn push_if_there(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
+fn push_if_exists(ctx: &mut Ctx<'_, '_>, args: Args<'_>, end: ListEnd) -> CmdResult {
     if ctx
         .data
         .edit::<List>(args.get(1))?

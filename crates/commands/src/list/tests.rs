@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use crate::testing::Fixture;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
-const NO_OPPOSITE: &str =
+const NOT_NEGATABLE: &str =
     "-ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
 const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 const SYNTAX: &str = "-ERR syntax error";
@@ -275,7 +275,7 @@ fn insertion_and_removal_of_elements() {
         ("LREM none 0 a", ":0"),
         ("LREM s 0 a", WRONG_TYPE),
         ("LRANGE l 0 -1", "*6 $1 0 $1 c $1 d $1 e $1 f $1 b"),
-        ("LREM l -9223372036854775808 b", NO_OPPOSITE),
+        ("LREM l -9223372036854775808 b", NOT_NEGATABLE),
         ("LREM l -9223372036854775807 b", ":1"),
     ]);
     assert_eq!(
@@ -310,7 +310,7 @@ fn lpos_searches_from_either_end() {
         ("LPOS l none COUNT 1", "*0"),
         ("LPOS none a", "$-1"),
         ("LPOS none a COUNT 1", "*0"),
-        ("LPOS l a RANK -9223372036854775808", NO_OPPOSITE),
+        ("LPOS l a RANK -9223372036854775808", NOT_NEGATABLE),
         ("LPOS l a RANK -9223372036854775807", "$-1"),
         ("LPOS l a RANK 9223372036854775807", "$-1"),
         (

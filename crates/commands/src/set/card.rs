@@ -171,7 +171,7 @@ mod tests {
     use crate::testing::Fixture;
 
     #[test]
-    fn the_examples_of_the_documentation() {
+    fn doc_examples() {
         let mut f = Fixture::new();
         f.check(&[
             ("SADD key1 a b c", ":3"),

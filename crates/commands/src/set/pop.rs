@@ -103,7 +103,7 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             }
         }
     } else {
-        let staying = draw_staying(&mut set, len - count, &ctx.limits.set, &mut rng);
+        let staying = pick_remaining(&mut set, len - count, &ctx.limits.set, &mut rng);
         let popped = set.replace(staying);
         popped.iter().for_each(|member| removed.note(member, ctx.reply));
     }
@@ -113,7 +113,7 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 /// Moves `count` random members into a new set.
-fn draw_staying(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
+fn pick_remaining(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
         // Tell the new set to expect a non-integer member, so that it starts as a listpack.

@@ -140,7 +140,7 @@ proptest! {
     /// Checks that the replies and the stored sets match the model. Also checks that replaying the log on a replica
     /// produces the same sets.
     #[test]
-    fn sets_of_a_model(lines in prop::collection::vec(line(), 1..60), limits in limits()) {
+    fn sets_match_model(lines in prop::collection::vec(line(), 1..60), limits in limits()) {
         let (mut f, mut replica, mut model) = (Fixture::new(), Fixture::new(), Model::new());
         f.limits.set = limits;
         for line in &lines {
@@ -274,7 +274,7 @@ fn stored_results_have_the_encodings_of_redis() {
 }
 
 #[test]
-fn what_stays_after_spop_is_repacked_if_it_is_little() {
+fn small_spop_remainder_is_repacked() {
     for (members, pop, encoding) in [
         (ints(0..600).collect::<Vec<_>>(), 100, "hashtable"),
         (ints(0..600).collect(), 590, "listpack"),
@@ -323,7 +323,7 @@ fn a_reply_of_repeated_draws_is_bounded() {
 }
 
 #[test]
-fn sscan_of_a_table_sees_what_stays() {
+fn sscan_of_a_table_returns_all_stable_members() {
     let mut f = Fixture::new();
     fill(&mut f, "s", words(0..3_000));
     let (mut cursor, mut seen, mut calls) = ("0".to_owned(), BTreeSet::new(), 0);

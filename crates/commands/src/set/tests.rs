@@ -1,7 +1,7 @@
 use crate::testing::Fixture;
 
 #[test]
-fn sadd_and_srem_count_what_changed() {
+fn sadd_and_srem_count_changes() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("SADD s a b a", ":2"),
@@ -27,7 +27,7 @@ fn sadd_and_srem_count_what_changed() {
 }
 
 #[test]
-fn look_ups_of_members() {
+fn member_lookups() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("SADD s a 1", ":2"),
@@ -63,7 +63,7 @@ fn look_ups_of_members() {
 }
 
 #[test]
-fn smove_looks_at_both_types_first() {
+fn smove_checks_both_types_first() {
     Fixture::new().check(&[
         ("SET t x", "+OK"),
         ("SADD s a b", ":2"),

@@ -457,7 +457,7 @@ fn combining() {
 }
 
 #[test]
-fn drawing() {
+fn random_members() {
     let mut f = Fixture::new();
     f.check(&[
         ("ZADD z 1 a", ":1"),

@@ -93,7 +93,7 @@ fn draws() {
 
 /// Edge cases found by randomized comparison with redis-server.
 #[test]
-fn oddities() {
+fn edge_cases() {
     let mut f = Fixture::new();
     f.check(&[
         ("ZINCRBY z NX 19", "-ERR syntax error"),

@@ -202,7 +202,7 @@ impl XnackArgs {
             } else if rest.accept("FORCE") {
                 force = true;
             } else {
-                return Err(id::quoting(&[
+                return Err(id::error_from_parts(&[
                     b"ERR Unrecognized XNACK option '",
                     rest.word()?,
                     b"'",

@@ -167,14 +167,14 @@ impl<'a> XaddArgs<'a> {
 
 fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    let obeys = ctx.obeys();
+    let is_replaying = ctx.is_replaying();
     let parsed = XaddArgs::of(args)?;
-    if parsed.message.is_some() && parsed.wanted != RequestedId::Any && !obeys {
+    if parsed.message.is_some() && parsed.wanted != RequestedId::Any && !is_replaying {
         return Err(CmdError::msg(
             "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
         ));
     }
-    parsed.trim.check(false, obeys)?;
+    parsed.trim.check(false, is_replaying)?;
     let fields = args.pairs(parsed.at + 1);
     let left = args.len().saturating_sub(parsed.at + 1);
     if left < 2 || !left.is_multiple_of(2) {
@@ -199,11 +199,13 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if stream.is_new() {
         stream.set_dedup_limits(ctx.limits.stream_dedup);
     }
-    let duplicate = message.as_ref().and_then(|(producer, message)| match obeys {
-        // Redis logs a duplicate with the ID `*`. It must not be added, even if its idempotent ID has expired since.
-        true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
-        false => stream.dedup().find(producer, message, now_ms),
-    });
+    let duplicate = message
+        .as_ref()
+        .and_then(|(producer, message)| match is_replaying {
+            // Redis logs a duplicate with the ID `*`. It must not be added, even if its idempotent ID has expired since.
+            true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
+            false => stream.dedup().find(producer, message, now_ms),
+        });
     if let Some(id) = duplicate {
         stream.dedup_mut().count_duplicate();
         id::write(ctx.reply, id);
@@ -220,13 +222,13 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if let Some((producer, message)) = &message {
         stream
             .dedup_mut()
-            .record(producer, message, id, arrival_ms(id, now_ms, obeys));
+            .record(producer, message, id, arrival_ms(id, now_ms, is_replaying));
     }
     id::write(ctx.reply, id);
-    let (trimmed, exact) = parsed.trim.apply(&mut stream, &ctx.limits.stream, obeys);
+    let (trimmed, exact) = parsed.trim.apply(&mut stream, &ctx.limits.stream, is_replaying);
     stream.wake();
     if trimmed > 0 {
-        stream.finish2(events::XADD, events::XTRIM, 1);
+        stream.finish_with_two_events(events::XADD, events::XTRIM, 1);
     } else {
         stream.finish(events::XADD, 1);
     }

@@ -124,7 +124,7 @@ impl<'a> EntryClaim<'a> {
     }
 
     /// Returns `true` if a pending entry has been idle long enough to be claimed.
-    fn may_take(&self, pending: &PendingEntry) -> bool {
+    fn may_claim(&self, pending: &PendingEntry) -> bool {
         self.min_idle_ms <= 0
             || pending.owner.is_none()
             || self.now_ms.saturating_sub(pending.delivered_ms) >= self.min_idle_ms
@@ -261,7 +261,11 @@ impl XclaimOptions {
                 options.last_id = Some(id::strict(rest.word()?, 0)?);
             } else {
                 let word = rest.word()?;
-                return Err(id::quoting(&[b"ERR Unrecognized XCLAIM option '", word, b"'"]));
+                return Err(id::error_from_parts(&[
+                    b"ERR Unrecognized XCLAIM option '",
+                    word,
+                    b"'",
+                ]));
             }
         }
         Ok(options)
@@ -279,7 +283,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .collect();
     let now_ms = ctx.data.now_ms;
     let options = XclaimOptions::parse(args.cursor(5 + ids.len()), now_ms)?;
-    let obeys = ctx.obeys();
+    let is_replaying = ctx.is_replaying();
     let Some(mut stream) = ctx.data.edit::<Stream>(place.key)? else {
         return Err(events::no_key_or_group(place.key, place.group));
     };
@@ -300,7 +304,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     claim.delivered_ms = match options.delivered_ms {
         // When replaying a log, accept a delivery time in the future. The original server's clock may be ahead of the
         // local clock.
-        Some(time) if obeys || (0..=now_ms).contains(&time) => time,
+        Some(time) if is_replaying || (0..=now_ms).contains(&time) => time,
         Some(_) | None => now_ms,
     };
     for id in ids {
@@ -311,7 +315,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         match pending {
             Some(pending) if !exists => claim.forget(ctx.log, &mut stream, id, pending),
             None if !exists || !options.force => {}
-            Some(pending) if !claim.may_take(&pending) => {}
+            Some(pending) if !claim.may_claim(&pending) => {}
             Some(pending) => claim.take(ctx.log, &mut stream, id, pending.deliveries),
             None => claim.take(ctx.log, &mut stream, id, 1),
         }
@@ -377,7 +381,7 @@ fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             claim.forget(ctx.log, &mut stream, id, pending);
             gone.push(id);
             left -= 1;
-        } else if claim.may_take(&pending) {
+        } else if claim.may_claim(&pending) {
             claim.take(ctx.log, &mut stream, id, pending.deliveries);
             left -= 1;
         }

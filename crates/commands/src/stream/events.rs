@@ -19,7 +19,7 @@ pub(super) const DEL_CONSUMER: Event = Event(Class::Stream, "xgroup-delconsumer"
 
 /// Returns the error for a missing key or group.
 pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> CmdError {
-    id::quoting(&[
+    id::error_from_parts(&[
         b"NOGROUP No such key '",
         key,
         b"' or consumer group '",
@@ -30,7 +30,7 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> CmdError {
 
 /// Returns the error for a missing group.
 pub(super) fn no_group(key: &[u8], group: &[u8]) -> CmdError {
-    id::quoting(&[
+    id::error_from_parts(&[
         b"NOGROUP No such consumer group '",
         group,
         b"' for key name '",

@@ -167,7 +167,7 @@ pub(super) fn unknown_subcommand(args: Args<'_>, name: &'static str, upper: &str
 }
 
 /// Returns the error for options that a subcommand does not accept.
-pub(super) fn misfit(args: Args<'_>, container: &str) -> CmdError {
+pub(super) fn options_error(args: Args<'_>, container: &str) -> CmdError {
     let word = args.get(1);
     let word = String::from_utf8_lossy(&word[..word.len().min(128)]);
     CmdError::msg(format!(
@@ -198,7 +198,7 @@ impl XgroupOptions {
                     ),
                 };
             } else {
-                return Err(misfit(args, "XGROUP"));
+                return Err(options_error(args, "XGROUP"));
             }
         }
         Ok(options)
@@ -254,7 +254,7 @@ fn create(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         }
     };
     if args.len() > 8 {
-        return Err(misfit(args, "XGROUP"));
+        return Err(options_error(args, "XGROUP"));
     }
     let at = position(args.get(4), last)?;
     let mut stream = ctx.data.edit_or_create::<Stream>(key)?;
@@ -278,7 +278,7 @@ fn set_id(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = XgroupOptions::parse(args, false)?;
     let mut stream = stream_of(ctx, args, true)?;
     let at = match args.get(4) {
-        _ if args.len() > 7 => Err(misfit(args, "XGROUP")),
+        _ if args.len() > 7 => Err(options_error(args, "XGROUP")),
         // Unlike XGROUP CREATE, SETID also accepts `-` and `+`.
         end @ (b"-" | b"+") => id::interval(end, IntervalEnd::Start),
         id => position(id, stream.last_id()),

@@ -127,7 +127,7 @@ pub(super) fn interval(argument: &[u8], end: IntervalEnd) -> Result<StreamId, Cm
 
 /// Builds an error message by concatenating `parts`, which may include client arguments. Each part is truncated at its
 /// first NUL byte, like a C string.
-pub(super) fn quoting(parts: &[&[u8]]) -> CmdError {
+pub(super) fn error_from_parts(parts: &[&[u8]]) -> CmdError {
     let mut text = Vec::new();
     for part in parts {
         let part = part.split(|byte| *byte == 0).next().unwrap_or(part);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_intervals() {
+    fn interval_bounds() {
         assert_eq!(interval(b"-", IntervalEnd::End), Ok(StreamId::ZERO));
         assert_eq!(interval(b"5", IntervalEnd::End), Ok(StreamId::new(5, u64::MAX)));
         assert_eq!(interval(b"(5", IntervalEnd::Start), Ok(StreamId::new(5, 1)));

@@ -138,7 +138,7 @@ fn parse_limits(mut rest: ArgCursor<'_>, current: DedupLimits) -> Result<DedupLi
             (
                 "IDMP-DURATION",
                 &mut duration_s,
-                DedupLimits::DURATION_S,
+                DedupLimits::DURATION_RANGE_S,
                 "seconds",
             )
         } else if rest.left() > 1 && rest.accept("IDMP-MAXSIZE") {
@@ -187,16 +187,16 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if message.is_empty() {
         return Err(CmdError::msg("ERR idempotent ID must be non-empty"));
     }
-    let (now_ms, obeys) = (ctx.data.now_ms, ctx.obeys());
+    let (now_ms, is_replaying) = (ctx.data.now_ms, ctx.is_replaying());
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     // A log may name an entry that has been trimmed, or reuse an idempotent ID that had expired on the primary.
-    if !obeys && !stream.contains(id) {
+    if !is_replaying && !stream.contains(id) {
         stream.unchanged();
         return Err(CmdError::msg("ERR No such message in stream"));
     }
     match stream.dedup().find(producer, message, now_ms) {
         Some(known) if known == id => stream.unchanged(),
-        Some(_) if !obeys => {
+        Some(_) if !is_replaying => {
             stream.unchanged();
             return Err(CmdError::msg(
                 "ERR IID already exists for this producer with a different stream ID",
@@ -205,17 +205,17 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         Some(_) | None => {
             stream
                 .dedup_mut()
-                .record(producer, message, id, arrival_ms(id, now_ms, obeys));
+                .record(producer, message, id, arrival_ms(id, now_ms, is_replaying));
             stream.finish_quietly(1);
         }
     }
     ctx.done_ok()
 }
 
-/// Returns the time at which a message arrived. For a command from a log (`obeys`), that is the time in the entry ID.
-pub(super) fn arrival_ms(id: StreamId, now_ms: i64, obeys: bool) -> i64 {
+/// Returns the time at which a message arrived. For a command from a log (`is_replaying`), that is the time in the entry ID.
+pub(super) fn arrival_ms(id: StreamId, now_ms: i64, is_replaying: bool) -> i64 {
     match i64::try_from(id.ms) {
-        Ok(ms) if obeys => ms.min(now_ms),
+        Ok(ms) if is_replaying => ms.min(now_ms),
         Ok(_) | Err(_) => now_ms,
     }
 }

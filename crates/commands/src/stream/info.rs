@@ -3,7 +3,7 @@
 use holdfast_resp::Reply;
 use holdfast_storage::types::stream::{Consumer, ConsumerGroup, Dedup, Stream};
 
-use super::group::{misfit, unknown_subcommand};
+use super::group::{options_error, unknown_subcommand};
 use super::{events, id, reply};
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
@@ -179,7 +179,7 @@ fn stream(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         6 if args.is(3, "FULL") && args.is(4, "COUNT") => {
             Some(usize::try_from(args.int(5)?).unwrap_or(DEFAULT_FULL_COUNT))
         }
-        _ => return Err(misfit(args, "XINFO")),
+        _ => return Err(options_error(args, "XINFO")),
     };
     let reply = &mut *ctx.reply;
     reply.map(if full.is_some() { 15 } else { 16 });

@@ -116,7 +116,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         let Some(start) = from.start(stream) else {
             continue;
         };
-        if budget.is_spent(ctx.reply) {
+        if budget.is_exhausted(ctx.reply) {
             break;
         }
         served += 1;
@@ -147,7 +147,7 @@ fn write_entries<'a>(
     let most = if count == 0 { usize::MAX } else { count };
     let mut written = 0;
     for entry in entries.take(most) {
-        if written > 0 && budget.is_spent(out) {
+        if written > 0 && budget.is_exhausted(out) {
             break;
         }
         reply::entry(out, entry);

@@ -157,7 +157,7 @@ impl StreamReplyBudget {
     }
 
     /// Returns `true` if no more entries may be written.
-    pub(super) fn is_spent(&self, reply: &Reply) -> bool {
+    pub(super) fn is_exhausted(&self, reply: &Reply) -> bool {
         self.left == 0 || (self.written > 0 && reply.len().saturating_sub(self.begin) >= self.max_size)
     }
 

@@ -84,7 +84,7 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             key: args.get(key),
             group,
         };
-        if budget.is_spent(ctx.reply) {
+        if budget.is_exhausted(ctx.reply) {
             break;
         }
         let now_ms = ctx.data.now_ms;
@@ -131,7 +131,7 @@ fn places(
         let name = args.get(key);
         let stream = ctx.data.read::<Stream>(name)?;
         if stream.is_none_or(|stream| stream.group(group).is_none()) {
-            return Err(id::quoting(&[
+            return Err(id::error_from_parts(&[
                 b"NOGROUP No such key '",
                 name,
                 b"' or consumer group '",
@@ -140,8 +140,8 @@ fn places(
             ]));
         }
         places.push(match args.get(parsed.id_of(key)) {
-            b"$" => return Err(meaningless("$")),
-            b"+" => return Err(meaningless("+")),
+            b"$" => return Err(meaningless_id_error("$")),
+            b"+" => return Err(meaningless_id_error("+")),
             b">" => GroupReadStart::New,
             argument => match id::strict(argument, 0)? {
                 StreamId::MAX => GroupReadStart::New,
@@ -152,7 +152,7 @@ fn places(
     Ok(places)
 }
 
-fn meaningless(id: &str) -> CmdError {
+fn meaningless_id_error(id: &str) -> CmdError {
     CmdError::msg(format!(
         "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
          by specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty result \
@@ -232,7 +232,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         let header = out.defer();
         let mut written = 0;
         for entry in ids {
-            if written > 0 && budget.is_spent(out) {
+            if written > 0 && budget.is_exhausted(out) {
                 break;
             }
             budget.spend();
@@ -280,7 +280,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         let claimed = self.write_claimed(out, log, &idle, budget);
         let left = most - claimed;
         let delivered = match new {
-            Some(start) if claimed == 0 || (left > 0 && !budget.is_spent(out)) => {
+            Some(start) if claimed == 0 || (left > 0 && !budget.is_exhausted(out)) => {
                 self.write_new(out, start, left, parsed.claim_ms.is_some(), budget)
             }
             Some(_) | None => Vec::new(),
@@ -293,8 +293,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
     /// Returns the first ID not yet delivered to the group, or `None` if there are no new entries.
     fn new_entries(&self) -> Option<StreamId> {
         let group = self.stream.group(self.place.group)?;
-        let is_there = !self.stream.is_empty() && self.stream.last_entry_id() > group.last_id;
-        is_there.then(|| group.last_id.next()).flatten()
+        let is_present = !self.stream.is_empty() && self.stream.last_entry_id() > group.last_id;
+        is_present.then(|| group.last_id.next()).flatten()
     }
 
     /// Writes new entries to the reply. If `with_delivery` is true, each entry includes an idle time and a delivery
@@ -309,7 +309,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
     ) -> Vec<StreamId> {
         let mut ids = Vec::new();
         for entry in self.stream.range(start, StreamId::MAX).take(most) {
-            if !ids.is_empty() && budget.is_spent(out) {
+            if !ids.is_empty() && budget.is_exhausted(out) {
                 break;
             }
             budget.spend();
@@ -400,7 +400,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
     ) -> usize {
         let mut written = 0;
         for &entry in ids {
-            if written > 0 && budget.is_spent(out) {
+            if written > 0 && budget.is_exhausted(out) {
                 break;
             }
             let Some(found) = self.stream.get(entry) else {

@@ -60,11 +60,11 @@ fn xsetid(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             return Err(CmdError::Syntax);
         }
     }
-    let obeys = ctx.obeys();
+    let is_replaying = ctx.is_replaying();
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return Err(CmdError::NoSuchKey);
     };
-    let wrong = if !obeys && last < stream.max_deleted_id() {
+    let wrong = if !is_replaying && last < stream.max_deleted_id() {
         Some("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     } else if !stream.is_empty() && last < stream.last_entry_id() {
         Some("ERR The ID specified in XSETID is smaller than the target stream top item")

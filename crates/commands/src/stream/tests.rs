@@ -18,7 +18,7 @@ fn read_by_a_group() -> Fixture {
 }
 
 #[test]
-fn what_is_added_and_trimmed_is_logged_as_it_came_out() {
+fn xadd_and_trim_are_logged_with_resolved_arguments() {
     let mut f = Fixture::new();
     f.limits.stream.node_max_entries = 2;
     f.check_effects(&[
@@ -58,7 +58,7 @@ fn what_is_added_and_trimmed_is_logged_as_it_came_out() {
 }
 
 #[test]
-fn what_groups_are_given_is_logged_as_claims() {
+fn group_deliveries_are_logged_as_claims() {
     let mut f = Fixture::new();
     f.run("XADD s 1-0 f v");
     f.run("XADD s 2-0 f v");
@@ -124,11 +124,11 @@ fn what_groups_are_given_is_logged_as_claims() {
 
 /// Replaying the log produces the same group state.
 #[test]
-fn the_log_leads_to_the_same_groups() {
+fn log_replay_reproduces_groups() {
     let (mut f, mut copy) = (Fixture::new(), Fixture::new());
     f.limits.stream.node_max_entries = 3;
     copy.limits.stream.node_max_entries = 3;
-    copy.obeys = true;
+    copy.is_replaying = true;
     let lines = [
         "XGROUP CREATE s g $ MKSTREAM",
         "XADD s * f v",
@@ -161,7 +161,7 @@ fn the_log_leads_to_the_same_groups() {
 }
 
 #[test]
-fn deletion_minds_the_groups() {
+fn deletion_respects_group_references() {
     let mut f = read_by_a_group();
     f.check(&[
         ("XDELEX s ACKED IDS 2 1-0 9-9", "*2 :2 :2"),
@@ -225,7 +225,7 @@ fn xackdel_touches_what_its_group_acknowledges() {
 }
 
 #[test]
-fn old_servers_understand_what_new_commands_log() {
+fn new_commands_are_logged_in_backward_compatible_form() {
     let mut f = read_by_a_group();
     f.run("XGROUP CREATE s other 2-0");
     f.run("XREADGROUP GROUP other c STREAMS s >");
@@ -280,7 +280,7 @@ fn lag_after_a_deletion() {
 }
 
 #[test]
-fn trimming_minds_the_groups() {
+fn trimming_respects_group_references() {
     let mut f = read_by_a_group();
     f.run("XACK s g 1-0");
     f.check(&[
@@ -295,7 +295,7 @@ fn trimming_minds_the_groups() {
 }
 
 #[test]
-fn entries_are_given_back() {
+fn xnack_releases_entries() {
     let mut f = read_by_a_group();
     f.now_ms += 10;
     f.check(&[
@@ -320,7 +320,7 @@ fn entries_are_given_back() {
 }
 
 #[test]
-fn reading_claims_what_was_left_lying() {
+fn xreadgroup_claims_idle_entries() {
     let mut f = read_by_a_group();
     f.now_ms += 100;
     f.run("XCLAIM s g c 0 1-0 JUSTID");
@@ -379,7 +379,7 @@ fn the_whole_reply_may_be_limited() {
 }
 
 #[test]
-fn a_message_that_comes_again_is_added_once() {
+fn duplicate_message_is_added_once() {
     let mut f = Fixture::new();
     f.check(&[
         ("XADD s IDMP p m * f v", "$9 1000000-0"),
@@ -436,7 +436,7 @@ fn a_message_that_comes_again_is_added_once() {
 }
 
 #[test]
-fn what_is_waited_for() {
+fn blocking_conditions() {
     let mut f = Fixture::new();
     f.run("XADD s 5-1 f v");
     f.run("XGROUP CREATE s g 0");
@@ -465,7 +465,7 @@ fn what_is_waited_for() {
 }
 
 #[test]
-fn what_waits_is_asked_again_with_what_was_found_out() {
+fn blocked_read_is_retried_with_resolved_arguments() {
     use crate::testing::Ran;
     let mut f = Fixture::new();
     f.run("XADD s 5-1 f v");

@@ -62,7 +62,7 @@ pub(crate) const XTRIM: Command = Command {
 };
 
 fn xtrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let obeys = ctx.obeys();
+    let is_replaying = ctx.is_replaying();
     let mut options = TrimArgs::default();
     let mut rest = args.cursor(2);
     while rest.left() > 0 {
@@ -70,11 +70,11 @@ fn xtrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             return Err(CmdError::Syntax);
         }
     }
-    options.check(true, obeys)?;
+    options.check(true, is_replaying)?;
     let Some(mut stream) = ctx.data.edit::<Stream>(args.get(1))? else {
         return ctx.done_int(0);
     };
-    let (removed, exact) = options.apply(&mut stream, &ctx.limits.stream, obeys);
+    let (removed, exact) = options.apply(&mut stream, &ctx.limits.stream, is_replaying);
     if removed == 0 {
         stream.unchanged();
         return ctx.done_int(0);

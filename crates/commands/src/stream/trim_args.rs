@@ -121,9 +121,9 @@ impl TrimArgs {
 
     /// Checks that the options are compatible. If `must_trim` is true, MAXLEN or MINID is required.
     ///
-    /// LIMIT normally requires `~`. This rule is skipped if the command is replayed from a log (`obeys` is true),
+    /// LIMIT normally requires `~`. This rule is skipped if the command is replayed from a log (`is_replaying` is true),
     /// because approximate trims are logged without `~`.
-    pub(super) fn check(&self, must_trim: bool, obeys: bool) -> Result<(), CmdError> {
+    pub(super) fn check(&self, must_trim: bool, is_replaying: bool) -> Result<(), CmdError> {
         if self.limit.is_some_and(|limit| limit > 0) && self.bound.is_none() {
             return Err(CmdError::msg(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
@@ -134,7 +134,7 @@ impl TrimArgs {
                 "ERR syntax error, XTRIM must be called with a trimming strategy",
             ));
         }
-        if self.limit.is_some() && !self.approximate && !obeys {
+        if self.limit.is_some() && !self.approximate && !is_replaying {
             return Err(CmdError::msg(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
@@ -148,13 +148,13 @@ impl TrimArgs {
         &self,
         stream: &mut Stream,
         limits: &StreamLimits,
-        obeys: bool,
+        is_replaying: bool,
     ) -> (u64, Option<ExactBound>) {
         let mut last_removed = StreamId::ZERO;
         let removed = self
-            .trim(limits, obeys)
+            .trim(limits, is_replaying)
             .map_or(0, |trim| stream.trim_with(&trim, |id| last_removed = id));
-        let exact = (self.depends_on_nodes() || self.has_idle_reference()).then(|| match self.bound {
+        let exact = (self.depends_on_nodes() || self.has_redundant_ref_option()).then(|| match self.bound {
             // ACKED skips entries, so neither the length nor the first ID shows where the trim ended.
             _ if self.references == Some(References::Acknowledged) => {
                 last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
@@ -167,13 +167,13 @@ impl TrimArgs {
     }
 
     /// Returns the trim to perform, if any.
-    fn trim(&self, limits: &StreamLimits, obeys: bool) -> Option<Trim> {
+    fn trim(&self, limits: &StreamLimits, is_replaying: bool) -> Option<Trim> {
         let by_default = match limits.node_max_entries.saturating_mul(100) {
             0 => DEFAULT_LIMIT,
             limit => limit.min(MAX_DEFAULT_LIMIT),
         };
         let limit = match self.limit {
-            _ if obeys || !self.approximate => None,
+            _ if is_replaying || !self.approximate => None,
             None => Some(by_default),
             Some(0) => None,
             Some(limit) => Some(limit),
@@ -197,7 +197,7 @@ impl TrimArgs {
         argument: &'a [u8],
         exact: Option<&'a ExactBound>,
     ) -> Option<&'a [u8]> {
-        if self.has_idle_reference() && self.places.references == Some(at) {
+        if self.has_redundant_ref_option() && self.places.references == Some(at) {
             return None;
         }
         let Some(exact) = exact.filter(|_| self.depends_on_nodes()) else {
@@ -229,7 +229,7 @@ impl TrimArgs {
 
     /// Returns `true` if KEEPREF, DELREF or ACKED was given but has no effect. KEEPREF never has an effect, because it
     /// is the default. DELREF and ACKED have no effect unless the command trims the stream.
-    fn has_idle_reference(&self) -> bool {
+    fn has_redundant_ref_option(&self) -> bool {
         self.references
             .is_some_and(|references| references == References::Keep || self.bound.is_none())
     }

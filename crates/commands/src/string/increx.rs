@@ -293,7 +293,7 @@ mod tests {
     use crate::testing::Fixture;
 
     #[test]
-    fn the_examples_of_the_documentation() {
+    fn doc_examples() {
         let mut f = Fixture::new();
         f.check(&[
             ("INCREX mykey", "*2 :1 :1"),

@@ -71,7 +71,7 @@ fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.reply.int(table.total.into());
         return Ok(Outcome::Done);
     }
-    let matches = table.walk_back();
+    let matches = table.backtrack();
     if options.idx {
         reply_matches(ctx.reply, &matches, options, table.total);
     } else {
@@ -180,7 +180,7 @@ impl<'t> LcsTable<'t> {
     }
 
     /// Returns the contiguous runs of one longest common subsequence, in reverse order.
-    fn walk_back(&self) -> Vec<Match> {
+    fn backtrack(&self) -> Vec<Match> {
         let mut matches: Vec<Match> = Vec::new();
         let (mut i, mut j) = (self.a.len(), self.b.len());
         while i > 0 && j > 0 {
@@ -333,7 +333,7 @@ mod tests {
                     assert_eq!(table.is_up(i, j), whole[i][j + 1] > whole[i + 1][j], "{i} {j}");
                 }
             }
-            let matched: usize = table.walk_back().iter().map(|m| m.len).sum();
+            let matched: usize = table.backtrack().iter().map(|m| m.len).sum();
             assert_eq!(matched, table.total as usize);
         }
     }

@@ -122,7 +122,7 @@ mod tests {
     use crate::testing::Fixture;
 
     #[test]
-    fn several_keys_until_one_time() {
+    fn sets_several_keys_with_one_expiry() {
         let mut f = Fixture::new();
         f.check(&[
             ("MSETEX 2 key1 Hello key2 World EX 10", ":1"),

@@ -85,7 +85,7 @@ pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize,
 }
 
 /// Stores argument `i` as a string that expires at Unix time `at_ms`. Logs the absolute time instead of a relative one.
-pub(crate) fn store_until(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, at_ms: i64) {
+pub(crate) fn store_with_expiry(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, at_ms: i64) {
     store(ctx, key, args, i, Expiry::At(at_ms), Event::SET);
     ctx.data.effects.event(ctx.data.db, Event::EXPIRE, key);
     let mut buffer = itoa::Buffer::new();
@@ -152,7 +152,7 @@ fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     match at {
         Some(at_ms) if delete_if_past(ctx, key, at_ms) => {}
-        Some(at_ms) => store_until(ctx, key, args, 2, at_ms),
+        Some(at_ms) => store_with_expiry(ctx, key, args, 2, at_ms),
         None => {
             let how = if options.keep { Expiry::Keep } else { Expiry::Clear };
             store(ctx, key, args, 2, how, Event::SET);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn which_error_wins() {
+    fn error_precedence() {
         let mut f = Fixture::new();
         let (syntax, not_int) = (
             "-ERR syntax error",

@@ -8,7 +8,7 @@ use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 use crate::string::expiry::ExpiryUnit;
-use crate::string::set::{store, store_until};
+use crate::string::set::{store, store_with_expiry};
 
 /// `SETNX key value`
 pub(crate) const SETNX: Command = Command {
@@ -78,16 +78,21 @@ fn setnx(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn setex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    store_for(ctx, args, "setex", ExpiryUnit::Seconds)
+    store_with_ttl(ctx, args, "setex", ExpiryUnit::Seconds)
 }
 
 fn psetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    store_for(ctx, args, "psetex", ExpiryUnit::Milliseconds)
+    store_with_ttl(ctx, args, "psetex", ExpiryUnit::Milliseconds)
 }
 
-fn store_for(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: &'static str, unit: ExpiryUnit) -> CmdResult {
+fn store_with_ttl(
+    ctx: &mut Ctx<'_, '_>,
+    args: Args<'_>,
+    command: &'static str,
+    unit: ExpiryUnit,
+) -> CmdResult {
     let at_ms = unit.resolve(args.int(2)?, ctx.data.now_ms, command)?;
-    store_until(ctx, args.get(1), args, 3, at_ms);
+    store_with_expiry(ctx, args.get(1), args, 3, at_ms);
     ctx.done_ok()
 }
 

@@ -213,7 +213,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(100))]
         #[test]
-        fn entries_and_states_come_back(entries in proptest::collection::vec(any_entry(), 1..40)) {
+        fn entries_and_states_round_trip(entries in proptest::collection::vec(any_entry(), 1..40)) {
             let mut state = founded();
             for (number, entry) in (1..).zip(&entries) {
                 let bytes = encode_entry(entry).encode_to_vec();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_valid_is_refused() {
+    fn rejects_invalid_messages() {
         let mut state = encode_state(&founded());
         state.node_groups[0].primary = "x".into();
         assert_eq!(decode_state(&state), Err(Malformed("node id")));

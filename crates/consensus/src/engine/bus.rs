@@ -13,18 +13,18 @@ use crate::proto::{self, envelope::Payload};
 use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
-const MAX_AWAITING: usize = 4096;
+const MAX_MESSAGES_AWAITING_DISK: usize = 4096;
 /// Maximum number of voter addresses that this node has learned from other nodes and not yet contacted.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
     pub(super) fn receive(&mut self, envelope: proto::Envelope) {
-        if let Err(why) = self.take_in(envelope) {
+        if let Err(why) = self.handle_envelope(envelope) {
             self.refuse(why);
         }
     }
 
-    pub(super) fn take_in(&mut self, mut envelope: proto::Envelope) -> Result<(), Malformed> {
+    pub(super) fn handle_envelope(&mut self, mut envelope: proto::Envelope) -> Result<(), Malformed> {
         let cluster = codec::cluster_id(&envelope.cluster)?;
         let endpoint = codec::decode_endpoint(envelope.endpoint.as_ref())?;
         let payload = envelope.payload.take().ok_or(Malformed("empty message"))?;
@@ -35,8 +35,8 @@ impl ConsensusEngine {
         let payload = match payload {
             Payload::Meet(greeting) => return self.greeted(&envelope, &endpoint, &greeting, true),
             Payload::Met(greeting) => return self.greeted(&envelope, &endpoint, &greeting, false),
-            Payload::Joined(reply) => return self.join_answered(cluster, &endpoint, &reply),
-            Payload::Join(request) => return self.join_requested(request),
+            Payload::Joined(reply) => return self.handle_join_reply(cluster, &endpoint, &reply),
+            Payload::Join(request) => return self.handle_join_request(request),
             other => other,
         };
         if cluster != self.meta.cluster {
@@ -85,8 +85,8 @@ impl ConsensusEngine {
         match payload {
             Payload::Raft(message) => self.receive_raft(&envelope, message),
             Payload::Status(status) => {
-                self.heard_status(from, &status);
-                self.point_to_leader(from);
+                self.handle_status(from, &status);
+                self.redirect_to_leader(from);
                 self.pass_on(envelope, status);
                 Ok(())
             }
@@ -105,14 +105,14 @@ impl ConsensusEngine {
                 Ok(())
             }
             Payload::Grant(grant) => {
-                self.heard_grant(from, &grant);
+                self.handle_grant(from, &grant);
                 Ok(())
             }
             Payload::Propose(message) => {
                 let proposal = message.proposal.ok_or(Malformed("proposal"))?;
                 codec::decode_entry(proposal.entry.as_ref().ok_or(Malformed("proposal"))?)?;
                 if self.members.contains_key(&proposal.origin) {
-                    self.lead_proposal(proposal);
+                    self.append_proposal(proposal);
                 }
                 Ok(())
             }
@@ -221,7 +221,9 @@ impl ConsensusEngine {
             }
             // Drop the message, because too many messages are already waiting for disk writes. The leader will resend
             // it.
-            MessageType::MsgAppend | MessageType::MsgSnapshot if self.awaiting.len() >= MAX_AWAITING => {
+            MessageType::MsgAppend | MessageType::MsgSnapshot
+                if self.awaiting.len() >= MAX_MESSAGES_AWAITING_DISK =>
+            {
                 return Ok(());
             }
             // Do not start an election until the received snapshot is on disk. Raft would scan the unapplied entries
@@ -374,10 +376,10 @@ impl ConsensusEngine {
             pass_on: false,
         };
         if self.leadership.is_some() {
-            self.heard_status(self.meta.raft_id, &status);
+            self.handle_status(self.meta.raft_id, &status);
             return;
         }
-        self.send_status_by_others(status);
+        self.send_status_via_relay(status);
         if self.contact.leader != 0 && self.in_contact() {
             self.send(self.contact.leader, Payload::Status(status));
         } else {
@@ -423,7 +425,7 @@ impl ConsensusEngine {
     ///
     /// If no leader is known, replies with another voter's address instead. This helps the sender and that voter find
     /// each other after their addresses have changed.
-    fn point_to_leader(&mut self, to: RaftId) {
+    fn redirect_to_leader(&mut self, to: RaftId) {
         if !self.in_contact() {
             let heard: Vec<RaftId> = self
                 .state
@@ -460,7 +462,7 @@ impl ConsensusEngine {
         }
     }
 
-    pub(super) fn heard_grant(&mut self, from: RaftId, grant: &proto::Grant) {
+    pub(super) fn handle_grant(&mut self, from: RaftId, grant: &proto::Grant) {
         if grant.boot != self.meta.boot || grant.term < self.contact.term {
             return;
         }
@@ -496,19 +498,19 @@ impl ConsensusEngine {
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }
-            self.told_down(down);
-            self.told_readable(readable);
+            self.update_down_nodes(down);
+            self.update_readable_replicas(readable);
         }
     }
 
-    pub(super) fn told_down(&mut self, down: Vec<NodeId>) {
+    pub(super) fn update_down_nodes(&mut self, down: Vec<NodeId>) {
         if down != self.down {
             self.down.clone_from(&down);
             self.out.events.push(ConsensusEvent::Down(down));
         }
     }
 
-    pub(super) fn told_readable(&mut self, readable: Vec<NodeId>) {
+    pub(super) fn update_readable_replicas(&mut self, readable: Vec<NodeId>) {
         if self.readable.as_ref() != Some(&readable) {
             self.readable = Some(readable.clone());
             self.out.events.push(ConsensusEvent::Readable(readable));

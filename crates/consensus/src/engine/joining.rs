@@ -121,7 +121,7 @@ impl ConsensusEngine {
             .collect();
         for address in over {
             self.meeting.remove(&address);
-            self.refused_by(address, NO_ANSWER);
+            self.report_join_refused(address, NO_ANSWER);
         }
         for address in going {
             self.greet(address, false, true);
@@ -200,7 +200,7 @@ impl ConsensusEngine {
             // cluster.
             self.founder |= theirs.seed && self.config.seeds.at.first() == Some(&greeted);
             if self.meeting.remove(&greeted).is_some() {
-                self.refused_by(greeted, "this is the node itself");
+                self.report_join_refused(greeted, "this is the node itself");
             }
             return Ok(());
         }
@@ -217,7 +217,7 @@ impl ConsensusEngine {
             return Ok(());
         }
         if !theirs.joining {
-            self.noted_while_joining(node, cluster, endpoint);
+            self.handle_greeting_while_joining(node, cluster, endpoint);
         }
         let mine = self.greeting(false);
         if theirs.joining || mine.joining {
@@ -231,7 +231,7 @@ impl ConsensusEngine {
             let known = &self.config.seeds.known;
             if known.as_ref().is_some_and(|known| !known.contains(&node)) {
                 if !self.meeting.contains_key(&address) {
-                    self.refused_by(address, UNKNOWN_NODE_REASON);
+                    self.report_join_refused(address, UNKNOWN_NODE_REASON);
                 }
                 return Ok(());
             }
@@ -260,7 +260,7 @@ impl ConsensusEngine {
         }
         if mine.nodes > 1 && theirs.nodes > 1 {
             self.meeting.remove(&address);
-            self.refused_by(address, "both nodes belong to clusters of several nodes");
+            self.report_join_refused(address, "both nodes belong to clusters of several nodes");
             return Ok(());
         }
         let rank = |greeting: &proto::Greeting, cluster: ClusterId| {
@@ -312,7 +312,7 @@ impl ConsensusEngine {
         }
     }
 
-    fn refused_by(&mut self, with: BusAddress, reason: &str) {
+    fn report_join_refused(&mut self, with: BusAddress, reason: &str) {
         self.out.events.push(ConsensusEvent::JoinRefused {
             with,
             reason: reason.to_owned(),
@@ -320,7 +320,7 @@ impl ConsensusEngine {
     }
 
     /// Handles a greeting received while this node is joining a cluster.
-    fn noted_while_joining(&mut self, node: NodeId, cluster: ClusterId, endpoint: &Endpoint) {
+    fn handle_greeting_while_joining(&mut self, node: NodeId, cluster: ClusterId, endpoint: &Endpoint) {
         let Some(wanted) = &mut self.meta.joining else {
             return;
         };
@@ -391,7 +391,7 @@ impl ConsensusEngine {
         };
         if joining.unanswered.is_multiple_of(MAX_GREETINGS) {
             if !wanted.has_answered {
-                self.give_up_joining(&format!("{NO_ANSWER} to the request to join"));
+                self.abort_join(&format!("{NO_ANSWER} to the request to join"));
                 return;
             }
             self.out.events.push(ConsensusEvent::JoinUnanswered {
@@ -448,7 +448,7 @@ impl ConsensusEngine {
     }
 
     /// Handles a node's request to join this cluster.
-    pub(super) fn join_requested(&mut self, mut request: proto::JoinRequest) -> Result<(), Malformed> {
+    pub(super) fn handle_join_request(&mut self, mut request: proto::JoinRequest) -> Result<(), Malformed> {
         let newcomer = codec::decode_newcomer(request.newcomer.as_ref().ok_or(Malformed("newcomer"))?)?;
         codec::decode_endpoint(request.reply_to.as_ref())?;
         if newcomer.id == self.meta.node || self.joining.is_some() {
@@ -536,7 +536,7 @@ impl ConsensusEngine {
     }
 
     /// Handles the reply to this node's join request, sent by the node at `from`.
-    pub(super) fn join_answered(
+    pub(super) fn handle_join_reply(
         &mut self,
         cluster: ClusterId,
         from: &Endpoint,
@@ -568,14 +568,14 @@ impl ConsensusEngine {
         if reply.rejected.is_empty() {
             self.join_cluster(cluster, reply.raft_id, reply.index, &reply.peers);
         } else if reply.r#final {
-            self.give_up_joining(&reply.rejected);
+            self.abort_join(&reply.rejected);
         }
         Ok(())
     }
 
     /// Abandons the join, so this node stays in its current cluster. Every pending CLUSTER MEET fails, whatever its
     /// address.
-    fn give_up_joining(&mut self, reason: &str) {
+    fn abort_join(&mut self, reason: &str) {
         self.joining = None;
         let Some(wanted) = self.meta.joining.take() else {
             return;
@@ -588,9 +588,9 @@ impl ConsensusEngine {
             .into_keys()
             .filter(|address| *address != at)
         {
-            self.refused_by(address, reason);
+            self.report_join_refused(address, reason);
         }
-        self.refused_by(at, reason);
+        self.report_join_refused(at, reason);
     }
 
     /// Makes this node a member of another cluster. The node starts with an empty log and receives the entries from its
@@ -611,7 +611,7 @@ impl ConsensusEngine {
                 self.learned.insert(peer.raft_id, endpoint);
             }
         }
-        self.start_afresh(
+        self.reset_state(
             super::Log::new(Default::default(), Default::default()),
             ClusterState::empty(cluster),
         );
@@ -622,10 +622,10 @@ impl ConsensusEngine {
     /// Reverts to a single-node cluster after this node has been removed from its cluster.
     pub(super) fn forgotten(&mut self, index: u64) {
         let node_group = NodeGroupId::from_bytes(random_bytes(self.config.random, 1000 + index));
-        self.reset_alone(None, node_group);
+        self.reset_to_single_node(None, node_group);
     }
 
-    pub(super) fn reset_alone(&mut self, node: Option<NodeId>, node_group: NodeGroupId) {
+    pub(super) fn reset_to_single_node(&mut self, node: Option<NodeId>, node_group: NodeGroupId) {
         let draw = mix(self.config.random, mix(self.meta.boot, self.persist_number + 1));
         let mut meta = self.meta.clone();
         meta.node = node.unwrap_or(meta.node);
@@ -641,11 +641,11 @@ impl ConsensusEngine {
         self.kept = Some(false);
         self.learned.clear();
         self.proposals.abandon(&mut self.out);
-        self.start_afresh(log, state);
+        self.reset_state(log, state);
         self.out.events.push(ConsensusEvent::Replaced);
     }
 
-    fn start_afresh(&mut self, log: super::Log, state: ClusterState) {
+    fn reset_state(&mut self, log: super::Log, state: ClusterState) {
         self.joining = None;
         self.meta.joining = None;
         self.meeting.clear();

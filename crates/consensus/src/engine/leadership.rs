@@ -47,7 +47,7 @@ pub(crate) struct Evidence {
 impl Evidence {
     /// Returns `true` if the node can send but not receive: its latest status says that it has heard nothing from this
     /// leader for a full lease period.
-    fn is_deaf(&self, timing: &Timing) -> bool {
+    fn cannot_receive(&self, timing: &Timing) -> bool {
         self.heard.saturating_sub(self.reached) >= timing.lease_ms
     }
 
@@ -127,7 +127,7 @@ impl Leadership {
 
     /// Returns `true` if the voter acknowledged this leader so recently that it cannot vote for another candidate yet.
     /// `now` is on the `eager` clock.
-    pub(crate) fn is_held_by(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
+    pub(crate) fn has_recent_ack_from(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
     }
@@ -170,7 +170,7 @@ impl Leadership {
         now: u64,
         status: &proto::Status,
         state: &ClusterState,
-        must_know: u64,
+        required_index: u64,
         timing: &Timing,
     ) -> bool {
         let (Some(node_group), Some(evidence)) = (
@@ -182,11 +182,11 @@ impl Leadership {
         let fits =
             node_group.primary == node.id && node_group.epoch == status.node_group_epoch && status.ready;
         // The node must know about all the slots it has lost, or it would keep serving them.
-        let knows = status.applied >= must_know;
+        let knows = status.applied >= required_index;
         if !fits || !knows || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
             return false;
         }
-        if evidence.is_deaf(timing) {
+        if evidence.cannot_receive(timing) {
             return false; // its last lease runs out, and another node can take over
         }
         // A restarted primary must first apply the whole log, to learn its in-sync replicas and its migrating slots.
@@ -195,7 +195,7 @@ impl Leadership {
             return false;
         }
         if !evidence.has_data_of(node_group)
-            && !self.may_start_afresh(state, node_group, evidence.kept, now, timing)
+            && !self.may_resume_after_restart(state, node_group, evidence.kept, now, timing)
         {
             return false;
         }
@@ -211,7 +211,7 @@ impl Leadership {
     /// - No in-sync replica can come back later with more data.
     ///
     /// `kept` is true if the primary still has its data. Such a primary does not wait for unresponsive replicas.
-    fn may_start_afresh(
+    fn may_resume_after_restart(
         &self,
         state: &ClusterState,
         node_group: &NodeGroup,
@@ -243,7 +243,7 @@ impl Leadership {
     /// Checks whether a replica may be promoted. Returns its start count (how often it has started) if so, and 0 if
     /// not. For an automatic failover, the count must still equal `chosen`. For a manual failover, the replica's data
     /// must be complete.
-    pub(crate) fn life_to_promote(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
+    pub(crate) fn promotable_incarnation(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
         };
@@ -262,7 +262,7 @@ impl Leadership {
     }
 
     /// Returns `true` if all of the node's leases have expired.
-    fn lease_over(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
+    fn lease_expired(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         now >= self.fence_until
             && match evidence.and_then(|e| e.granted.map(|granted| (e.boot, granted))) {
@@ -284,7 +284,7 @@ impl Leadership {
             .filter(|loss| match loss.loser {
                 Some(loser) => {
                     let knows = self.evidence.get(&loser).is_some_and(|e| e.applied >= loss.index);
-                    !knows && !self.lease_over(loser, now, timing)
+                    !knows && !self.lease_expired(loser, now, timing)
                 }
                 None => now < self.fence_until,
             })
@@ -296,7 +296,7 @@ impl Leadership {
     /// Returns the nodes that must be told to start serving their new slots, each with its start count. These nodes
     /// gained slots in entries up to `safe_index`, so the previous owners have stopped serving. Each slot transfer is
     /// returned only once.
-    pub(crate) fn gainers_up_to<'a>(
+    pub(crate) fn new_owners_up_to<'a>(
         &mut self,
         safe_index: u64,
         losses: impl Iterator<Item = &'a Loss>,
@@ -326,7 +326,8 @@ impl Leadership {
     /// not count as alive, but is not necessarily dead: see [`Leadership::presumed_dead`].
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
-        evidence.is_some_and(|e| !e.is_deaf(timing)) && self.silent(raft_id, now) < timing.lease_over_ms
+        evidence.is_some_and(|e| !e.cannot_receive(timing))
+            && self.silent(raft_id, now) < timing.lease_over_ms
     }
 
     /// Returns `true` if this leader considers the node dead, which happens in two cases:
@@ -336,7 +337,9 @@ impl Leadership {
     /// - The node has sent no status in this term, and all leases from previous leaders have expired.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         match self.evidence.get(&raft_id) {
-            Some(evidence) => evidence.is_deaf(timing) || self.silent(raft_id, now) >= timing.lease_over_ms,
+            Some(evidence) => {
+                evidence.cannot_receive(timing) || self.silent(raft_id, now) >= timing.lease_over_ms
+            }
             None => now >= self.fence_until && self.silent(raft_id, now) >= timing.tick_ms * 6,
         }
     }
@@ -399,7 +402,7 @@ impl Leadership {
                     let restarted = evidence.is_some_and(|e| !e.has_data_of(node_group));
                     let unfit = evidence.is_some_and(|e| !e.ready);
                     (restarted || unfit || self.presumed_dead(primary.raft_id, now, timing))
-                        && self.lease_over(primary.raft_id, now, timing)
+                        && self.lease_expired(primary.raft_id, now, timing)
                 }
                 None => false,
             };

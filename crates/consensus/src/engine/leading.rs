@@ -9,7 +9,7 @@ use prost::Message as _;
 use raft::eraftpb::ConfChangeV2;
 use raft::{ProgressState, SnapshotStatus};
 
-use super::proposals::life_of;
+use super::proposals::incarnation_of;
 use super::ready::member_changes;
 use super::voters::{self, Health};
 use super::{ConsensusEngine, codec, proto, timing};
@@ -31,11 +31,12 @@ impl ConsensusEngine {
     }
 
     /// Returns `true` if no other node can currently be the leader.
-    fn leads_alone(&self) -> bool {
+    fn is_sole_leader(&self) -> bool {
         let prs = self.raft.raft.prs();
         self.leadership.as_ref().is_some_and(|leadership| {
             let held = |voter: &RaftId| {
-                *voter == self.meta.raft_id || leadership.is_held_by(*voter, self.clock.eager, &self.timing)
+                *voter == self.meta.raft_id
+                    || leadership.has_recent_ack_from(*voter, self.clock.eager, &self.timing)
             };
             // `has_quorum` checks both the old and the new voter set during a membership change.
             prs.has_quorum(&prs.conf().voters().ids().iter().filter(held).collect())
@@ -81,7 +82,7 @@ impl ConsensusEngine {
 
     /// Resends snapshots that appear to be lost. This is needed because Raft sends nothing more to a snapshot's
     /// recipient until it learns whether the snapshot arrived.
-    fn send_lost_snapshots_again(&mut self) {
+    fn resend_lost_snapshots(&mut self) {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -98,9 +99,9 @@ impl ConsensusEngine {
         if self.ticks.is_multiple_of(20) {
             // Resend snapshots even if this leader has committed nothing yet, because a lost snapshot may be blocking
             // its first commit.
-            self.send_lost_snapshots_again();
+            self.resend_lost_snapshots();
         }
-        if !self.established() || !self.leads_alone() {
+        if !self.established() || !self.is_sole_leader() {
             return;
         }
         let now = self.clock.patient;
@@ -114,8 +115,8 @@ impl ConsensusEngine {
             };
             let (down, readable) = (nodes(&leadership.down), nodes(&leadership.readable));
             self.health = leadership.health;
-            self.told_down(down);
-            self.told_readable(readable);
+            self.update_down_nodes(down);
+            self.update_readable_replicas(readable);
         }
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -135,11 +136,11 @@ impl ConsensusEngine {
         self.propose_members();
     }
 
-    pub(super) fn heard_status(&mut self, from: RaftId, status: &proto::Status) {
+    pub(super) fn handle_status(&mut self, from: RaftId, status: &proto::Status) {
         if !self.established() {
             return;
         }
-        let alone = self.leads_alone();
+        let alone = self.is_sole_leader();
         let now = self.clock.patient;
         let Some(node) = self.members.get(&from).and_then(|id| self.state.nodes.get(id)) else {
             if alone {
@@ -161,8 +162,8 @@ impl ConsensusEngine {
         if from == self.meta.raft_id {
             leadership.reached(from, now);
         }
-        let must_know = self.serving.must_know(node.id);
-        let serve = alone && leadership.grant(node, now, status, &self.state, must_know, &self.timing);
+        let required_index = self.serving.required_index(node.id);
+        let serve = alone && leadership.grant(node, now, status, &self.state, required_index, &self.timing);
         let losses = self.serving.losses.iter();
         let safe_index = if alone {
             leadership.safe_index(&self.state, losses, now, &self.timing)
@@ -189,22 +190,22 @@ impl ConsensusEngine {
             },
         };
         let losses = self.serving.losses.iter();
-        let mut gainers = leadership.gainers_up_to(safe_index, losses);
+        let mut gainers = leadership.new_owners_up_to(safe_index, losses);
         gainers.remove(&from);
         for (gainer, boot) in gainers {
             // Tell the new owner immediately that it may serve the slots. Otherwise it would have to wait for the reply
             // to its next status message.
-            self.tell_safe(gainer, boot, &grant);
+            self.notify_safe_index(gainer, boot, &grant);
         }
         if from == self.meta.raft_id {
-            self.serving_granted_to_self(&grant);
+            self.apply_own_grant(&grant);
         } else {
             self.send(from, Payload::Grant(grant));
         }
     }
 
     /// Tells the new owner of some slots that the previous owner has stopped serving them.
-    fn tell_safe(&mut self, gainer: RaftId, boot: u64, grant: &proto::Grant) {
+    fn notify_safe_index(&mut self, gainer: RaftId, boot: u64, grant: &proto::Grant) {
         if gainer == self.meta.raft_id {
             self.view_stale |= self.serving.safe_up_to(grant.safe_index);
             return;
@@ -218,7 +219,7 @@ impl ConsensusEngine {
         self.send(gainer, Payload::Grant(told));
     }
 
-    fn serving_granted_to_self(&mut self, grant: &proto::Grant) {
+    fn apply_own_grant(&mut self, grant: &proto::Grant) {
         if grant.serve {
             self.serving
                 .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
@@ -251,7 +252,7 @@ impl ConsensusEngine {
     }
 
     fn choose_voters(&mut self) {
-        if self.members_busy() || !self.waiting.is_empty() {
+        if self.is_membership_changing() || !self.waiting.is_empty() {
             return;
         }
         let chosen = voters::choose(
@@ -279,7 +280,7 @@ impl ConsensusEngine {
 
     /// Appends a local or forwarded proposal to the log. The proposal may be dropped, in which case the proposer
     /// retries.
-    pub(super) fn lead_proposal(&mut self, mut proposal: proto::Proposal) {
+    pub(super) fn append_proposal(&mut self, mut proposal: proto::Proposal) {
         if !self.established() || self.joining.is_some() {
             return;
         }
@@ -319,14 +320,17 @@ impl ConsensusEngine {
         match entry {
             ClusterEntry::Failover { to, kind, life, .. } => {
                 let node = self.state.nodes.get(to);
-                *life = node.map_or(0, |node| leadership.life_to_promote(node.raft_id, *kind, *life));
+                *life = node.map_or(0, |node| {
+                    leadership.promotable_incarnation(node.raft_id, *kind, *life)
+                });
                 true
             }
             ClusterEntry::InSync { fence, add, remove } => {
                 let node_group = self.state.node_groups.get(&fence.node_group);
                 let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
                 let knows = node_group.zip(primary).is_some_and(|(node_group, primary)| {
-                    primary.raft_id == origin && leadership.has_data_in(node_group, origin, life_of(number))
+                    primary.raft_id == origin
+                        && leadership.has_data_in(node_group, origin, incarnation_of(number))
                 });
                 if !knows {
                     // Keep the emptied entry so that the proposal still gets an answer.
@@ -340,14 +344,14 @@ impl ConsensusEngine {
     }
 
     /// Returns `true` if a membership change is in progress, so the next one must wait.
-    fn members_busy(&self) -> bool {
+    fn is_membership_changing(&self) -> bool {
         let raft = &self.raft.raft;
         raft.has_pending_conf() || !raft.prs().conf().to_conf_state().voters_outgoing.is_empty()
     }
 
     /// Appends the next queued membership change to the log.
     pub(super) fn propose_members(&mut self) {
-        while !self.members_busy()
+        while !self.is_membership_changing()
             && self.established()
             && let Some((proposal, entry)) = self.waiting.front().cloned()
         {
@@ -364,7 +368,7 @@ impl ConsensusEngine {
             let valid = result.is_ok();
             let can_retire = valid
                 || (matches!(result, Err(crate::state::Rejected::InvalidVoters))
-                    && self.fit_other().is_some());
+                    && self.other_eligible_voter().is_some());
             if let (Some(node), true) = (leaving, can_retire) {
                 self.retire(node);
                 return;
@@ -390,7 +394,7 @@ impl ConsensusEngine {
         let _ = self.raft.propose_conf_change(proposal.encode_to_vec(), change);
     }
 
-    fn fit_other(&self) -> Option<NodeId> {
+    fn other_eligible_voter(&self) -> Option<NodeId> {
         let me = self.meta.node;
         self.state
             .nodes
@@ -433,7 +437,7 @@ impl ConsensusEngine {
                 self.waiting.pop_front();
                 self.raft.transfer_leader(raft_id);
             }
-            None => match self.fit_other() {
+            None => match self.other_eligible_voter() {
                 Some(other) => self.propose_voters(vec![me, other]),
                 None => drop(self.waiting.pop_front()),
             },

@@ -280,14 +280,14 @@ impl ConsensusEngine {
             ConsensusInput::Loaded { kept } => (self.kept, self.status_due) = (Some(kept), true),
             ConsensusInput::Meet(address) => self.meet(address),
             ConsensusInput::Seeds(seeds) => self.config.seeds = seeds,
-            ConsensusInput::Reset { node, node_group } => self.reset_alone(node, node_group),
+            ConsensusInput::Reset { node, node_group } => self.reset_to_single_node(node, node_group),
             ConsensusInput::Endpoint(endpoint) => self.config.endpoint = endpoint,
             ConsensusInput::ManualFailover { epoch, offset } => self.request_failover(epoch, offset),
             ConsensusInput::Offer { to } => self.offer(to),
             ConsensusInput::StepDown => self.step_down(),
         }
         self.pump();
-        if self.proposals.have_room() {
+        if self.proposals.can_send_more() {
             self.flush_proposals();
             self.pump();
         }
@@ -302,7 +302,7 @@ impl ConsensusEngine {
         if self.installed.is_none() {
             self.raft.tick();
         }
-        self.tame_election();
+        self.seed_election_timeout();
         if self.ticks.is_multiple_of(timing::HEARTBEAT_TICKS as u64) {
             self.status_due = true;
         }
@@ -404,7 +404,7 @@ impl ConsensusEngine {
             .state
             .owner(slot)
             .is_some_and(|node_group| node_group.primary == self.meta.node);
-        mine && self.lease_holds(now_ms) && !self.serving.holds(slot)
+        mine && self.is_lease_valid(now_ms) && !self.serving.holds(slot)
     }
 
     /// Explains why this node is or is not serving, for test reports.
@@ -419,7 +419,7 @@ impl ConsensusEngine {
         )
     }
 
-    fn lease_holds(&self, now_ms: u64) -> bool {
+    fn is_lease_valid(&self, now_ms: u64) -> bool {
         self.serving.lease_until(self.meta.node, &self.state) > self.clock.eager_at(now_ms)
     }
 

@@ -43,7 +43,7 @@ pub(super) struct Proposals {
 }
 
 /// Returns the upper 32 bits of a proposal number, which count how many times the proposing node has started.
-pub(super) fn life_of(number: u64) -> u64 {
+pub(super) fn incarnation_of(number: u64) -> u64 {
     number >> 32
 }
 
@@ -158,7 +158,7 @@ impl Proposals {
     }
 
     /// Returns `true` if queued proposals can be sent because earlier ones were answered.
-    pub(super) fn have_room(&self) -> bool {
+    pub(super) fn can_send_more(&self) -> bool {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut window = self.pending.range(first..first + MAX_IN_FLIGHT);
         window.any(|(_, pending)| pending.sent.is_none())
@@ -230,7 +230,7 @@ impl ConsensusEngine {
                 entry: Some(codec::encode_entry(&entry)),
             };
             if leads {
-                self.lead_proposal(proposal);
+                self.append_proposal(proposal);
             } else {
                 self.send(
                     leader,

@@ -38,12 +38,12 @@ impl ConsensusEngine {
             // This fails only if the node is not a voter.
             let _ = self.raft.campaign();
         }
-        self.tame_election();
+        self.seed_election_timeout();
     }
 
     /// Derives the election timeout from the engine's own random seed, so that runs are reproducible. The `raft` crate
     /// would otherwise use the thread's RNG.
-    pub(super) fn tame_election(&mut self) {
+    pub(super) fn seed_election_timeout(&mut self) {
         let raft = &mut self.raft.raft;
         self.elections = mix(raft.term, raft.state as u64);
         let draw = mix(mix(self.config.random, raft.id), self.elections);
@@ -53,7 +53,7 @@ impl ConsensusEngine {
 
     pub(super) fn pump(&mut self) {
         loop {
-            self.tame_election();
+            self.seed_election_timeout();
             self.note_role();
             if !self.raft.has_ready() {
                 return;

@@ -95,7 +95,7 @@ impl ConsensusEngine {
             self.relays.ways.insert(from, (via, self.clock.patient));
         }
         self.relays.handled = Some((from, via));
-        let taken = self.take_in(*envelope);
+        let taken = self.handle_envelope(*envelope);
         self.relays.handled = None;
         taken
     }
@@ -112,7 +112,7 @@ impl ConsensusEngine {
     }
 
     /// Sends a status through another voter if the leader is not answering this node.
-    pub(super) fn send_status_by_others(&mut self, status: proto::Status) {
+    pub(super) fn send_status_via_relay(&mut self, status: proto::Status) {
         let unanswered = self.clock.patient.saturating_sub(self.relays.answered);
         if unanswered < UNANSWERED_TICKS * self.timing.tick_ms {
             return;

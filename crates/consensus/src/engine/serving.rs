@@ -162,7 +162,7 @@ impl Serving {
 
     /// Returns the log index that `node` must apply before it may serve. At that index, the node knows about all the
     /// slots it has lost.
-    pub(crate) fn must_know(&self, node: NodeId) -> u64 {
+    pub(crate) fn required_index(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_slots_back_only_until_it_is_safe() {
+    fn snapshot_blocks_slots_only_until_it_is_safe() {
         let mut serving = Serving::new(&at(10));
         assert!(serving.holds(7));
         assert!(serving.safe_up_to(10), "the leader has told");
@@ -242,12 +242,12 @@ mod tests {
     }
 
     #[test]
-    fn after_a_snapshot_nobody_serves_who_does_not_know_what_is_in_it() {
+    fn serving_requires_the_snapshot_index() {
         let state = at(20);
         let node = *state.nodes.keys().next().expect("the founder");
         let mut serving = Serving::new(&at(10));
-        assert_eq!(serving.must_know(node), 10);
+        assert_eq!(serving.required_index(node), 10);
         serving.restored(&state);
-        assert_eq!(serving.must_know(node), 20);
+        assert_eq!(serving.required_index(node), 20);
     }
 }

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jumps_are_taken_to_the_safe_side() {
+    fn clock_jumps_are_handled_conservatively() {
         let timing = Timing::new(1000);
         let mut clock = ConsensusClock::new(1_000_000);
         clock.advance(1_000_025, true, &timing);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn times_fit_each_other() {
+    fn timeouts_are_consistent() {
         for failover_ms in [0, 200, 1000, 5000] {
             let t = Timing::new(failover_ms);
             let heartbeat = t.tick_ms * HEARTBEAT_TICKS as u64;

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn where_one_is_too_many_the_living_stay() {
+    fn surplus_voter_removal_keeps_live_nodes() {
         let mut state = cluster(6, &[]);
         vote(&mut state, &[1, 2, 3, 4, 6]);
         for dead in [Health::Doubtful, Health::Lost] {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_votes_no_more() {
+    fn departing_node_stops_voting() {
         let mut state = cluster(3, &[]);
         vote(&mut state, &[1, 2, 3]);
         assert_eq!(

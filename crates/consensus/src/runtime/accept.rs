@@ -46,7 +46,7 @@ pub(super) fn guard(
             let (inside, shared) = (inside.clone(), Arc::clone(&shared));
             tokio::spawn(async move {
                 let begins = tokio::select! {
-                    begins = begins_well(&stream, by_tls) => begins.ok(),
+                    begins = has_valid_preface(&stream, by_tls) => begins.ok(),
                     () = stay.over() => None,
                 };
                 match begins {
@@ -76,7 +76,7 @@ pub(super) fn guard(
     ReceiverStream::new(accepted)
 }
 
-async fn begins_well(stream: &TcpStream, by_tls: bool) -> std::io::Result<bool> {
+async fn has_valid_preface(stream: &TcpStream, by_tls: bool) -> std::io::Result<bool> {
     let mut first = [0; PREFACE.len()];
     loop {
         let read = stream.peek(&mut first).await?;

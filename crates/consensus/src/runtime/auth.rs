@@ -90,7 +90,7 @@ impl Security {
 /// TLS handshake timeout. Without it, a stalled handshake would hold a connection forever or block the messages to a
 /// peer.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROOF: &str = "holdfast-proof";
+const PROOF_HEADER: &str = "holdfast-proof";
 /// Time allowed for answering a challenge, in seconds.
 const CHALLENGE_TIMEOUT_SECS: u64 = 10;
 
@@ -124,7 +124,7 @@ impl Guard {
         let Some(secret) = self.security.secret() else {
             return true;
         };
-        let proof = metadata.get(PROOF).and_then(|value| value.to_str().ok());
+        let proof = metadata.get(PROOF_HEADER).and_then(|value| value.to_str().ok());
         let Some((challenge, answer)) = proof.and_then(|proof| proof.rsplit_once('.')) else {
             return false;
         };
@@ -150,7 +150,7 @@ impl Guard {
 pub(super) fn answer(security: &Security, metadata: &mut MetadataMap, challenge: &str) {
     let Some(secret) = security.secret() else { return };
     if let Ok(value) = format!("{challenge}.{}", sign(secret, challenge)).parse() {
-        metadata.insert(PROOF, value);
+        metadata.insert(PROOF_HEADER, value);
     }
 }
 
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_good_once_in_time_at_one_node_and_for_one_secret() {
+    fn proof_is_single_use_and_bound_to_time_node_and_secret() {
         let security = Security::Secret(b"s3cret".to_vec());
         let (guard, other) = (Guard::new(security.clone()), Guard::new(security));
         let proof = answered("s3cret", &guard.challenge(1000));

@@ -36,7 +36,7 @@ use crate::state::{Node, View};
 /// have a much lower limit: see `preauth`.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// Maximum number of queued messages per peer.
-pub(super) const MAX_QUEUE: usize = 1024;
+pub(super) const MAX_QUEUED_MESSAGES: usize = 1024;
 /// Maximum number of open streams per peer.
 const MAX_STREAMS: u32 = 16;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ impl BusSender {
         }
     }
 
-    /// Returns the send queue for an address. It holds at most [`MAX_QUEUE`] messages.
+    /// Returns the send queue for an address. It holds at most [`MAX_QUEUED_MESSAGES`] messages.
     pub(super) fn queue(&mut self, to: &BusAddress) -> mpsc::Sender<Envelope> {
         if self.queues.get(to).is_none_or(mpsc::Sender::is_closed) {
             self.queues.retain(|_, queue| !queue.is_closed());
@@ -90,7 +90,7 @@ impl BusSender {
         if let Some(queue) = self.queues.get(to) {
             return queue.clone();
         }
-        let (queue, messages) = mpsc::channel(MAX_QUEUE);
+        let (queue, messages) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let peer = PeerSender {
             address: to.clone(),
             security: self.security.clone(),
@@ -109,7 +109,7 @@ impl BusSender {
             return;
         }
         let queue = self.queue(&to);
-        let waiting = MAX_QUEUE - queue.capacity();
+        let waiting = MAX_QUEUED_MESSAGES - queue.capacity();
         match queue.try_send(envelope) {
             Ok(()) => Peers::count(&self.shared.peers.sent),
             Err(_) => Peers::count(&self.shared.peers.dropped),
@@ -148,7 +148,7 @@ impl PeerSender {
                 if self.shared.notices.due(&notice) {
                     tracing::warn!("Cluster bus: {notice} is unreachable: {why}");
                 }
-                self.peers.note_trouble(&self.address, why);
+                self.peers.record_failure(&self.address, why);
             }
             if let Ok(client) = reached {
                 back_off = BACK_OFF;
@@ -188,7 +188,7 @@ impl PeerSender {
             tracing::warn!("Cluster bus: {notice} {what}: {why}");
         }
         self.peers
-            .note_trouble(&self.address, format!("it {what}: {why}"));
+            .record_failure(&self.address, format!("it {what}: {why}"));
     }
 
     async fn connect(&self) -> Result<BusClient<Channel>, tonic::transport::Error> {

@@ -198,7 +198,7 @@ impl Driver {
             ConsensusEvent::JoinRefused { with, reason } => {
                 let mut reason = reason.clone();
                 if reason.starts_with(NO_ANSWER)
-                    && let Some(why) = self.shared.peers.why_silent(with)
+                    && let Some(why) = self.shared.peers.no_reply_reason(with)
                 {
                     reason = format!("{reason}: {why}");
                 }

@@ -27,7 +27,7 @@ pub(super) struct DriverShared {
     pub is_behind: AtomicBool,
     pub status: Mutex<ConsensusStatus>,
     /// True if the last attempt to write the log failed.
-    pub log_fails: AtomicBool,
+    pub is_log_failing: AtomicBool,
     pub node: Mutex<NodeId>,
     pub peers: Arc<Peers>,
     pub notices: super::notices::Notices,
@@ -106,7 +106,7 @@ impl ClusterHandle {
 
     /// Returns `true` if this node holds a valid lease as a primary. Use [`crate::state::View::may_serve`] to check
     /// which slots the lease covers.
-    pub fn lease_holds(&self) -> bool {
+    pub fn is_lease_valid(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }
 
@@ -195,8 +195,8 @@ impl ClusterHandle {
     }
 
     /// Returns `true` if publishers should be throttled because other nodes have not yet accepted earlier messages.
-    pub fn is_crowded(&self) -> bool {
-        self.publisher.is_crowded()
+    pub fn is_congested(&self) -> bool {
+        self.publisher.is_congested()
     }
 
     /// Asks this node's primary for a manual failover. `offset` is this node's replication offset. The request may be
@@ -249,8 +249,8 @@ impl ClusterHandle {
     }
 
     /// Returns `true` while the log cannot be written. This node takes no part in consensus during that time.
-    pub fn log_fails(&self) -> bool {
-        self.shared.log_fails.load(Ordering::Relaxed)
+    pub fn is_log_failing(&self) -> bool {
+        self.shared.is_log_failing.load(Ordering::Relaxed)
     }
 
     /// Returns the bus counters since startup, in this order: sent messages, received messages, dropped messages,

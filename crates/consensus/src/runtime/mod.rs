@@ -14,7 +14,7 @@
 //! - Call [`ClusterHandle::report`] every `failover_ms / 20`, and immediately whenever the data set becomes complete or
 //!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
 //! - Run a command as a slot's primary only if both [`crate::state::View::may_serve`] and
-//!   [`ClusterHandle::lease_holds`] return `true`. Check both under the slot's lock, before producing the reply.
+//!   [`ClusterHandle::is_lease_valid`] return `true`. Check both under the slot's lock, before producing the reply.
 //! - On a primary, maintain the in-sync set with [`crate::state::ClusterEntry::InSync`]. Replies must keep waiting for
 //!   a lagging replica until it has been removed from the set. Only in-sync replicas are promoted automatically.
 //! - On the source of a migration, pause writing to the slots before proposing
@@ -132,7 +132,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         contact_at: std::sync::atomic::AtomicU64::new(0),
         is_behind: std::sync::atomic::AtomicBool::new(false),
         status: Mutex::new(engine.status()),
-        log_fails: std::sync::atomic::AtomicBool::new(false),
+        is_log_failing: std::sync::atomic::AtomicBool::new(false),
         node: Mutex::new(engine.node_id()),
         peers: Arc::default(),
         notices: notices::Notices::default(),

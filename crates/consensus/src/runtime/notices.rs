@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_told_once_in_a_while_and_strangers_do_not_fill_the_memory() {
+    fn notices_are_rate_limited_with_bounded_memory() {
         let (notices, start) = (Notices::default(), Instant::now());
         assert!(notices.due_at("a", start) && !notices.due_at("a", start));
         assert!(notices.due_at("b", start));

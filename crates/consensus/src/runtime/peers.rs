@@ -58,7 +58,7 @@ impl Peers {
         }
     }
 
-    pub(super) fn note_trouble(&self, address: &BusAddress, text: String) {
+    pub(super) fn record_failure(&self, address: &BusAddress, text: String) {
         self.troubles.lock().insert(address.clone(), (unix_ms(), text));
     }
 
@@ -74,7 +74,7 @@ impl Peers {
     }
 
     /// Returns the likely reason why an address did not reply.
-    pub(super) fn why_silent(&self, address: &BusAddress) -> Option<String> {
+    pub(super) fn no_reply_reason(&self, address: &BusAddress) -> Option<String> {
         let trouble = self.troubles.lock().get(address).cloned();
         // Report a recent failure even if the connection is open. This node keeps reconnecting to a peer that rejects
         // it, and the connection is briefly open during each attempt.

@@ -68,7 +68,7 @@ impl PreauthPermit {
     }
 
     /// Returns `Ready` once the connection has been authenticated or evicted.
-    fn poll_standing(&self, cx: &Context<'_>) -> Poll<Standing> {
+    fn poll_auth_state(&self, cx: &Context<'_>) -> Poll<Standing> {
         let mut state = self.state.lock();
         if state.0 == Standing::InRoom {
             state.1 = Some(cx.waker().clone());
@@ -87,7 +87,7 @@ impl PreauthPool {
         });
         let mut places = self.places.lock();
         if places.len() >= MAX_UNAUTHENTICATED {
-            let sent_away = longest_of_busiest(&places);
+            let sent_away = oldest_of_busiest_address(&places);
             places.remove(sent_away).set(Standing::SentAway);
         }
         places.push(Arc::clone(&place));
@@ -105,7 +105,7 @@ impl PreauthPool {
 }
 
 /// Finds the address with the most connections, and returns the index of its oldest connection.
-fn longest_of_busiest(places: &[Arc<PreauthPermit>]) -> usize {
+fn oldest_of_busiest_address(places: &[Arc<PreauthPermit>]) -> usize {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
     for place in places {
         *counts.entry(place.origin).or_default() += 1;
@@ -133,7 +133,7 @@ pub(super) struct Stay {
 impl Stay {
     /// Waits until the connection times out or is evicted.
     pub(super) async fn over(&self) {
-        let sent_away = std::future::poll_fn(|cx| self.place.poll_standing(cx));
+        let sent_away = std::future::poll_fn(|cx| self.place.poll_auth_state(cx));
         let _late_or_sent_away = tokio::time::timeout_at(self.until, sent_away).await;
     }
 }
@@ -196,11 +196,11 @@ impl Guarded {
     }
 
     /// Returns `Ready(true)` once the connection is authenticated, or `Ready(false)` if it must be closed.
-    fn poll_is_peer(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+    fn poll_authenticated(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.is_peer {
             return Poll::Ready(true);
         }
-        self.is_peer = match self.stay.place.poll_standing(cx) {
+        self.is_peer = match self.stay.place.poll_auth_state(cx) {
             Poll::Ready(standing) => standing == Standing::Peer,
             Poll::Pending => {
                 ready!(self.time_limit.as_mut().poll(cx));
@@ -214,7 +214,7 @@ impl Guarded {
 impl AsyncRead for Guarded {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        match this.poll_is_peer(cx) {
+        match this.poll_authenticated(cx) {
             Poll::Ready(true) => return Pin::new(&mut this.stream).poll_read(cx, buf),
             Poll::Ready(false) => {
                 Peers::count(&this.peers.refused);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_room_sends_away_the_oldest_connection_of_the_busiest_address() {
+    fn full_pool_evicts_oldest_connection_of_busiest_address() {
         let room = Arc::new(PreauthPool::default());
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let peer = room.enter(ip("10.0.0.1"));
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn little_is_read_until_the_connection_is_a_peers() {
+    async fn reads_are_limited_until_authenticated() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let sender = std::thread::spawn(move || {

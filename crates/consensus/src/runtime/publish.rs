@@ -16,7 +16,7 @@ use holdfast_threads::memory;
 use tokio::sync::mpsc;
 
 use super::auth::Security;
-use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUE};
+use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUED_MESSAGES};
 use super::connect::Connector;
 use super::handle::DriverShared;
 use super::peers::Peers;
@@ -79,7 +79,7 @@ impl Publisher {
         }
     }
 
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn is_congested(&self) -> bool {
         self.queue.capacity() < MAX_WAITING - MAX_WAITING / THROTTLE_DIVISOR
             || self.bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / THROTTLE_DIVISOR
     }
@@ -182,8 +182,8 @@ impl PublishDelivery {
         len: usize,
     ) -> bool {
         let is_full = || {
-            let waiting = MAX_QUEUE - queue.capacity();
-            waiting == MAX_QUEUE || waiting * len > MAX_PEER_BYTES
+            let waiting = MAX_QUEUED_MESSAGES - queue.capacity();
+            waiting == MAX_QUEUED_MESSAGES || waiting * len > MAX_PEER_BYTES
         };
         let begin = Instant::now();
         while is_full() {

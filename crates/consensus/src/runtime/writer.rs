@@ -16,7 +16,7 @@ use crate::engine::Persist;
 use crate::storage::Store;
 
 /// Maximum number of writes per transaction.
-const MAX_BATCH: usize = 1024;
+const MAX_BATCH_WRITES: usize = 1024;
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval at which a persistent write error is logged again, in retries.
@@ -42,7 +42,7 @@ fn run(
 ) {
     while let Ok(first) = queue.recv() {
         let mut batch = vec![first];
-        while batch.len() < MAX_BATCH
+        while batch.len() < MAX_BATCH_WRITES
             && let Ok(next) = queue.try_recv()
         {
             batch.push(next);
@@ -58,7 +58,7 @@ fn run(
                      serving its slots. Retrying every second"
                 );
             }
-            shared.log_fails.store(true, Ordering::Relaxed);
+            shared.is_log_failing.store(true, Ordering::Relaxed);
             tries = tries.saturating_add(1);
             if written.is_closed() {
                 return;
@@ -66,7 +66,7 @@ fn run(
             std::thread::sleep(RETRY_DELAY);
         }
         if tries > 0 {
-            shared.log_fails.store(false, Ordering::Relaxed);
+            shared.is_log_failing.store(false, Ordering::Relaxed);
             tracing::warn!("the cluster's log is writable again after {tries} failures");
         }
         if written.send(number).is_err() {

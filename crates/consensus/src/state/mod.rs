@@ -35,7 +35,7 @@ pub use former::{Former, FormerCluster};
 pub use migration::{
     MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
 };
-pub use node::{Endpoint, MAX_ADDRESS, Node};
+pub use node::{Endpoint, MAX_ADDRESS_BYTES, Node};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};
 pub use view::{Route, View, ViewCell, ViewReader};
@@ -46,7 +46,7 @@ use crate::slots::{SLOTS, SlotSet};
 /// Maximum number of nodes in a cluster.
 pub const MAX_NODES: usize = 2000;
 /// Maximum size of one user's rules, one library or one setting, in bytes.
-pub const MAX_BLOB: usize = 16 << 20;
+pub const MAX_BLOB_BYTES: usize = 16 << 20;
 /// Maximum number of users, of libraries, and of settings. Each kind is counted separately.
 pub const MAX_BLOBS: usize = 10_000;
 
@@ -157,11 +157,11 @@ impl ClusterState {
     /// Returns the node group that owns a slot.
     pub fn owner(&self, slot: u16) -> Option<&NodeGroup> {
         let number = *self.owners.get(usize::from(slot))?;
-        self.node_group_numbered(number)
+        self.node_group_by_number(number)
     }
 
     /// Returns the node group for a number from the slot owner table.
-    pub fn node_group_numbered(&self, number: u16) -> Option<&NodeGroup> {
+    pub fn node_group_by_number(&self, number: u16) -> Option<&NodeGroup> {
         self.numbers.get(&number).and_then(|id| self.node_groups.get(id))
     }
 

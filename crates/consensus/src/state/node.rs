@@ -30,13 +30,13 @@ pub struct Endpoint {
 }
 
 /// Maximum length of an address, in bytes. A DNS host name has at most 253 octets.
-pub const MAX_ADDRESS: usize = 255;
+pub const MAX_ADDRESS_BYTES: usize = 255;
 
 impl Endpoint {
     /// Returns `true` if the IP and host name are safe to include in the space-separated lines of CLUSTER NODES.
     pub fn is_valid(&self) -> bool {
         [&self.ip, &self.hostname].iter().all(|text| {
-            text.len() <= MAX_ADDRESS
+            text.len() <= MAX_ADDRESS_BYTES
                 && text
                     .bytes()
                     .all(|b| b.is_ascii_alphanumeric() || b".-_:%".contains(&b))

@@ -287,7 +287,7 @@ fn a_primary_that_becomes_a_replica_brings_its_replicas() {
 }
 
 #[test]
-fn a_proposal_that_comes_twice_counts_once() {
+fn duplicate_proposal_is_applied_once() {
     let mut state = cluster();
     let set = |value: &'static str| ClusterEntry::Setting {
         name: "maxmemory-policy".into(),
@@ -313,7 +313,7 @@ fn a_proposal_that_comes_twice_counts_once() {
 }
 
 #[test]
-fn a_view_tells_where_a_slot_is() {
+fn view_routes_slots() {
     let mut state = cluster();
     apply(
         &mut state,
@@ -384,7 +384,7 @@ fn deleted_users_are_remembered_until_others_need_the_room() {
 }
 
 #[test]
-fn the_cluster_knows_whether_it_ever_had_a_word_on_functions() {
+fn cluster_records_whether_functions_were_ever_set() {
     let mut state = cluster();
     assert_eq!(state.functions_index, 0);
     let none = ClusterEntry::ReplaceFunctions {

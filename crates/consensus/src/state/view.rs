@@ -101,7 +101,7 @@ impl View {
         });
         match self
             .state
-            .node_group_numbered(owner)
+            .node_group_by_number(owner)
             .and_then(|node_group| self.state.nodes.get(&node_group.primary))
         {
             Some(primary) => Route::Elsewhere { primary, importing },

@@ -63,7 +63,7 @@ impl DiskStore {
     ///
     /// # Errors
     /// Fails like [`DiskStore::open`], and also if the file is empty. An empty file is not modified.
-    pub fn open_used(path: &Path) -> Result<Self, StoreError> {
+    pub fn open_existing(path: &Path) -> Result<Self, StoreError> {
         match contents(path).map_err(failed)? {
             Contents::Nothing => Err(StoreError::Damaged("the file is empty".to_owned())),
             Contents::Database | Contents::Foreign => Self::open(path),
@@ -349,7 +349,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
         /// After any sequence of writes, the disk store matches the in-memory store, even after the file is reopened.
         #[test]
-        fn it_keeps_what_the_store_in_memory_keeps(batches in prop::collection::vec(prop::collection::vec(any_persist(), 1..3), 1..6)) {
+        fn disk_store_matches_memory_store(batches in prop::collection::vec(prop::collection::vec(any_persist(), 1..3), 1..6)) {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("cluster.redb");
             let (mut disk, mut memory) = (DiskStore::open(&path).unwrap(), MemoryStore::default());
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_is_named() {
+    fn corrupt_record_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("cluster.redb");
         let mut disk = DiskStore::open(&path).unwrap();

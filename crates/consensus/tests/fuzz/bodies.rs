@@ -108,7 +108,7 @@ impl Nodes {
 }
 
 /// Builds a cluster with some history: it forms, changes its slots and roles, and then loses its leader.
-fn lived(count: u8) -> Nodes {
+fn cluster_with_history(count: u8) -> Nodes {
     let mut nodes = Nodes::new(count);
     nodes.run(4);
     for node in 1..usize::from(count) {
@@ -155,7 +155,7 @@ pub fn samples() -> &'static Samples {
         let mut disks = Vec::new();
         let mut kinds: BTreeMap<String, Vec<Vec<u8>>> = BTreeMap::new();
         for count in [2, 3] {
-            let mut nodes = lived(count);
+            let mut nodes = cluster_with_history(count);
             for (node, (_, store)) in (0..).zip(&mut nodes.engines) {
                 disks.push((node, store.load().expect("a disk in memory")));
             }

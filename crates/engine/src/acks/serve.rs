@@ -44,7 +44,7 @@ impl Acks {
     }
 
     /// Records that the append-only file was disabled. Clients that are waiting for a local sync get an error.
-    pub fn no_local(&self, engine: &Engine) {
+    pub fn on_aof_disabled(&self, engine: &Engine) {
         self.local.store(0, Ordering::Release);
         let waiters = self.waiters.lock();
         let of_kinds = waiters

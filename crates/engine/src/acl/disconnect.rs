@@ -10,33 +10,35 @@ use crate::{Engine, blocking};
 
 /// Closes the connections of a removed user. Returns `true` if the calling client, `me`, is one of them. The calling
 /// client still gets its reply.
-pub fn end_connections_of(
+pub fn disconnect_user(
     engine: &Engine,
     account: &Arc<Account>,
     me: u64,
     locked: Option<&mut Locked<'_>>,
 ) -> bool {
-    end_where(engine, account, me, locked, |_| true)
+    disconnect_where(engine, account, me, locked, |_| true)
 }
 
 /// Closes a user's connections if they are subscribed to a channel that the user may no longer access. Returns `true`
 /// if the calling client, `me`, is one of them.
-pub fn end_listeners_of(
+pub fn disconnect_denied_subscribers(
     engine: &Engine,
     account: &Arc<Account>,
     me: u64,
     locked: Option<&mut Locked<'_>>,
 ) -> bool {
     let user = account.user();
-    end_where(engine, account, me, locked, |client| {
+    disconnect_where(engine, account, me, locked, |client| {
         client.has_flag(flag::PUBSUB)
             && engine
                 .pubsub
-                .listens_beyond(client.id, |name, is_pattern| user.may_listen(name, is_pattern))
+                .has_forbidden_subscription(client.id, |name, is_pattern| {
+                    user.may_subscribe(name, is_pattern)
+                })
     })
 }
 
-fn end_where(
+fn disconnect_where(
     engine: &Engine,
     account: &Arc<Account>,
     me: u64,

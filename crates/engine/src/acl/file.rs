@@ -6,7 +6,7 @@ use holdfast_acl::{Declared, parse_file, print_file};
 use holdfast_config::{Param, replace_file};
 use holdfast_storage::keyspace::Locked;
 
-use super::{declared, defaults, end_connections_of, end_listeners_of};
+use super::{declared, defaults, disconnect_denied_subscribers, disconnect_user};
 use crate::Engine;
 
 /// Maximum size of an ACL file, in bytes.
@@ -58,10 +58,10 @@ pub fn load(engine: &Engine, me: Option<(u64, Option<&mut Locked<'_>>)>) -> Resu
     let (me, mut locked) = me.unwrap_or_default();
     let mut ends_me = false;
     for account in &replaced.gone {
-        ends_me |= end_connections_of(engine, account, me, locked.as_deref_mut());
+        ends_me |= disconnect_user(engine, account, me, locked.as_deref_mut());
     }
     for account in &replaced.kept {
-        ends_me |= end_listeners_of(engine, account, me, locked.as_deref_mut());
+        ends_me |= disconnect_denied_subscribers(engine, account, me, locked.as_deref_mut());
     }
     Ok(ends_me)
 }

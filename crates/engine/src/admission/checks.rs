@@ -60,7 +60,7 @@ pub(super) fn enabled(session: &Session, entry: &CommandEntry) -> Checked {
 #[inline]
 pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
-        session.must_log_in() && !entry.is(Flags::NO_AUTH),
+        session.needs_auth() && !entry.is(Flags::NO_AUTH),
         "NOAUTH Authentication required.",
     )
 }
@@ -269,7 +269,7 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Check
 
 /// Checks again that this node serves the command's slot, in case that changed during the wait for the locks.
 #[inline]
-pub(super) fn slot_again(
+pub(super) fn recheck_slot(
     session: &Session,
     w: &mut Worker,
     entry: &'static CommandEntry,
@@ -278,7 +278,7 @@ pub(super) fn slot_again(
 ) -> Checked {
     if w.router
         .as_ref()
-        .is_some_and(|router| router.must_look_again(&session.engine))
+        .is_some_and(|router| router.needs_recheck(&session.engine))
     {
         check::locked_command(session, w, entry, frame, locked)?;
     }
@@ -365,7 +365,7 @@ fn uses_keyspace(entry: &CommandEntry) -> bool {
         .flags
         .any(Flags::READONLY.or(Flags::WRITE).or(Flags::MAY_REPLICATE))
         || publishes(entry)
-        || observe::runs_others(entry)
+        || observe::runs_script(entry)
 }
 
 fn allowed_when_subscribed(entry: &CommandEntry) -> bool {

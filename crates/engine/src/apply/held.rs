@@ -18,7 +18,7 @@ impl Applier {
     ///
     /// # Errors
     /// Returns the same errors as [`Self::command`].
-    pub fn command_held(&mut self, frame: Frame<'_>, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
+    pub fn command_locked(&mut self, frame: Frame<'_>, locked: &mut Locked<'_>) -> Result<(), ApplyError> {
         debug_assert!(self.w.source == Source::Replay);
         if self.in_batch == 0 {
             self.w.begin_batch();
@@ -26,8 +26,8 @@ impl Applier {
         }
         self.in_batch += 1;
         let result = match find(&frame) {
-            Ok(entry) => self.dispatch_held(entry, frame, locked),
-            Err(error) => self.leave_out(error, &[]),
+            Ok(entry) => self.dispatch_locked(entry, frame, locked),
+            Err(error) => self.skip_command(error, &[]),
         };
         execute::after_unlock(&mut self.w);
         if self.in_batch >= BATCH_COMMANDS {
@@ -36,7 +36,7 @@ impl Applier {
         result
     }
 
-    fn dispatch_held(
+    fn dispatch_locked(
         &mut self,
         entry: &'static CommandEntry,
         frame: Frame<'_>,

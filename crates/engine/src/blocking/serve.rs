@@ -63,7 +63,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
     let shard = engine.keyspace.shard_of(key_slot(&key.1));
-    let mut turns = first_turns(&engine.keyspace.lock_one(shard), key);
+    let mut turns = first_waiters(&engine.keyspace.lock_one(shard), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
         // Defer change reports, so that the waiter receives its reply before any invalidations caused by its command.
@@ -86,7 +86,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
 }
 
 /// Returns the oldest waiter of each class (clients that need the same thing from `key`). The key must be locked.
-fn first_turns(locked: &Locked<'_>, key: &Key) -> Turns {
+fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
     queue

@@ -12,12 +12,7 @@ use crate::client::{Client, flag};
 
 impl Blocking {
     /// Blocks a client until acknowledgements arrive (WAIT, WAITAOF).
-    pub fn enter_for_acks(
-        &self,
-        engine: &Engine,
-        client: &Arc<Client>,
-        blocked: &ForAcks<'_>,
-    ) -> Arc<Waiter> {
+    pub fn block_on_acks(&self, engine: &Engine, client: &Arc<Client>, blocked: &ForAcks<'_>) -> Arc<Waiter> {
         let ForAcks {
             entry,
             args,

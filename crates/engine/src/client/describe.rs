@@ -46,7 +46,7 @@ pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
         if output > 0 { "rw" } else { "r" },
         command(client),
         names.user,
-        client.redirect_shown(),
+        client.reported_redirect_id(),
         client.resp.load(Relaxed),
         names.lib_name,
         names.lib_ver,

@@ -15,25 +15,25 @@ use crate::worker::Worker;
 use crate::{execute, memory};
 
 impl Engine {
-    /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `not_counted` are excluded.
+    /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `uncounted_bytes` are excluded.
     #[inline]
     pub fn is_over(&self, maxmemory: u64) -> bool {
         memory::used() > maxmemory && self.is_over_without_transients(maxmemory)
     }
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
-        let soon_free = self.soon_free();
+        let pending_free_bytes = self.pending_free_bytes();
         // Read the size of unsent replies both before and after `used`, because other threads allocate and free replies
         // concurrently. Taking the larger value avoids needless evictions.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());
-        used.saturating_sub(soon_free + excused(unsent, maxmemory)) > maxmemory
+        used.saturating_sub(pending_free_bytes + exempt_reply_bytes(unsent, maxmemory)) > maxmemory
     }
 
     /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
     /// `reclaim` thread.
-    fn soon_free(&self) -> u64 {
+    fn pending_free_bytes(&self) -> u64 {
         self.log.extent().held + self.reclaim.pending_bytes()
     }
 
@@ -47,13 +47,13 @@ impl Engine {
     ///   excess does count. Otherwise many clients that never read could push memory use far beyond the limit.
     ///
     /// [ADR 0030]: ../../../../docs/adr/0030-memory-that-counts.md
-    pub fn not_counted(&self) -> u64 {
+    pub fn uncounted_bytes(&self) -> u64 {
         let maxmemory = self.config.int(Param::Maxmemory) as u64;
-        self.soon_free() + excused(memory::unsent(), maxmemory)
+        self.pending_free_bytes() + exempt_reply_bytes(memory::unsent(), maxmemory)
     }
 
     /// Returns `true` on a replica that leaves eviction to its primary.
-    pub fn leaves_eviction(&self) -> bool {
+    pub fn ignores_maxmemory(&self) -> bool {
         self.role.is_replica() && self.config.flag(Param::ReplicaIgnoreMaxmemory)
     }
 
@@ -64,7 +64,7 @@ impl Engine {
         if !self.is_over(w.maxmemory) {
             return true;
         }
-        if self.leaves_eviction() {
+        if self.ignores_maxmemory() {
             return true;
         }
         if w.import_mode || self.is_frozen_at(w.steady_ms) {
@@ -83,7 +83,7 @@ impl Engine {
         let mut done = false;
         for round in 0u32.. {
             memory::publish();
-            if !self.is_over(w.maxmemory) || self.leaves_eviction() {
+            if !self.is_over(w.maxmemory) || self.ignores_maxmemory() {
                 done = true;
                 break;
             }
@@ -125,7 +125,7 @@ impl Engine {
 }
 
 /// Returns the bytes of unsent replies that do not count toward `maxmemory`.
-fn excused(unsent: u64, maxmemory: u64) -> u64 {
+fn exempt_reply_bytes(unsent: u64, maxmemory: u64) -> u64 {
     unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 

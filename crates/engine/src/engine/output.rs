@@ -70,7 +70,7 @@ impl Engine {
     }
 
     /// Returns `true` while the total pending output is so large that each client may buffer only a small amount.
-    pub fn is_output_crowded(&self) -> bool {
+    pub fn is_total_output_high(&self) -> bool {
         self.output_crowded.load(Ordering::Relaxed)
     }
 }

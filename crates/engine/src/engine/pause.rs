@@ -52,7 +52,7 @@ impl Engine {
     }
 
     /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not end such a pause.
-    pub fn hold_writes(&self, why: WritePause, on: bool) {
+    pub fn set_write_pause(&self, why: WritePause, on: bool) {
         if on {
             self.holds.fetch_or(why as u8, Ordering::AcqRel);
         } else {
@@ -69,10 +69,10 @@ impl Engine {
 
     /// Returns `true` during CLIENT PAUSE or an internal write pause.
     pub fn is_paused(&self) -> bool {
-        self.holds_writes() || self.is_paused_by_client()
+        self.has_write_pause() || self.is_paused_by_client()
     }
 
-    fn holds_writes(&self) -> bool {
+    fn has_write_pause(&self) -> bool {
         self.holds.load(Ordering::Acquire) != 0
     }
 
@@ -84,7 +84,7 @@ impl Engine {
     /// Returns `true` if a pause is active at the given monotonic time, in ms.
     #[inline]
     pub fn is_paused_at(&self, steady_ms: i64) -> bool {
-        steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.holds_writes()
+        steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.has_write_pause()
     }
 
     /// Returns `true` if keys must not be expired or evicted: while clients are paused, or while a cluster primary has
@@ -93,13 +93,13 @@ impl Engine {
     pub fn is_frozen_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
-            cluster.is_some_and(|cluster| !cluster.plane().lease_holds())
+            cluster.is_some_and(|cluster| !cluster.plane().is_lease_valid())
         };
         self.is_paused_at(steady_ms) || has_no_lease()
     }
 
     /// Returns `true` while commands may have to wait for a pause or the throttle.
-    pub fn is_holding(&self) -> bool {
+    pub fn is_paused_or_throttled(&self) -> bool {
         self.is_paused() || self.throttle.is_on()
     }
 
@@ -107,7 +107,7 @@ impl Engine {
     pub fn pause_left_ms(&self) -> u64 {
         /// Polling interval during an internal write pause, in ms. Clients are also woken when the pause ends.
         const POLL_INTERVAL_MS: u64 = 100;
-        if self.holds_writes() {
+        if self.has_write_pause() {
             return POLL_INTERVAL_MS;
         }
         match self.pause_until_ms.load(Ordering::Acquire) {
@@ -120,7 +120,7 @@ impl Engine {
     /// delayed, which exempts it from light throttling.
     #[inline]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
-        let paused = self.holds_writes()
+        let paused = self.has_write_pause()
             || (self.pause_until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());
         if !paused && (!self.throttle.is_on() || (waited && !self.throttle.stops())) {
             return false;

@@ -117,8 +117,8 @@ impl Engine {
 
     /// Records whether this server is now a replica.
     pub fn note_role(&self, is_replica: bool) {
-        holdfast_process::logging::show_role(is_replica);
-        self.note_appointed();
+        holdfast_process::logging::set_log_role(is_replica);
+        self.clear_deposed();
         self.set_refusal(refuse::REPLICA, is_replica);
     }
 
@@ -129,7 +129,7 @@ impl Engine {
 
     /// Called when this server's role is assigned or confirmed. Forgets earlier Sentinel messages about another
     /// primary.
-    pub fn note_appointed(&self) {
+    pub fn clear_deposed(&self) {
         self.role.deposed.forget();
         self.role.empty_start.reset();
         self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
@@ -204,7 +204,7 @@ impl Engine {
             return Some(Cow::Borrowed(DATA_LOST));
         }
         if writes()
-            && let Some(text) = self.refusal_of_disk()
+            && let Some(text) = self.disk_refusal()
         {
             return Some(text);
         }
@@ -218,7 +218,7 @@ impl Engine {
             return Some(Cow::Borrowed(text));
         }
         if bits & refuse::REPLICA != 0
-            && let Some(text) = self.refusal_of_replica(entry, multi)
+            && let Some(text) = self.replica_refusal(entry, multi)
         {
             return Some(Cow::Borrowed(text));
         }
@@ -232,12 +232,12 @@ impl Engine {
         match self.is_deposed() {
             true => Some(Cow::Borrowed(READONLY)),
             false if self.has_lost_data() => Some(Cow::Borrowed(DATA_LOST)),
-            false => self.refusal_of_disk(),
+            false => self.disk_refusal(),
         }
     }
 
     /// Returns the error reply if writes are refused because they could not be persisted.
-    fn refusal_of_disk(&self) -> Option<Cow<'static, str>> {
+    fn disk_refusal(&self) -> Option<Cow<'static, str>> {
         let bits = self.refusals.load(Ordering::Relaxed);
         let unsaved = bits & refuse::UNSAVED != 0
             && self.config.flag(Param::StopWritesOnBgsaveError)
@@ -258,7 +258,7 @@ impl Engine {
     }
 
     /// Returns the error reply if this replica refuses the command.
-    fn refusal_of_replica(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<&'static str> {
+    fn replica_refusal(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<&'static str> {
         let queued = |wanted: &dyn Fn(&CommandEntry) -> bool| {
             entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };

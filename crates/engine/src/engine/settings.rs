@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Returns `true` if file checksums are verified.
-    pub fn checks_files(&self) -> bool {
+    pub fn verifies_checksums(&self) -> bool {
         self.config.flag(Param::Rdbchecksum) && !self.skip_checksum.load(Ordering::Relaxed)
     }
 

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_answered_is_waited_for_and_not_for_ever() {
+    fn wait_for_released_clients_is_bounded() {
         let (mut r, now) = (Round::default(), Instant::now());
         assert!(!r.waits(now, LONGEST), "nobody was answered");
         let number = r.begin(16, now);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_in_vain_end_for_a_while() {
+    fn unproductive_waits_trigger_backoff() {
         let (mut r, now) = (Round::default(), Instant::now());
         for _ in 0..MAX_UNPRODUCTIVE_WAITS {
             assert!(round(&mut r, 10, 4, now));

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_agrees_with_the_kernels_clock() {
+    fn matches_the_kernel_clock() {
         let clock = TickClock::new();
         let (outer, from) = (Instant::now(), clock.ticks());
         let inner = Instant::now();

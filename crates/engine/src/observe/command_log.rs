@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn long_commands_are_cut() {
+    fn long_commands_are_truncated() {
         let log = CommandLog::default();
         let long = [b'x'; 129];
         let mut words: Vec<&[u8]> = vec![b"MSET", &long, &long[..128]];

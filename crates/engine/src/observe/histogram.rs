@@ -80,9 +80,9 @@ impl Distribution {
             seen += count;
             if seen >= rank {
                 return if percent == 0.0 {
-                    first_of(index)
+                    bucket_lower_bound(index)
                 } else {
-                    first_of(index + 1) - 1
+                    bucket_lower_bound(index + 1) - 1
                 };
             }
         }
@@ -92,7 +92,7 @@ impl Distribution {
     /// Returns the cumulative distribution as pairs of (upper bound in µs, number of samples up to that bound). The
     /// bound doubles at each step, and steps that add no samples are omitted. As in Redis, each bound is rounded up to
     /// the end of its bucket, so 32.768 µs is reported as 33.
-    pub fn doubling(&self) -> Vec<(u64, u64)> {
+    pub fn cumulative_buckets(&self) -> Vec<(u64, u64)> {
         let mut pairs = Vec::new();
         let (mut seen, mut index) = (0, 0);
         for exponent in 10.. {
@@ -121,7 +121,7 @@ fn bucket_of(nanos: u64) -> usize {
 }
 
 /// Returns the lower bound of a bucket, in ns.
-fn first_of(bucket: usize) -> u64 {
+fn bucket_lower_bound(bucket: usize) -> u64 {
     let shift = (bucket >> BITS).saturating_sub(1);
     ((bucket - (shift << BITS)) as u64) << shift
 }
@@ -145,8 +145,8 @@ mod tests {
         fn a_time_is_in_its_bucket(nanos in 0u64..1 << END_BITS) {
             let bucket = bucket_of(nanos);
             prop_assert!(bucket < BUCKETS);
-            prop_assert!(first_of(bucket) <= nanos && nanos < first_of(bucket + 1));
-            prop_assert!(first_of(bucket + 1) - first_of(bucket) <= (nanos >> BITS).max(1));
+            prop_assert!(bucket_lower_bound(bucket) <= nanos && nanos < bucket_lower_bound(bucket + 1));
+            prop_assert!(bucket_lower_bound(bucket + 1) - bucket_lower_bound(bucket) <= (nanos >> BITS).max(1));
         }
     }
 
@@ -154,7 +154,7 @@ mod tests {
     fn buckets_follow_each_other() {
         assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
         for bucket in 0..BUCKETS {
-            assert_eq!(bucket_of(first_of(bucket)), bucket);
+            assert_eq!(bucket_of(bucket_lower_bound(bucket)), bucket);
         }
     }
 
@@ -175,11 +175,11 @@ mod tests {
     #[test]
     fn bounds_double() {
         assert_eq!(
-            of(&[1, 1024, 1500, 32_000, 40_000, 3_000_000_000]).doubling(),
+            of(&[1, 1024, 1500, 32_000, 40_000, 3_000_000_000]).cumulative_buckets(),
             [(1, 2), (2, 3), (33, 4), (66, 5), (4_328_521, 6)]
         );
-        assert_eq!(of(&[]).doubling(), []);
-        assert_eq!(of(&[u64::MAX]).doubling().len(), 1);
+        assert_eq!(of(&[]).cumulative_buckets(), []);
+        assert_eq!(of(&[u64::MAX]).cumulative_buckets().len(), 1);
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl Top {
         }
     }
 
-    fn dearest(&self, count: u64) -> Vec<(Box<[u8]>, u64)> {
+    fn most_expensive(&self, count: u64) -> Vec<(Box<[u8]>, u64)> {
         let mut keys: Vec<_> = self
             .costs
             .iter()
@@ -222,8 +222,8 @@ impl HotKeys {
             began_ms: t.began_ms,
             duration: t.ended.unwrap_or_else(|| t.began.elapsed()),
             cpu_ms: (end.0.saturating_sub(t.cpu_at.0), end.1.saturating_sub(t.cpu_at.1)),
-            by_cpu: t.cpu.dearest(t.request.count),
-            by_net: t.net.dearest(t.request.count),
+            by_cpu: t.cpu.most_expensive(t.request.count),
+            by_net: t.net.most_expensive(t.request.count),
             request: t.request.clone(),
         })
     }
@@ -311,7 +311,7 @@ mod tests {
             for cold in 100..115 {
                 top.add(&[cold], 1, 8);
             }
-            assert_eq!(top.dearest(1), [(Box::from([hot]), 1000)]);
+            assert_eq!(top.most_expensive(1), [(Box::from([hot]), 1000)]);
         }
     }
 
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dearest_are_found_among_many() {
+    fn finds_the_hottest_keys_among_many() {
         let hot = HotKeys::default();
         assert!(hot.start(request(2), 0, (0, 0)));
         for i in 0..10_000u32 {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_and_over_when_its_time_is() {
+    fn tracking_is_exclusive_and_expires() {
         let hot = HotKeys::default();
         assert!(hot.report((0, 0)).is_none());
         assert!(!hot.stop((0, 0)));

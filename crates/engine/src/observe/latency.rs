@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_keeps_its_longest() {
+    fn keeps_the_maximum_per_second() {
         let monitor = LatencyMonitor::default();
         for (time, latency) in [(1, 20), (1, 50), (1, 30), (2, 10)] {
             monitor.add(LatencyEvent::Command, time, latency);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn old_samples_go() {
+    fn old_samples_are_dropped() {
         let monitor = LatencyMonitor::default();
         for time in 0..200 {
             monitor.add(LatencyEvent::ExpireCycle, time, 200 - time as u64);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lead_back() {
+    fn names_round_trip() {
         for event in LatencyEvent::ALL {
             assert_eq!(LatencyEvent::find(event.name().as_bytes()), Some(event));
         }

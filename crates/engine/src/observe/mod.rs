@@ -36,7 +36,7 @@ use self::monitor::Monitors;
 use self::slot_stats::SlotStats;
 use crate::registry::CommandEntry;
 
-pub use self::record::{begin, end, locked, runs_others, suspend, tell_before};
+pub use self::record::{begin, end, feed_monitors_early, locked, runs_script, suspend};
 pub use self::redact::REDACTED;
 
 /// Observability state shared by all threads.

@@ -61,15 +61,15 @@ pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
 
 /// Sends EVAL and similar commands to monitors before execution, so that EVAL appears before the commands that its
 /// script calls. As in Redis, other commands are sent after execution.
-pub fn tell_before(w: &mut Worker, ended: &CommandEnd<'_>) {
-    if w.meter.watched && runs_others(ended.entry) {
+pub fn feed_monitors_early(w: &mut Worker, ended: &CommandEnd<'_>) {
+    if w.meter.watched && runs_script(ended.entry) {
         show(w, ended);
     }
 }
 
 /// Returns `true` for commands that run a script, such as EVAL. Returns `false` for EXEC, because MONITOR shows EXEC
 /// after the queued commands.
-pub fn runs_others(entry: &CommandEntry) -> bool {
+pub fn runs_script(entry: &CommandEntry) -> bool {
     entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
 }
 
@@ -143,7 +143,7 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
 /// Adds a command's cost to its keys and their slot. EXEC and scripts are skipped, because their inner commands are
 /// counted.
 fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
-    if ended.entry.spec.name == "exec" || runs_others(ended.entry) {
+    if ended.entry.spec.name == "exec" || runs_script(ended.entry) {
         return;
     }
     let frame = ended.args.frame();
@@ -184,7 +184,7 @@ fn sender(w: &Worker) -> Sender {
 }
 
 fn tell(w: &Worker, ended: &CommandEnd<'_>) {
-    if !runs_others(ended.entry) {
+    if !runs_script(ended.entry) {
         show(w, ended);
     }
 }

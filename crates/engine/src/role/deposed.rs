@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn other_messages_are_no_word_on_the_primary() {
+    fn unrelated_messages_are_ignored() {
         for message in [
             "",
             "a,b",

@@ -63,7 +63,7 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
 
 /// Returns `true` if the slot is migrating to this node, as far as this node knows. The migration may just have
 /// finished.
-pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
+pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
         return false;
@@ -73,7 +73,11 @@ pub fn is_coming(w: &mut Worker, slot: u16) -> bool {
         matches!(view.route(slot), Route::Elsewhere { importing: true, .. })
             && !cluster.reserved.contains(view, slot)
     };
-    let migrates = || cluster.coming().is_some_and(|coming| coming.contains(slot));
+    let migrates = || {
+        cluster
+            .incoming_slots()
+            .is_some_and(|incoming_slots| incoming_slots.contains(slot))
+    };
     view.is_primary() && (is_marked() || migrates())
 }
 
@@ -105,7 +109,7 @@ impl KeyLookup<'_, '_> {
             let shard = locked.look(shard);
             let table = &shard.dbs[self.db as usize].table;
             let is_live = |at| table.get(at).expire_at_ms().is_none_or(|at| at > self.now_ms);
-            table.find(hash.hash, key).is_some_and(is_live) || shard.travels(self.db, key)
+            table.find(hash.hash, key).is_some_and(is_live) || shard.in_transit(self.db, key)
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
@@ -146,7 +150,7 @@ pub fn command(
         if entry.spec.name == "exec" {
             return transaction(session, w, None);
         }
-        return unkeyed(w, entry);
+        return keyless_command(w, entry);
     }
     if let KeyPlan::One(at) = entry.keys
         && hash.is_none()
@@ -160,9 +164,9 @@ pub fn command(
 }
 
 /// Delays a keyless command during a slot handoff if it would modify all slots, as FLUSHALL does.
-fn unkeyed(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
+fn keyless_command(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
-        Some(router) if router.slot_pause.holds_unkeyed(entry) => Err(Redirect::Wait),
+        Some(router) if router.slot_pause.blocks_keyless(entry) => Err(Redirect::Wait),
         Some(_) | None => Ok(()),
     }
 }
@@ -178,7 +182,7 @@ pub fn locked_command(
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Result<(), Redirect> {
-    unkeyed(w, entry)?;
+    keyless_command(w, entry)?;
     let commands = std::iter::once((entry, *frame));
     decide(session, w, Some(locked), commands, None, RoutedFor::Client).map(drop)
 }
@@ -211,7 +215,7 @@ pub fn queue(
         return Ok(());
     }
     for (entry, _) in queue {
-        unkeyed(w, entry)?;
+        keyless_command(w, entry)?;
     }
     let commands = queue
         .iter()
@@ -312,7 +316,7 @@ fn decide<'f>(
         if matches!(redirect, Redirect::Ask(..)) {
             // Delay the ASK reply until the replicas have all writes so far, including the deletion of the migrated
             // key. Otherwise a failover could bring the key back after the client was redirected.
-            w.saw(engine.log.changed_to());
+            w.saw(engine.log.last_change_offset());
         }
         return Err(redirect);
     }

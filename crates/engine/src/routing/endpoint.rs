@@ -156,7 +156,7 @@ mod tests {
     use super::bound;
 
     #[test]
-    fn a_node_is_reached_where_it_listens_if_that_is_one_place() {
+    fn single_bind_address_is_announced() {
         let bind = |hosts: &[&str]| {
             let hosts: Vec<_> = hosts.iter().map(|host| ((*host).to_owned(), false)).collect();
             bound(&hosts)

@@ -27,7 +27,7 @@ use route::RoutingRules;
 use slot_pause::SlotPause;
 
 /// Offset added to the client port to get the default bus port.
-pub const BUS_OFFSET: u16 = 10_000;
+pub const BUS_PORT_OFFSET: u16 = 10_000;
 
 /// The cluster state that decides whether this node may run a command.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct SlotRouting {
     /// The SETSLOT marks that are committed but not in use yet.
     pub reserved: ReservedMarks,
     /// Slots migrating to this node group.
-    coming: RwLock<Arc<SlotSet>>,
+    incoming_slots: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
     sealed: AtomicBool,
     outbox: Weak<dyn MessageOutbox>,
@@ -64,7 +64,7 @@ impl SlotRouting {
             passed_over: AtomicBool::new(false),
             slot_pause: Arc::default(),
             reserved: ReservedMarks::default(),
-            coming: RwLock::default(),
+            incoming_slots: RwLock::default(),
             has_coming: AtomicBool::new(false),
             sealed: AtomicBool::new(false),
         }
@@ -97,7 +97,7 @@ impl SlotRouting {
     #[inline]
     pub fn is_up(&self, config: &Config, view: &View) -> bool {
         if view.is_primary() {
-            return self.plane.lease_holds();
+            return self.plane.is_lease_valid();
         }
         self.plane.silent_ms() <= config.int(Param::ClusterNodeTimeout) as u64
     }
@@ -145,10 +145,10 @@ impl SlotRouting {
     }
 
     /// Returns the slots migrating to this node or its primary, or `None` if there are none.
-    pub fn coming(&self) -> Option<Arc<SlotSet>> {
+    pub fn incoming_slots(&self) -> Option<Arc<SlotSet>> {
         self.has_coming
             .load(Ordering::Acquire)
-            .then(|| Arc::clone(&self.coming.read()))
+            .then(|| Arc::clone(&self.incoming_slots.read()))
     }
 
     /// Returns `true` if this primary has stopped all writes for the last step of a manual failover. The flag is set
@@ -169,9 +169,9 @@ impl SlotRouting {
     }
 
     /// Records the slots that are migrating to this node.
-    pub fn set_coming(&self, slots: SlotSet) {
+    pub fn set_incoming_slots(&self, slots: SlotSet) {
         self.has_coming.store(!slots.is_empty(), Ordering::Release);
-        *self.coming.write() = Arc::new(slots);
+        *self.incoming_slots.write() = Arc::new(slots);
     }
 
     /// Records whether a slot's primary has been down for `cluster-node-timeout`.

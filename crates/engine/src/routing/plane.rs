@@ -79,7 +79,7 @@ pub struct GroupStatus {
     /// across nodes: the node with the highest pair is the most up to date.
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
-    pub log_fails: bool,
+    pub is_log_failing: bool,
     /// Messages sent on the bus.
     pub sent: u64,
     /// Messages received on the bus.
@@ -105,7 +105,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn reset(&self, hard: bool) -> Pending<()>;
 
     /// Returns `true` if this primary has a valid lease, the time-limited right to serve its slots.
-    fn lease_holds(&self) -> bool;
+    fn is_lease_valid(&self) -> bool;
 
     /// Returns the time since the last contact with the Raft group, in ms.
     fn silent_ms(&self) -> u64;
@@ -138,7 +138,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn publish(&self, channel: &[u8], message: &[u8], sharded: bool);
 
     /// Returns `true` if publishers should wait because other nodes have not yet consumed earlier messages.
-    fn is_crowded(&self) -> bool;
+    fn is_congested(&self) -> bool;
 
     /// Asks a replica to take over because this primary is shutting down. Must be called repeatedly.
     fn offer(&self, to: NodeId);

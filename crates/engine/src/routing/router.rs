@@ -39,7 +39,7 @@ impl Router {
     /// decision depended on which keys exist, the view has changed, writes are paused, or the lease has expired. The
     /// lease can expire during a long wait for the locks.
     #[inline]
-    pub fn must_look_again(&self, engine: &Engine) -> bool {
+    pub fn needs_recheck(&self, engine: &Engine) -> bool {
         let is_sealed = || {
             let cluster = engine.routing.get();
             cluster.is_some_and(|cluster| cluster.is_sealed())
@@ -59,6 +59,6 @@ impl Router {
             || engine
                 .routing
                 .get()
-                .is_none_or(|cluster| cluster.plane().lease_holds())
+                .is_none_or(|cluster| cluster.plane().is_lease_valid())
     }
 }

@@ -45,7 +45,7 @@ impl SlotPause {
     }
 
     /// Returns `true` if a keyless command must wait because it modifies all slots.
-    pub fn holds_unkeyed(&self, entry: &CommandEntry) -> bool {
+    pub fn blocks_keyless(&self, entry: &CommandEntry) -> bool {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }
 

@@ -150,14 +150,14 @@ impl Busy {
     }
 
     /// Records that a thread's script has exceeded its time limit before the Lua hook could register it.
-    pub fn note_silent(&self, row: usize, kind: ScriptKind) {
+    pub fn mark_unresponsive(&self, row: usize, kind: ScriptKind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);
             self.add_slow(kind);
         }
     }
 
-    /// Undoes `note_silent` after the thread's script returns.
+    /// Undoes `mark_unresponsive` after the thread's script returns.
     #[inline]
     pub fn end_silent(&self, row: usize) {
         if self.silent.load(Ordering::Relaxed) == 0 {

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn evals_make_place_loaded_scripts_stay() {
+    fn eval_scripts_are_evicted_but_loaded_scripts_stay() {
         let cache = ScriptCache::default();
         let loaded = cache.insert(script("return 'loaded'"), true, 0);
         let first = cache.insert(script("return 'first'"), false, 1);

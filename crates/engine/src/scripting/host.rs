@@ -17,7 +17,7 @@ use super::busy::{RunningScript, ScriptKind};
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
 use crate::execute::{self, Caller};
-use crate::registry::{CommandEntry, KeyPlan, Registry, Run, wants_all};
+use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
 use crate::routing::check;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -119,8 +119,8 @@ impl ScriptHost<'_, '_> {
                 execute::run_locked(self.w, &caller, entry, handler, args, self.locked);
             }
             Run::Server(handler) => {
-                if wants_all(entry) {
-                    self.reach_all()?;
+                if locks_all_shards(entry) {
+                    self.ensure_all_locked()?;
                 }
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
@@ -167,19 +167,19 @@ impl ScriptHost<'_, '_> {
                     return Ok(None);
                 };
                 let hash = keyspace.hash(key);
-                self.reach_shard(keyspace.shard_of(hash.slot))?;
+                self.ensure_shard_locked(keyspace.shard_of(hash.slot))?;
                 Ok(Some((i, hash)))
             }
-            KeyPlan::All | KeyPlan::Roam => self.reach_all().map(|()| None),
+            KeyPlan::All | KeyPlan::Roam => self.ensure_all_locked().map(|()| None),
             KeyPlan::Specs => {
                 if needs_all_shards(entry.spec, frame) {
-                    return self.reach_all().map(|()| None);
+                    return self.ensure_all_locked().map(|()| None);
                 }
                 match execute::shards_of(keyspace, entry, frame) {
-                    ShardSet::All => self.reach_all()?,
+                    ShardSet::All => self.ensure_all_locked()?,
                     ShardSet::Some(shards) => {
                         for shard in shards {
-                            self.reach_shard(shard)?;
+                            self.ensure_shard_locked(shard)?;
                         }
                     }
                 }
@@ -188,7 +188,7 @@ impl ScriptHost<'_, '_> {
         }
     }
 
-    fn reach_shard(&mut self, shard: u16) -> Result<(), Refusal> {
+    fn ensure_shard_locked(&mut self, shard: u16) -> Result<(), Refusal> {
         let declared = match self.rules.declared {
             ShardSet::All => true,
             ShardSet::Some(shards) => shards.binary_search(&shard).is_ok(),
@@ -200,7 +200,7 @@ impl ScriptHost<'_, '_> {
         self.take_all()
     }
 
-    fn reach_all(&mut self) -> Result<(), Refusal> {
+    fn ensure_all_locked(&mut self) -> Result<(), Refusal> {
         self.seen.strayed = true;
         if self.locked.holds_all() {
             return Ok(());
@@ -338,7 +338,7 @@ const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// memory. If a script used more, the operating system would soon kill the server.
 fn memory_after_write() -> usize {
     static HALF: OnceLock<usize> = OnceLock::new();
-    *HALF.get_or_init(|| (memory::available_at_most() / 2) as usize)
+    *HALF.get_or_init(|| (memory::process_limit() / 2) as usize)
 }
 
 fn log_line(level: LogLevel, text: &[u8]) {

@@ -2,14 +2,14 @@
 
 use holdfast_commands::spec::{BeginSearch, Find, Flags};
 use holdfast_resp::OwnedFrame;
-use holdfast_scripting::{KeyArgs, uses_only_its_keys};
+use holdfast_scripting::{KeyArgs, uses_only_declared_keys};
 
 use super::Learned;
-use crate::registry::{KeyPlan, Registry, Run, wants_all};
+use crate::registry::{KeyPlan, Registry, Run, locks_all_shards};
 
 /// Analyzes a script's source to see whether it uses only its declared keys.
 pub(super) fn learn(source: &[u8]) -> Learned {
-    if uses_only_its_keys(source, &keys_of) {
+    if uses_only_declared_keys(source, &keys_of) {
         Learned::certain()
     } else {
         Learned::default()
@@ -26,7 +26,7 @@ pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
     }
     let needs_all = match entry.run {
         Run::Data(_) => matches!(entry.keys, KeyPlan::All | KeyPlan::Roam) || entry.is(Flags::ALL_SHARDS),
-        Run::Server(_) => wants_all(entry),
+        Run::Server(_) => locks_all_shards(entry),
         Run::Container => true,
     };
     if needs_all {

@@ -158,7 +158,7 @@ pub fn run(
             // after a write. It has to be acquired before any shard lock.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
-                extender = engine.keyspace.extender_unless(&busy.flag);
+                extender = engine.keyspace.extend_permit_unless(&busy.flag);
                 if extender.is_none() {
                     return Err(ServerError::new(busy.text_now()));
                 }

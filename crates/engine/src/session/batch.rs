@@ -10,7 +10,7 @@ use crate::registry::{CommandEntry, KeyPlan, Registry};
 use crate::worker::Worker;
 
 /// Maximum number of pipelined commands that are decoded and prefetched ahead of execution.
-pub(super) const LOOK_AHEAD: usize = 32;
+pub(super) const LOOKAHEAD_COMMANDS: usize = 32;
 
 impl Session {
     /// Executes all fully received commands in `input`. All keys are hashed and prefetched first, so that the CPU can
@@ -26,7 +26,7 @@ impl Session {
     ) -> Flow {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
-        let mut plans: SmallVec<[Plan; LOOK_AHEAD]> = SmallVec::new();
+        let mut plans: SmallVec<[Plan; LOOKAHEAD_COMMANDS]> = SmallVec::new();
         // `asked` is the last key prefetched, so that a repeated key is prefetched only once. A lone command gains
         // nothing from prefetching.
         let mut asked = None;

@@ -107,7 +107,8 @@ impl Session {
         let waits = match redirect {
             route::Redirect::Wait => true,
             route::Redirect::Moved(slot, _) => {
-                (check::is_coming(w, *slot) || check::is_behind(w)) && self.awaits_arrival(w.steady_ms)
+                (check::is_migrating_here(w, *slot) || check::is_behind(w))
+                    && self.awaits_arrival(w.steady_ms)
             }
             _ => false,
         };

@@ -11,7 +11,7 @@ use super::Session;
 impl Session {
     /// Returns `true` if the connection still has to authenticate.
     #[inline]
-    pub fn must_log_in(&self) -> bool {
+    pub fn needs_auth(&self) -> bool {
         !self.authenticated && !self.engine.acl.users.default_is_open()
     }
 

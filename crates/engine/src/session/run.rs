@@ -10,7 +10,7 @@ use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, ProtocolError};
 use holdfast_storage::keyspace::{KeyHash, Locked};
 
-use super::batch::LOOK_AHEAD;
+use super::batch::LOOKAHEAD_COMMANDS;
 use super::{Flow, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
 use crate::Engine;
 use crate::admission::{self, Moment, Requester, admit};
@@ -33,13 +33,13 @@ impl Session {
         let mut decoder = std::mem::take(&mut self.decoder);
         let mut scratch = std::mem::take(&mut w.scratch);
         let flow = loop {
-            w.decode_limits.authenticated = !self.must_log_in();
+            w.decode_limits.authenticated = !self.needs_auth();
             let limits = match &self.importing {
                 None => w.decode_limits,
                 Some(_) => Importing::decode_limits(w.decode_limits),
             };
             let ahead = if limits.authenticated {
-                decoder.batch(input, &mut scratch, &limits, LOOK_AHEAD)
+                decoder.batch(input, &mut scratch, &limits, LOOKAHEAD_COMMANDS)
             } else {
                 0
             };
@@ -320,9 +320,9 @@ impl Session {
             db: self.db,
             failed: false,
         };
-        observe::tell_before(w, &ended);
+        observe::feed_monitors_early(w, &ended);
         let in_script = w.meter.in_script;
-        w.meter.in_script |= observe::runs_others(entry);
+        w.meter.in_script |= observe::runs_script(entry);
         let commands = self.commands.upgrade();
         let request = ServerRequest {
             session: self,

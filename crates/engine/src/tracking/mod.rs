@@ -189,7 +189,7 @@ impl Tracking {
                 break;
             }
             self.table
-                .forget_any(|key, ids| tell_readers(clients, key, ids, None));
+                .evict_any(|key, ids| notify_readers(clients, key, ids, None));
         }
     }
 
@@ -198,7 +198,7 @@ impl Tracking {
     pub fn invalidate(&self, clients: &Clients, keys: &[(u32, Box<[u8]>)], by: u64) {
         for (_, key) in keys {
             self.table
-                .forget(key, |ids| tell_readers(clients, key, ids, Some(by)));
+                .forget(key, |ids| notify_readers(clients, key, ids, Some(by)));
         }
         self.prefixes.each_group(keys, |client, keys| {
             if !client.has_flag(flag::TRACKING_NOLOOP) || client.id != by {
@@ -232,7 +232,7 @@ impl Tracking {
 
 /// Sends an invalidation to the clients that have read a key. `by` is the client that changed the key. It is `None` if
 /// the key is unchanged and was only evicted from the tracking table.
-fn tell_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
+fn notify_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
     for client in ids.iter().filter_map(|&id| clients.get(id)) {
         let own = client.has_flag(flag::TRACKING_NOLOOP) && by == Some(client.id);
         if client.has_flag(flag::TRACKING) && !client.has_flag(flag::TRACKING_BCAST) && !own {

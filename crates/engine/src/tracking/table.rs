@@ -100,7 +100,7 @@ impl TrackingTable {
 
     /// Removes an arbitrary key, and passes the key and its readers to `notify`. The partition stays locked during that
     /// call (see [`Self::forget`]).
-    pub fn forget_any(&self, notify: impl FnOnce(&[u8], &[u64])) {
+    pub fn evict_any(&self, notify: impl FnOnce(&[u8], &[u64])) {
         for _ in 0..PARTS {
             let next = self.next.fetch_add(1, Ordering::Relaxed);
             let mut part = self.parts[next % PARTS].0.lock();
@@ -158,7 +158,7 @@ mod tests {
         table.remember(key, 1, &clients);
         table.forget(key, |_| locked.push(part.is_locked()));
         table.remember(key, 1, &clients);
-        table.forget_any(|_, _| locked.push(part.is_locked()));
+        table.evict_any(|_, _| locked.push(part.is_locked()));
         table.remember(key, 1, &clients);
         table.clear(|| locked.push(part.is_locked()));
         assert_eq!(locked, [true; 3]);

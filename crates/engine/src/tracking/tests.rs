@@ -31,7 +31,7 @@ fn changed(keys: &[&str]) -> Vec<(u32, Box<[u8]>)> {
 }
 
 #[test]
-fn over_the_limit_some_key_is_forgotten_and_its_reader_told() {
+fn exceeding_the_limit_evicts_and_invalidates_a_key() {
     let (clients, all) = clients(1);
     let tracking = Tracking::default();
     tracking.enable(&all[0], TrackingOptions::default(), &[]);
@@ -91,7 +91,7 @@ fn a_client_with_several_prefixes_gets_a_message_for_each() {
 }
 
 #[test]
-fn a_million_prefixes_are_checked_without_comparing_each_with_each() {
+fn prefix_check_is_not_quadratic() {
     let (_, all) = clients(1);
     let tracking = Tracking::default();
     let owned: Vec<String> = (0..200_000).map(|i| format!("{i:06}")).collect();
@@ -106,7 +106,7 @@ fn a_million_prefixes_are_checked_without_comparing_each_with_each() {
 
 proptest! {
     #[test]
-    fn collisions_are_those_that_comparing_each_with_each_finds(
+    fn collisions_match_pairwise_comparison(
         own in proptest::collection::btree_set("[ab]{0,4}", 0..4),
         new in proptest::collection::vec("[ab]{1,5}", 0..5),
     ) {

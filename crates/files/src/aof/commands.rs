@@ -41,7 +41,7 @@ pub fn write_commands(
         commands.put(&[b"FUNCTION", b"LOAD", code]);
     }
     let written = replace(fs, path, temporary, |out| {
-        let mut out = Writeback::new(out, watcher.in_pieces());
+        let mut out = Writeback::new(out, watcher.incremental_fsync());
         loop {
             let progress = match walker.step(&mut commands) {
                 Ok(progress) => progress,

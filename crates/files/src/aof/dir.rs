@@ -28,7 +28,7 @@ pub struct AofDir {
     /// `appendfilename`.
     filename: String,
     manifest: Manifest,
-    /// True if [`AofDir::start_over`] has been called and the new base file is not complete yet.
+    /// True if [`AofDir::mark_obsolete`] has been called and the new base file is not complete yet.
     unsaved: bool,
     /// True if this process created the last incremental file. A file from an earlier process is loaded but never
     /// truncated.
@@ -119,7 +119,7 @@ impl AofDir {
             })?;
         }
         this.adopt_single_file(has_manifest)?;
-        this.find_unnamed()?;
+        this.find_unlisted()?;
         for part in this.manifest.parts() {
             let path = this.dir.join(&part.name);
             if !this.fs.exists(&path).map_err(at(&path))? {
@@ -131,7 +131,7 @@ impl AofDir {
 
     /// Finds AOF files that the manifest does not list. They may hold data, because the manifest may be missing,
     /// truncated or outdated. They are left untouched, and their sequence numbers are not reused.
-    fn find_unnamed(&mut self) -> Result<(), AofDirError> {
+    fn find_unlisted(&mut self) -> Result<(), AofDirError> {
         let files = match self.fs.list(&self.dir) {
             Ok(files) => files,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -140,7 +140,7 @@ impl AofDir {
         let last = self.last_increment();
         for name in files {
             let text = name.file_name().unwrap_or_default().to_string_lossy();
-            let Some(part) = AofPart::of_name(&self.filename, &text) else {
+            let Some(part) = AofPart::from_name(&self.filename, &text) else {
                 continue;
             };
             let path = self.dir.join(&part.name);
@@ -197,7 +197,7 @@ impl AofDir {
         }
         self.make_dir()?;
         if !has_manifest {
-            self.manifest = Manifest::of_single_file(&self.filename);
+            self.manifest = Manifest::from_single_file(&self.filename);
             self.save(&self.manifest)?;
         }
         self.fs.rename(&old, &new).map_err(at(&old))?;
@@ -251,7 +251,7 @@ impl AofDir {
     }
 
     /// Returns the path of the last incremental file if an earlier server process wrote it.
-    pub fn found_path(&self) -> Option<PathBuf> {
+    pub fn inherited_path(&self) -> Option<PathBuf> {
         self.last_path().filter(|_| !self.begun)
     }
 
@@ -279,11 +279,11 @@ impl AofDir {
 
     /// Starts a new AOF that will replace the existing files. They stay on disk until [`AofDir::finish_rewrite`]. New
     /// incremental files cannot be loaded until the new base file exists.
-    pub fn start_over(&mut self) {
+    pub fn mark_obsolete(&mut self) {
         self.unsaved = true;
     }
 
-    /// Returns `true` if [`AofDir::start_over`] has been called and the new base file is not installed yet.
+    /// Returns `true` if [`AofDir::mark_obsolete`] has been called and the new base file is not installed yet.
     pub fn is_unsaved(&self) -> bool {
         self.unsaved
     }
@@ -308,7 +308,7 @@ impl AofDir {
             && !self.unsaved
             // If the file is missing or unreadable, start a new one instead of failing. The next rewrite replaces the
             // bad file.
-            && (self.fs.is_blank(&path).unwrap_or(false) || self.has_only_notes(&path).unwrap_or(false))
+            && (self.fs.is_blank(&path).unwrap_or(false) || self.has_only_annotations(&path).unwrap_or(false))
         {
             return self.recreate(&path);
         }
@@ -320,7 +320,7 @@ impl AofDir {
     ///
     /// Call this only after loading all files. Loading removes any partial write at the end, which must not be copied
     /// into the merged file.
-    pub fn join_increments(&mut self) -> Result<(), AofDirError> {
+    pub fn merge_increments(&mut self) -> Result<(), AofDirError> {
         if self.begun || self.unsaved {
             return Ok(());
         }
@@ -351,7 +351,7 @@ impl AofDir {
                 .and_then(|mut file| file.read_to_end(&mut text));
             read.map_err(at(&path))?;
         }
-        let part = self.free_increment()?;
+        let part = self.unused_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
         let written = self.fs.create(&temporary).and_then(|mut file| {
             file.write_all(&text)?;
@@ -365,17 +365,17 @@ impl AofDir {
         manifest.push_increment(part.clone());
         self.manifest.skip(&part);
         if let Err(error) = self.save(&manifest) {
-            self.remove_unnamed(&[part]);
+            self.remove_unlisted(&[part]);
             return Err(error);
         }
         self.manifest = manifest;
-        self.remove_unnamed(&joined);
+        self.remove_unlisted(&joined);
         Ok(())
     }
 
     /// Returns `true` if the file contains no commands. It may still contain annotations, such as the replication
     /// annotation written during a clean shutdown.
-    fn has_only_notes(&self, path: &Path) -> Result<bool, AofError> {
+    fn has_only_annotations(&self, path: &Path) -> Result<bool, AofError> {
         const MAX_ANNOTATION_BYTES: u64 = 4096;
         if self.fs.len(path)? > MAX_ANNOTATION_BYTES {
             return Ok(false);
@@ -398,7 +398,7 @@ impl AofDir {
     }
 
     /// Picks the name and sequence number of the next incremental file, skipping names that belong to non-empty files.
-    fn free_increment(&mut self) -> Result<AofPart, AofDirError> {
+    fn unused_increment(&mut self) -> Result<AofPart, AofDirError> {
         loop {
             let mut part = self.manifest.next_increment(&self.filename);
             let path = self.dir.join(&part.name);
@@ -416,7 +416,7 @@ impl AofDir {
 
     fn next_increment(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         self.make_dir()?;
-        let part = self.free_increment()?;
+        let part = self.unused_increment()?;
         let path = self.dir.join(&part.name);
         let mut manifest = self.manifest.clone();
         manifest.push_increment(part);
@@ -447,7 +447,7 @@ impl AofDir {
     /// Adds the file from `begin_successor`, which must be synced, to the manifest. The damaged incremental file before
     /// it is truncated to `good` bytes, or removed if `good` is 0.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
-        let part = self.free_increment()?;
+        let part = self.unused_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
         self.fs.rename(&temporary, &path).map_err(at(&path))?;
         // Never reuse this sequence number. Even a manifest update that reports an error may have reached the disk.
@@ -468,7 +468,7 @@ impl AofDir {
         let kept = &self.manifest.increments;
         self.abandoned.retain(|part| !kept.contains(part));
         let abandoned = std::mem::take(&mut self.abandoned);
-        self.remove_unnamed(&abandoned);
+        self.remove_unlisted(&abandoned);
         Ok(())
     }
 
@@ -484,18 +484,18 @@ impl AofDir {
         }
     }
 
-    /// Removes the files created since [`AofDir::start_over`]. They are useless because the new base file was never
+    /// Removes the files created since [`AofDir::mark_obsolete`]. They are useless because the new base file was never
     /// completed.
     pub fn give_up(self) {
         if !self.unsaved {
             return;
         }
-        self.remove_unnamed(&self.manifest.increments);
+        self.remove_unlisted(&self.manifest.increments);
     }
 
     /// Removes each file in `parts` unless the manifest on disk lists it. A file that cannot be removed is overwritten
     /// later, when its sequence number is reused.
-    fn remove_unnamed(&self, parts: &[AofPart]) {
+    fn remove_unlisted(&self, parts: &[AofPart]) {
         let path = self.manifest_path();
         let mut text = Vec::new();
         let read = self
@@ -523,7 +523,7 @@ impl AofDir {
     ///
     /// On success, removes the replaced files. On error, removes the new base.
     pub fn finish_rewrite(&mut self, first: u64, suffix: &str) -> Result<(), AofDirError> {
-        let named = self.name_increments().and_then(|()| self.free_base(suffix));
+        let named = self.name_increments().and_then(|()| self.unused_base(suffix));
         let base = match named {
             Ok(base) => base,
             Err(error) => {
@@ -536,7 +536,7 @@ impl AofDir {
         if let Err(error) = self.put_base(&base, &manifest) {
             // Remove the unused base, which is as large as the data set.
             let _best_effort = self.fs.remove(&self.temporary_base());
-            self.remove_unnamed(&[base]);
+            self.remove_unlisted(&[base]);
             return Err(error);
         }
         self.manifest = manifest;
@@ -548,7 +548,7 @@ impl AofDir {
 
     /// Picks a name and sequence number for the next base file. A failed rewrite's number is not reused, because the
     /// manifest on disk may already list that file.
-    fn free_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
+    fn unused_base(&mut self, suffix: &str) -> Result<AofPart, AofDirError> {
         loop {
             let base = self.manifest.next_base(&self.filename, suffix);
             let path = self.dir.join(&base.name);

@@ -48,12 +48,12 @@ const PADDING_LINE_BYTES: u64 = 64;
 /// Alignment of the end of the preallocated space, in bytes.
 const BLOCK: u64 = 4096;
 /// Size of the unit that a disk writes atomically, in bytes.
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 /// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
-const HEADER_MAX: u64 = 64;
+const MAX_HEADER_BYTES: u64 = 64;
 /// Maximum number of zero bytes that a crash is assumed to leave at the end of a file. A longer run of zeros is not
 /// treated as a lost write.
-const ZEROS_MAX: u64 = 256 << 20;
+const MAX_ZERO_BYTES: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
     io::ErrorKind::QuotaExceeded,
@@ -98,7 +98,7 @@ impl LineTracker {
     }
 
     /// Returns `true` if the last line was padding.
-    pub fn are_room(&self) -> bool {
+    pub fn is_padding(&self) -> bool {
         self.in_room
     }
 }
@@ -176,7 +176,7 @@ impl Increment {
             self.is_synced = false;
             return self.write_group(pieces, bytes);
         }
-        self.leave_room()?;
+        self.trim_preallocation()?;
         self.is_synced = false;
         if pieces.len() > 1 && bytes <= MAX_GROUP_BYTES {
             // Join the pieces, because copying a small write is cheaper than an extra system call.
@@ -220,7 +220,7 @@ impl Increment {
     ///
     /// # Errors
     /// Fails like [`Self::write`].
-    pub fn leave_room(&mut self) -> io::Result<()> {
+    pub fn trim_preallocation(&mut self) -> io::Result<()> {
         if self.room_to.is_none() {
             return Ok(());
         }
@@ -240,7 +240,7 @@ impl Increment {
 
     /// Extends the preallocated space if necessary. Returns `true` if a write of size `bytes` now fits.
     fn has_room(&mut self, bytes: u64) -> io::Result<bool> {
-        let to = self.len + HEADER_MAX + bytes + PADDING_LINE_BYTES;
+        let to = self.len + MAX_HEADER_BYTES + bytes + PADDING_LINE_BYTES;
         if self.room_to.is_some_and(|end| to <= end) {
             return Ok(true);
         }
@@ -362,7 +362,7 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     // Trailing zeros indicate a lost write, but only in a plaintext file of commands, which the first byte identifies.
     // RDB files and encrypted files can legitimately end with a zero.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
-        return Ok(end_of_zeros(fs, path, len)?.map(IncrementTail::Torn));
+        return Ok(trailing_zeros_start(fs, path, len)?.map(IncrementTail::Torn));
     }
     let Some((start, id)) = last_line(&line, len) else {
         return Ok(None);
@@ -384,8 +384,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     }
     // Distinguish a lost write from corruption. Disks write whole sectors, so a lost write leaves the original padding
     // up to the end of the sector. If that is just one byte, it could match by chance, so check the next sector too.
-    let sector = match SECTOR - at % SECTOR {
-        1 => 1 + SECTOR,
+    let sector = match SECTOR_BYTES - at % SECTOR_BYTES {
+        1 => 1 + SECTOR_BYTES,
         left => left,
     };
     let sector = rest.len().min(sector as usize);
@@ -403,10 +403,10 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
 ///
 /// A crash can leave zeros because some file systems persist the new file length without the appended bytes. Trailing
 /// zeros are never valid data, because commands end with a newline.
-fn end_of_zeros(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
+fn trailing_zeros_start(fs: &dyn Fs, path: &Path, len: u64) -> io::Result<Option<u64>> {
     let mut end = len;
     while end > 0 {
-        if len - end > ZEROS_MAX {
+        if len - end > MAX_ZERO_BYTES {
             return Ok(None);
         }
         let from = end.saturating_sub(ROOM);
@@ -437,7 +437,7 @@ fn group(bytes: &[u8], id: u64, at: u64) -> Option<usize> {
     let header = bytes.strip_prefix(GROUP)?;
     let line = header
         .iter()
-        .take(HEADER_MAX as usize)
+        .take(MAX_HEADER_BYTES as usize)
         .position(|byte| *byte == b'\n')?;
     let text = std::str::from_utf8(&header[..line]).ok()?.strip_suffix('\r')?;
     let (len, expected) = text.split_once(':')?;

@@ -125,7 +125,7 @@ impl Manifest {
     }
 
     /// Creates the manifest for a legacy single-file AOF.
-    pub(super) fn of_single_file(name: &str) -> Self {
+    pub(super) fn from_single_file(name: &str) -> Self {
         Self {
             base: Some(AofPart {
                 name: name.to_owned(),
@@ -216,7 +216,7 @@ impl fmt::Display for Manifest {
 
 impl AofPart {
     /// Parses a file name into a manifest entry. Returns `None` if the name does not follow the AOF naming scheme.
-    pub(super) fn of_name(filename: &str, name: &str) -> Option<Self> {
+    pub(super) fn from_name(filename: &str, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(filename)?.strip_prefix('.')?;
         let (seq, kind) = rest.split_once('.')?;
         let kind = match kind {
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong() {
+    fn reports_parse_errors() {
         for (text, error) in [
             ("", ManifestError::Format(1)),
             ("\nfile x seq 1 type i\n", ManifestError::Format(1)),
@@ -414,7 +414,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_name_comes_back(name in "[^/\\\\\0\n]{1,40}") {
+        fn any_name_round_trips(name in "[^/\\\\\0\n]{1,40}") {
             prop_assume!(name != "." && name != "..");
             let part = AofPart { name, seq: 7, kind: PartKind::Increment };
             let manifest = Manifest { increments: vec![part.clone()], increment_seq: 7, ..Manifest::default() };

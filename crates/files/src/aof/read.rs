@@ -1,7 +1,7 @@
 //! Reads commands from an append-only file and tracks how much of the file is valid.
 //!
 //! After a machine crash, a file may end in the middle of a command or transaction. Truncating the file to
-//! [`AofReader::good_to`] removes the incomplete part.
+//! [`AofReader::valid_up_to`] removes the incomplete part.
 
 use std::io::{self, BufRead, Read};
 
@@ -20,11 +20,11 @@ pub enum AofItem {
 /// The reason reading cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum AofError {
-    /// The file ends inside a command or transaction. It is valid up to offset `good_to`.
-    #[error("it ends within a command or a transaction, and is valid up to byte {good_to}")]
+    /// The file ends inside a command or transaction. It is valid up to offset `valid_up_to`.
+    #[error("it ends within a command or a transaction, and is valid up to byte {valid_up_to}")]
     Truncated {
         /// Length of the valid prefix, in bytes.
-        good_to: u64,
+        valid_up_to: u64,
     },
     /// The data is not a valid command.
     #[error("{what} at byte {at}")]
@@ -43,7 +43,7 @@ pub enum AofError {
 const LINE_MAX: usize = 128;
 /// Maximum number of arguments per command. It matches the protocol limit, so every acknowledged command can be read
 /// back.
-const ARGS_MAX: u64 = i32::MAX as u64;
+const MAX_ARGS: u64 = i32::MAX as u64;
 /// Maximum argument length, in bytes. It is huge because `proto-max-bulk-len` can be. A corrupt length cannot exhaust
 /// memory, because the buffer grows only as bytes are read.
 const ARG_MAX: u64 = 1 << 40;
@@ -64,9 +64,9 @@ pub struct AofReader<R> {
     /// Bytes read.
     at: u64,
     lines: u64,
-    good_to: u64,
+    valid_up_to: u64,
     in_multi: bool,
-    last_note: Option<Note>,
+    last_annotation: Option<Note>,
     room: LineTracker,
     scratch: DecodeScratch,
 }
@@ -87,22 +87,22 @@ impl<R: BufRead> AofReader<R> {
             file,
             at,
             lines: 0,
-            good_to: at,
+            valid_up_to: at,
             in_multi: false,
-            last_note: None,
+            last_annotation: None,
             room: LineTracker::default(),
             scratch: DecodeScratch::new(),
         }
     }
 
     /// Returns the most recent annotation. Returns `None` if a command or timestamp was read after it.
-    pub fn last_note(&self) -> Option<&Note> {
-        self.last_note.as_ref()
+    pub fn last_annotation(&self) -> Option<&Note> {
+        self.last_annotation.as_ref()
     }
 
     /// Returns the offset up to which the file has been read and found valid.
-    pub fn good_to(&self) -> u64 {
-        self.good_to
+    pub fn valid_up_to(&self) -> u64 {
+        self.valid_up_to
     }
 
     /// Returns the number of bytes read, for progress reports.
@@ -127,7 +127,7 @@ impl<R: BufRead> AofReader<R> {
                 self.end_of_item();
                 return Ok(None);
             };
-            self.last_note = None;
+            self.last_annotation = None;
             if !self.room.follows(&line, start) {
                 return Err(self.truncated());
             }
@@ -139,14 +139,14 @@ impl<R: BufRead> AofReader<R> {
             if let Some(AofItem::Command(args)) = &item {
                 note_transaction(&mut self.in_multi, &args[0], start)?;
             }
-            if !self.room.are_room() {
+            if !self.room.is_padding() {
                 self.end_of_item();
             }
             if item.is_some() {
                 return Ok(item);
             }
             // Skip unknown annotations, as Redis does.
-            self.last_note = Some(Note {
+            self.last_annotation = Some(Note {
                 at: start,
                 text: line[1..].to_vec(),
             });
@@ -165,7 +165,7 @@ impl<R: BufRead> AofReader<R> {
             return self.whole(Err(error));
         }
         let bytes = self.file.fill_buf()?;
-        let found = match self.room.are_room() {
+        let found = match self.room.is_padding() {
             true => 0,
             false => CommandDecoder::new().batch(bytes, &mut self.scratch, &LIMITS, MAX_BATCH_COMMANDS),
         };
@@ -181,7 +181,7 @@ impl<R: BufRead> AofReader<R> {
                 }
             };
         }
-        self.last_note = None;
+        self.last_annotation = None;
         let mut used = 0;
         for i in 0..found {
             let (frame, end) = self.scratch.frame(bytes, i);
@@ -189,7 +189,7 @@ impl<R: BufRead> AofReader<R> {
             self.at += (end - used) as u64;
             used = end;
             if !self.in_multi {
-                self.good_to = self.at;
+                self.valid_up_to = self.at;
             }
             if !apply(frame) {
                 break;
@@ -201,12 +201,12 @@ impl<R: BufRead> AofReader<R> {
 
     fn end_of_item(&mut self) {
         if !self.in_multi {
-            self.good_to = self.at;
+            self.valid_up_to = self.at;
         }
     }
 
     fn command(&mut self, count: &[u8], start: u64) -> Result<Vec<Vec<u8>>, AofError> {
-        let count = number(count, ARGS_MAX).ok_or(format_error(start, "invalid argument count"))?;
+        let count = number(count, MAX_ARGS).ok_or(format_error(start, "invalid argument count"))?;
         if count == 0 {
             return Err(format_error(start, "a command without a name"));
         }
@@ -282,7 +282,7 @@ impl<R: BufRead> AofReader<R> {
 
     fn truncated(&self) -> AofError {
         AofError::Truncated {
-            good_to: self.good_to,
+            valid_up_to: self.valid_up_to,
         }
     }
 }
@@ -333,7 +333,7 @@ mod tests {
                 Err(error) => break Err(error),
             }
         };
-        (items, end, reader.good_to())
+        (items, end, reader.valid_up_to())
     }
 
     fn command(args: &[&str]) -> AofItem {
@@ -347,9 +347,9 @@ mod tests {
     #[test]
     fn commands_and_times() {
         let text = format!("#TS:1700000000\r\n{SET}#a note\r\n{MULTI}{SET}{EXEC}");
-        let (items, end, good_to) = all(text.as_bytes());
+        let (items, end, valid_up_to) = all(text.as_bytes());
         end.unwrap();
-        assert_eq!(good_to, text.len() as u64);
+        assert_eq!(valid_up_to, text.len() as u64);
         assert_eq!(
             items,
             [
@@ -363,11 +363,11 @@ mod tests {
     }
 
     #[test]
-    fn the_last_note_is_one_that_nothing_follows() {
+    fn last_annotation_must_be_trailing() {
         let last = |text: &str| {
             let mut reader = AofReader::new(text.as_bytes(), 10);
             while reader.next_commands(|_| true).unwrap() {}
-            reader.last_note().cloned()
+            reader.last_annotation().cloned()
         };
         let note = |at: usize, text: &str| {
             Some(Note {
@@ -386,16 +386,16 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_whole_up_to_a_command_outside_of_transactions() {
+    fn truncated_file_is_valid_up_to_a_transaction_boundary() {
         let text = format!("{SET}{MULTI}{SET}{EXEC}{SET}");
         let ends = [0, SET.len(), text.len() - SET.len(), text.len()];
         for len in 0..text.len() {
-            let (_, end, good_to) = all(&text.as_bytes()[..len]);
+            let (_, end, valid_up_to) = all(&text.as_bytes()[..len]);
             let whole = ends.iter().rev().find(|end| **end <= len).unwrap();
-            assert_eq!(good_to, *whole as u64, "{len} bytes");
+            assert_eq!(valid_up_to, *whole as u64, "{len} bytes");
             match end {
                 Ok(()) => assert_eq!(len, *whole),
-                Err(AofError::Truncated { good_to }) => assert_eq!(good_to, *whole as u64),
+                Err(AofError::Truncated { valid_up_to }) => assert_eq!(valid_up_to, *whole as u64),
                 Err(other) => panic!("{len} bytes: {other}"),
             }
         }
@@ -407,7 +407,7 @@ mod tests {
         for buffer in [16, 64, 100, 4096] {
             for len in (0..text.len()).rev().step_by(37) {
                 let cut = &text.as_bytes()[..len];
-                let (items, end, good_to) = all(cut);
+                let (items, end, valid_up_to) = all(cut);
                 let commands = items
                     .iter()
                     .filter(|item| matches!(item, AofItem::Command(_)))
@@ -425,8 +425,8 @@ mod tests {
                     }
                 };
                 assert_eq!(
-                    (seen, reader.good_to()),
-                    (commands, good_to),
+                    (seen, reader.valid_up_to()),
+                    (commands, valid_up_to),
                     "{len} bytes, buffer of {buffer}"
                 );
                 assert_eq!(end.is_ok(), fast_end.is_ok());
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_is_named_with_its_place() {
+    fn invalid_command_is_reported_with_its_offset() {
         for (text, at) in [
             ("*0\r\n", 0),
             ("*-1\r\n", 0),
@@ -456,12 +456,12 @@ mod tests {
             (EXEC, 0),
             (&[MULTI, MULTI].concat(), 15),
         ] {
-            let (_, end, good_to) = all(text.as_bytes());
+            let (_, end, valid_up_to) = all(text.as_bytes());
             assert!(
                 matches!(end, Err(AofError::Format { at: found, .. }) if found == at),
                 "{text:?}: {end:?}"
             );
-            assert_eq!(good_to, 0);
+            assert_eq!(valid_up_to, 0);
         }
         let (items, end, _) = all("#a note\r\n".repeat(100_000).as_bytes());
         assert!(items.is_empty() && end.is_ok());
@@ -472,14 +472,14 @@ mod tests {
     #[test]
     fn a_claimed_length_takes_no_memory() {
         let (_, end, _) = all(b"*1\r\n$536870912\r\nabc");
-        assert!(matches!(end, Err(AofError::Truncated { good_to: 0 })));
+        assert!(matches!(end, Err(AofError::Truncated { valid_up_to: 0 })));
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-            let (_, _, good_to) = all(&bytes);
-            prop_assert!(good_to <= bytes.len() as u64);
+            let (_, _, valid_up_to) = all(&bytes);
+            prop_assert!(valid_up_to <= bytes.len() as u64);
         }
     }
 }

@@ -288,8 +288,8 @@ impl Fs for EncryptedFs {
         if io::copy(&mut reader.by_ref().take(len), &mut io::sink())? < len {
             return Err(too_long());
         }
-        if reader.left_of_block() == 0 {
-            return self.inner.truncate(path, reader.good_to());
+        if reader.remaining_in_block() == 0 {
+            return self.inner.truncate(path, reader.valid_up_to());
         }
         let temporary = with_suffix(path, ".cut");
         replace(self, path, &temporary, |out| {

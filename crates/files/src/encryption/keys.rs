@@ -10,9 +10,9 @@ use rand::rngs::OsRng;
 use zeroize::Zeroizing;
 
 /// Maximum length of a key ID, in bytes.
-const ID_MAX: usize = 64;
+const MAX_ID_BYTES: usize = 64;
 /// Maximum size of a key file, in bytes.
-const FILE_MAX: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Master keys with their ids. Their memory is cleared when they are dropped.
 #[derive(Clone)]
@@ -106,7 +106,7 @@ impl KeyRing {
             let printable = id
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
-            if id.len() > ID_MAX || !printable {
+            if id.len() > MAX_ID_BYTES || !printable {
                 return Err(wrong(
                     "an id has 1 to 64 letters, digits, dots, dashes or underscores",
                 ));
@@ -167,9 +167,11 @@ impl KeyRing {
 
 fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     // Allocate the full size up front, because reallocation would leave copies of the keys in memory.
-    let mut text = Zeroizing::new(String::with_capacity(FILE_MAX as usize + 1));
-    let read = File::open(path)?.take(FILE_MAX + 1).read_to_string(&mut text)?;
-    if read as u64 > FILE_MAX {
+    let mut text = Zeroizing::new(String::with_capacity(MAX_FILE_BYTES as usize + 1));
+    let read = File::open(path)?
+        .take(MAX_FILE_BYTES + 1)
+        .read_to_string(&mut text)?;
+    if read as u64 > MAX_FILE_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the key file exceeds one megabyte",

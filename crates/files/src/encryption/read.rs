@@ -7,7 +7,7 @@ use aes_gcm::aead::stream::{DecryptorBE32, NewStream, StreamBE32, StreamPrimitiv
 
 use super::{
     AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, DecryptError, KeyRing, LAST_BLOCK_FLAG, MAGIC,
-    NONCE_PREFIX, SALT, Segments, TAG, VERSION, is_encrypted,
+    NONCE_PREFIX, SALT_BYTES, Segments, TAG, VERSION, is_encrypted,
 };
 
 /// The accepted ways for a file to end.
@@ -75,7 +75,7 @@ impl<R: Read> DecryptReader<R> {
         if version != VERSION || algorithm != AES_256_GCM_STREAM {
             return Err(DecryptError::Version(version.max(algorithm)));
         }
-        let mut rest = vec![0; id_len + SALT];
+        let mut rest = vec![0; id_len + SALT_BYTES];
         if read_up_to(&mut file, &mut rest)? < rest.len() {
             return Err(DecryptError::Truncated { at: 0 });
         }
@@ -105,7 +105,7 @@ impl<R: Read> DecryptReader<R> {
     }
 
     /// Returns the end offset of the most recently read block. All data before this offset has been authenticated.
-    pub fn good_to(&self) -> u64 {
+    pub fn valid_up_to(&self) -> u64 {
         self.at
     }
 
@@ -120,7 +120,7 @@ impl<R: Read> DecryptReader<R> {
     }
 
     /// Returns the number of unread bytes in the current block.
-    pub(super) fn left_of_block(&self) -> usize {
+    pub(super) fn remaining_in_block(&self) -> usize {
         self.block.len() - self.given
     }
 

@@ -37,7 +37,7 @@ fn decrypt(keys: &KeyRing, file: &[u8], end: AllowedEnd) -> Result<Vec<u8>, Decr
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn written_data_round_trips() {
     let keys = ring(ONE);
     for parts in [
         vec![],
@@ -81,7 +81,7 @@ fn another_key_of_the_same_id_is_named_as_a_possible_cause() {
 }
 
 #[test]
-fn every_changed_byte_is_seen() {
+fn every_modified_byte_is_detected() {
     let keys = ring(ONE);
     let file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
     for at in 0..file.len() {
@@ -92,7 +92,7 @@ fn every_changed_byte_is_seen() {
 }
 
 #[test]
-fn a_file_that_is_cut_off_or_goes_on_is_seen() {
+fn detects_truncation_and_trailing_data() {
     let keys = ring(ONE);
     let file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
     for len in 0..file.len() {
@@ -186,7 +186,7 @@ impl Write for Hiccups {
 }
 
 #[test]
-fn a_block_that_was_written_in_part_is_written_on() {
+fn partial_block_write_is_resumed() {
     let keys = ring(ONE);
     let mut writer = EncryptWriter::new(Hiccups(Vec::new(), 1000), &keys, [7; 32]).unwrap();
     let text: Vec<u8> = (0..2000_u32).map(|i| i as u8).collect();
@@ -232,7 +232,7 @@ fn segments_have_keys_of_their_own() {
 }
 
 #[test]
-fn behind_an_error_nothing_is_read() {
+fn read_errors_are_sticky() {
     let keys = ring(ONE);
     let mut file = encrypt(&keys, &[b"first".to_vec(), b"second".to_vec()]);
     let len = file.len();
@@ -247,7 +247,7 @@ fn behind_an_error_nothing_is_read() {
 }
 
 #[test]
-fn a_new_key_is_one_that_can_be_read_and_no_other() {
+fn generated_keys_are_valid_and_unique() {
     let (one, other) = (KeyRing::new_line("k1").unwrap(), KeyRing::new_line("k1").unwrap());
     assert_ne!(*one, *other);
     assert_eq!(ring(&one).ids().collect::<Vec<_>>(), ["k1"]);
@@ -275,7 +275,7 @@ fn a_key_file_that_is_read_again_keeps_the_meaning_of_ids() {
 }
 
 #[test]
-fn blocks_cannot_change_places_or_be_left_out() {
+fn blocks_cannot_be_reordered_or_omitted() {
     let keys = ring(ONE);
     let parts = [b"aaaa".to_vec(), b"bbbb".to_vec(), b"cccc".to_vec()];
     let file = encrypt(&keys, &parts);
@@ -292,7 +292,7 @@ fn blocks_cannot_change_places_or_be_left_out() {
 }
 
 #[test]
-fn a_key_file_says_what_is_wrong_and_where() {
+fn key_file_errors_include_the_location() {
     let line = |text: &str| match KeyRing::parse(text) {
         Err(KeyFileError::Line { line, .. }) => line,
         other => panic!("{other:?}"),
@@ -316,7 +316,7 @@ fn a_key_file_says_what_is_wrong_and_where() {
 
 proptest! {
     #[test]
-    fn any_parts_come_back(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6)) {
+    fn any_chunks_round_trip(parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6)) {
         let keys = ring(TWO);
         let file = encrypt(&keys, &parts);
         prop_assert_eq!(decrypt(&keys, &file, AllowedEnd::Marked).unwrap(), parts.concat());

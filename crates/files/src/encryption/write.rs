@@ -8,7 +8,7 @@ use rand::TryRngCore;
 use rand::rngs::OsRng;
 
 use super::{
-    AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, KeyRing, LAST_BLOCK_FLAG, MAGIC, NONCE_PREFIX, SALT,
+    AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, KeyRing, LAST_BLOCK_FLAG, MAGIC, NONCE_PREFIX, SALT_BYTES,
     Segments, TAG, VERSION,
 };
 
@@ -37,13 +37,13 @@ pub struct EncryptWriter<W> {
 impl<W: Write> EncryptWriter<W> {
     /// Starts a file encrypted with the ring's first key. Writes the header with a random salt from the OS.
     pub fn begin(file: W, keys: &KeyRing) -> io::Result<Self> {
-        let mut salt = [0; SALT];
+        let mut salt = [0; SALT_BYTES];
         OsRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;
         Self::new(file, keys, salt)
     }
 
     /// Starts a file with a caller-supplied `salt`, which must be 32 random bytes that have never been used before.
-    pub fn new(file: W, keys: &KeyRing, salt: [u8; SALT]) -> io::Result<Self> {
+    pub fn new(file: W, keys: &KeyRing, salt: [u8; SALT_BYTES]) -> io::Result<Self> {
         Self::with_segment(file, keys, salt, BLOCKS_PER_SEGMENT)
     }
 
@@ -51,7 +51,7 @@ impl<W: Write> EncryptWriter<W> {
     pub(super) fn with_segment(
         mut file: W,
         keys: &KeyRing,
-        salt: [u8; SALT],
+        salt: [u8; SALT_BYTES],
         segment: u32,
     ) -> io::Result<Self> {
         let (id, master) = keys.first();
@@ -80,7 +80,7 @@ impl<W: Write> EncryptWriter<W> {
         if let Some(cipher) = self.cipher.take() {
             cipher
                 .encrypt_last_in_place(&self.header, &mut self.block)
-                .map_err(|_| unencrypted())?;
+                .map_err(|_| encryption_error())?;
             self.seal(LAST_BLOCK_FLAG);
             self.drain()?;
         }
@@ -118,7 +118,7 @@ impl<W: Write> EncryptWriter<W> {
         let cipher = self.cipher.as_mut().ok_or_else(ended)?;
         cipher
             .encrypt_next_in_place(&self.header, &mut self.block)
-            .map_err(|_| unencrypted())?;
+            .map_err(|_| encryption_error())?;
         self.blocks += 1;
         self.seal(0);
         Ok(())
@@ -154,7 +154,7 @@ fn ended() -> io::Error {
 
 /// Returns the error for a failed encryption. It should never occur, because blocks are small and the key changes
 /// before the nonces run out.
-fn unencrypted() -> io::Error {
+fn encryption_error() -> io::Error {
     io::Error::other("a block could not be encrypted")
 }
 

@@ -11,7 +11,7 @@ fn read(fs: &dyn Fs, path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-fn tour(fs: &dyn Fs, root: &Path) {
+fn exercise_fs(fs: &dyn Fs, root: &Path) {
     let dir = root.join("dir");
     let (a, b) = (dir.join("a"), dir.join("b"));
     assert_eq!(fs.create(&a).unwrap_err().kind(), io::ErrorKind::NotFound);
@@ -51,18 +51,18 @@ fn tour(fs: &dyn Fs, root: &Path) {
 #[test]
 fn memory_and_disk_agree() {
     let dir = tempfile::tempdir().unwrap();
-    tour(&RealFs, dir.path());
+    exercise_fs(&RealFs, dir.path());
     let memory = MemoryFs::new();
     memory.create_dir(Path::new("/root")).unwrap();
-    tour(&memory, Path::new("/root"));
-    tour(
+    exercise_fs(&memory, Path::new("/root"));
+    exercise_fs(
         &FailingFs::new(RealFs, u64::MAX, InjectedFault::Stop),
         tempfile::tempdir().unwrap().path(),
     );
 }
 
 #[test]
-fn what_was_not_synced_is_lost_with_the_power() {
+fn power_loss_discards_unsynced_data() {
     let fs = MemoryFs::new();
     let path = Path::new("file");
     let mut file = fs.create(path).unwrap();
@@ -139,7 +139,7 @@ fn a_replaced_file_is_old_or_new_at_every_point() {
 }
 
 #[test]
-fn a_disk_with_room_again_works() {
+fn disk_recovers_when_space_is_freed() {
     let fs = FailingFs::new(MemoryFs::new(), 0, InjectedFault::Full);
     assert_eq!(
         fs.create(Path::new("x")).unwrap_err().kind(),

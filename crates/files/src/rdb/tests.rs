@@ -78,7 +78,7 @@ fn keys_in(fs: &dyn Fs) -> Option<usize> {
 }
 
 #[test]
-fn what_was_saved_is_read() {
+fn saved_data_round_trips() {
     let fs = MemoryFs::default();
     fs.create_dir(&PathBuf::from("dir")).unwrap();
     assert_eq!(keys_in(&fs), None);
@@ -94,7 +94,7 @@ fn a_crash_at_any_point_leaves_the_old_file_or_the_new_one() {
 }
 
 #[test]
-fn the_same_holds_for_encrypted_files() {
+fn encrypted_save_is_crash_safe() {
     crash_anywhere(true, 4_000);
 }
 

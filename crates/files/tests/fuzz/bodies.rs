@@ -18,21 +18,21 @@ pub fn read_log(data: &[u8], buffer: usize) -> (Vec<AofItem>, Result<(), AofErro
             Err(error) => break Err(error),
         }
     };
-    (items, end, reader.good_to())
+    (items, end, reader.valid_up_to())
 }
 
 /// Fuzzes the AOF reader. The result must not depend on the size of the read buffer. The test also truncates the input
 /// to its valid prefix, as `check-aof --fix` does. The truncated file must be valid and contain the same commands.
 pub fn log(data: &[u8]) {
-    let (items, end, good_to) = read_log(data, 64 << 10);
+    let (items, end, valid_up_to) = read_log(data, 64 << 10);
     let (slow_items, slow_end, slow_good_to) = read_log(data, 3);
-    assert_eq!((&items, good_to), (&slow_items, slow_good_to));
+    assert_eq!((&items, valid_up_to), (&slow_items, slow_good_to));
     assert_eq!(end.is_ok(), slow_end.is_ok());
-    assert!(good_to <= data.len() as u64);
-    assert_eq!(end.is_ok(), good_to == data.len() as u64 && end.is_ok());
-    let (kept, end, whole) = read_log(&data[..good_to as usize], 100);
+    assert!(valid_up_to <= data.len() as u64);
+    assert_eq!(end.is_ok(), valid_up_to == data.len() as u64 && end.is_ok());
+    let (kept, end, whole) = read_log(&data[..valid_up_to as usize], 100);
     assert!(end.is_ok(), "{end:?}");
-    assert_eq!(whole, good_to);
+    assert_eq!(whole, valid_up_to);
     assert!(items.starts_with(&kept));
 }
 
@@ -115,7 +115,7 @@ pub fn encrypted(data: &[u8]) {
         let mut out = Vec::new();
         let whole = reader.read_to_end(&mut out).is_ok();
         assert!(plain.starts_with(&out));
-        assert!(reader.good_to() <= data.len() as u64);
+        assert!(reader.valid_up_to() <= data.len() as u64);
         if whole && end == AllowedEnd::Marked {
             assert!(data == file);
         }

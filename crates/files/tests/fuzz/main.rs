@@ -71,7 +71,7 @@ fn run(target: &str, rounds: usize, seeds: &[Vec<u8>], words: &[&str], body: fn(
 
 /// Mutates only the regions that matter: the checksummed commands and the last padding line.
 #[test]
-fn whatever_an_unfinished_log_ends_with_is_in_it() {
+fn end_of_unfinished_log_is_within_the_file() {
     let seed = bodies::unfinished();
     let (groups, line) = (20_000, 64);
     assert!(
@@ -110,7 +110,7 @@ fn whatever_an_unfinished_log_ends_with_is_in_it() {
 }
 
 #[test]
-fn mutated_logs_are_read_up_to_what_is_wrong() {
+fn mutated_logs_are_read_up_to_the_first_error() {
     let set = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$0\r\n\r\n";
     let (multi, exec) = ("*1\r\n$5\r\nMULTI\r\n", "*1\r\n$4\r\nEXEC\r\n");
     let seeds: Vec<Vec<u8>> = [
@@ -160,7 +160,7 @@ fn mutated_manifests_are_read_or_refused() {
 }
 
 #[test]
-fn mutated_encrypted_files_give_nothing_that_is_not_genuine() {
+fn mutated_encrypted_files_yield_only_authentic_data() {
     let seeds = [bodies::encrypted_file()];
     run("encrypted_file", 20, &seeds, &["HOLDFENC", "\0", "one"], |data| {
         bodies::encrypted(data);

@@ -101,7 +101,7 @@ struct LogBlocks {
     mirrored: Option<u32>,
     /// Changes of the selected database, as (offset, new database). The database is `None` if it is unknown.
     selections: VecDeque<(u64, Option<u32>)>,
-    /// Offset ranges of control commands, such as PING, that change no data. See [`ReplicationLog::append_aside`].
+    /// Offset ranges of control commands, such as PING, that change no data. See [`ReplicationLog::append_control`].
     asides: VecDeque<Range<u64>>,
     /// Each reader's position.
     readers: Vec<Arc<AtomicU64>>,
@@ -168,7 +168,7 @@ impl ReplicationLog {
 
     /// Appends complete commands that are part of the stream but change no data (PING, REPLCONF GETACK). Readers may
     /// skip them. Returns the new end offset.
-    pub fn append_aside(&self, commands: &[u8]) -> u64 {
+    pub fn append_control(&self, commands: &[u8]) -> u64 {
         self.write(
             |_| {},
             commands,
@@ -185,7 +185,7 @@ impl ReplicationLog {
 
     /// Forces a SELECT before the next record, and returns the end offset. Call this when a new file or a replica's
     /// stream starts at the current end of the log.
-    pub fn select_again(&self) -> u64 {
+    pub fn force_select(&self) -> u64 {
         let mut inner = self.inner.lock();
         inner.selected = None;
         inner.end()
@@ -230,7 +230,7 @@ impl ReplicationLog {
 
     /// Records that the log is a copy of another server's replication stream from now on. `db` is the database
     /// currently selected in that stream.
-    pub fn mirrors_from_here(&self, db: u32) {
+    pub fn start_mirroring(&self, db: u32) {
         let mut inner = self.inner.lock();
         inner.selected = None;
         inner.mirrored = Some(db);
@@ -243,8 +243,8 @@ impl ReplicationLog {
     }
 
     /// Returns the offset just past the last data change. Unlike [`Self::end_offset`], this excludes trailing [control
-    /// commands](Self::append_aside).
-    pub fn changed_to(&self) -> u64 {
+    /// commands](Self::append_control).
+    pub fn last_change_offset(&self) -> u64 {
         self.changed.load(Ordering::Acquire)
     }
 

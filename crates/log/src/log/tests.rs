@@ -65,7 +65,7 @@ fn a_large_append_is_a_block_and_its_neighbours_stay() {
 }
 
 #[test]
-fn of_a_large_append_that_nobody_reads_only_the_end_is_kept() {
+fn large_append_without_readers_keeps_only_its_tail() {
     let log = Arc::new(ReplicationLog::new(0));
     let mut all = SELECT_0.to_vec();
     append(&log, b"before");
@@ -94,12 +94,12 @@ fn of_a_large_append_that_nobody_reads_only_the_end_is_kept() {
 }
 
 #[test]
-fn selects_the_database_once_and_again_when_told() {
+fn emits_select_once_and_when_forced() {
     let log = ReplicationLog::new(0);
     for db in [0, 0, 12, 0] {
         log.append(LogRecord { db, commands: b"x" });
     }
-    log.select_again();
+    log.force_select();
     append(&log, b"y");
     log.append_block(0, 3, b"z");
     log.append(LogRecord {
@@ -164,7 +164,7 @@ fn the_database_is_known_at_every_record() {
 }
 
 #[test]
-fn a_reader_holds_what_it_has_not_read() {
+fn reader_retains_unread_data() {
     let log = Arc::new(ReplicationLog::new(0));
     append(&log, b"first");
     let start = log.end_offset();
@@ -202,20 +202,20 @@ fn a_reader_holds_what_it_has_not_read() {
 }
 
 #[test]
-fn asides_can_be_left_out() {
+fn control_commands_can_be_skipped() {
     let log = Arc::new(ReplicationLog::new(1 << 20));
     let mut changes = SELECT_0.to_vec();
     let reader = log.reader(0).unwrap();
-    let mut changed_to = 0;
+    let mut last_change_offset = 0;
     for i in 0..20_000u32 {
         if i % 5 < 2 {
-            log.append_aside(format!("({i})").as_bytes());
+            log.append_control(format!("({i})").as_bytes());
         } else {
             let text = format!("<{i}>");
-            changed_to = append(&log, text.as_bytes());
+            last_change_offset = append(&log, text.as_bytes());
             changes.extend_from_slice(text.as_bytes());
         }
-        assert_eq!(log.changed_to(), changed_to);
+        assert_eq!(log.last_change_offset(), last_change_offset);
     }
     for step in [1, 7, 1000, 16 << 10, 1 << 20] {
         let (mut seen, mut whole, mut at) = (Vec::new(), 0, 0);
@@ -233,7 +233,7 @@ fn asides_can_be_left_out() {
 }
 
 #[test]
-fn a_log_that_begins_anew_has_no_place_for_old_readers() {
+fn log_reset_invalidates_old_readers() {
     let log = Arc::new(ReplicationLog::new(0));
     append(&log, b"old");
     let mut reader = log.reader(0).unwrap();
@@ -266,7 +266,7 @@ impl Wake for Count {
 }
 
 #[test]
-fn wakes_once_for_each_time_that_somebody_waits() {
+fn wakes_once_per_wait() {
     let log = Arc::new(ReplicationLog::new(0));
     let reader = log.reader(0).unwrap();
     let count = Arc::new(Count(AtomicUsize::new(0)));

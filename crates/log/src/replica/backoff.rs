@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_bound_and_begin_again() {
+    fn backoff_is_capped_and_resets() {
         let mut pace = ReconnectBackoff::default();
         let waits: Vec<u128> = (0..40)
             .map(|_| pace.failed(AttemptFailure::Link, 0).as_millis())

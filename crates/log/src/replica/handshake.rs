@@ -7,7 +7,7 @@
 //!   -> +FULLRESYNC id offset | +CONTINUE [id]
 //! ```
 
-use crate::history::{ReplId, first_wanted};
+use crate::history::{ReplId, to_psync_offset};
 
 /// The Valkey version announced with `REPLCONF version`. This server can read that version's snapshots.
 const VALKEY_VERSION: &[u8] = b"9.0.0";
@@ -247,7 +247,7 @@ impl ReplicaHandshake {
         match self.greeting.wanted {
             ResumePoint::Everything => command(&[b"PSYNC", b"?", b"-1"]),
             ResumePoint::Rest { id, end } => {
-                let first = first_wanted(end).to_string();
+                let first = to_psync_offset(end).to_string();
                 let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_str().as_bytes(), first.as_bytes()];
                 if self.greeting.fails_over {
                     words.push(b"FAILOVER");
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn says_who_it_is_and_asks_to_go_on() {
+    fn identifies_itself_and_requests_partial_resync() {
         let mut g = greeting(rest());
         g.auth = Some(Auth {
             user: Some(b"u".to_vec()),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_primary_does_not_know_is_no_hindrance_but_a_wrong_password_is() {
+    fn unknown_options_are_tolerated_but_a_wrong_password_is_fatal() {
         let (mut handshake, _) = ReplicaHandshake::begin(greeting(rest()));
         handshake.line(b"+PONG").unwrap();
         assert_eq!(

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_in_any_pieces_and_the_rest_stays() {
+    fn reassembles_lines_and_keeps_the_remainder() {
         let all = b"+OK\r\n\n+CONTINUE\nstream".as_slice();
         for step in 1..all.len() {
             let (mut lines, mut seen) = (LineBuffer::default(), Vec::new());
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused() {
+    fn unterminated_line_is_rejected() {
         let mut lines = LineBuffer::default();
         for _ in 0..MAX_LINE_BYTES / 16 {
             assert_eq!(lines.next(&mut [b'x'; 16].as_slice()), Ok(None));

@@ -49,12 +49,12 @@ pub struct DiskLatency(Duration);
 
 impl DiskLatency {
     /// Returns the initial average sync time. Syncing is assumed to be slow until the writer thread has measured it.
-    pub fn of_syncs() -> Self {
+    pub fn for_syncs() -> Self {
         Self(MAX_INLINE_SYNC_TIME)
     }
 
     /// Returns the initial average write time. Writing is assumed to be fast until a slow write is measured.
-    pub fn of_writes() -> Self {
+    pub fn for_writes() -> Self {
         Self(Duration::ZERO)
     }
 
@@ -70,7 +70,7 @@ impl DiskLatency {
     }
 
     /// Returns `true` if fsync is fast enough for workers to call it directly instead of using the writer thread.
-    pub fn is_quick(self) -> bool {
+    pub fn is_fast(self) -> bool {
         self.0 < MAX_INLINE_SYNC_TIME
     }
 }
@@ -97,14 +97,14 @@ impl Commits {
     }
 
     /// Stores the average fsync time. While it is low, workers call fsync directly instead of using the writer thread.
-    pub fn set_pace(&self, pace: DiskLatency) {
+    pub fn set_sync_time(&self, pace: DiskLatency) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
         self.usual_ns.store(usual, Ordering::Relaxed);
-        self.quick.store(pace.is_quick(), Ordering::Release);
+        self.quick.store(pace.is_fast(), Ordering::Release);
     }
 
     /// Stores whether writes (excluding fsync) are slow on average. If so, workers leave them to the writer thread.
-    pub fn set_write_pace(&self, pace: DiskLatency) {
+    pub fn set_write_time(&self, pace: DiskLatency) {
         let is_slow = pace.usual() > MAX_INLINE_WRITE_TIME;
         if self.slow_writes.load(Ordering::Relaxed) != is_slow {
             self.slow_writes.store(is_slow, Ordering::Relaxed);
@@ -117,7 +117,7 @@ impl Commits {
     }
 
     /// Returns `true` if a worker has handed work to the writer thread, and clears the flag.
-    pub fn take_call(&self) -> bool {
+    pub fn take_handoff(&self) -> bool {
         self.called.swap(false, Ordering::AcqRel)
     }
 }
@@ -126,8 +126,11 @@ impl Aof {
     /// Blocks until all logged changes are in the append-only file, or until `timeout` expires. Returns immediately if
     /// the file cannot be written.
     pub fn commit_and_wait(&self, persistence: &Persistence, timeout: Duration) {
-        let offset = persistence.engine.log.changed_to();
-        let is_behind = || self.stored_to(persistence).is_some_and(|stored| stored < offset);
+        let offset = persistence.engine.log.last_change_offset();
+        let is_behind = || {
+            self.stored_offset(persistence)
+                .is_some_and(|stored| stored < offset)
+        };
         if !is_behind() || self.is_outdated() || persistence.engine.aof_error().is_some() {
             return;
         }
@@ -139,7 +142,7 @@ impl Aof {
     }
 
     /// Returns the average fsync time if workers currently call fsync directly, and zero otherwise.
-    pub fn usual_sync(&self, persistence: &Persistence) -> Duration {
+    pub fn average_sync_time(&self, persistence: &Persistence) -> Duration {
         let always = persistence.engine.config.appendfsync() == Appendfsync::Always;
         match always && self.commits.quick.load(Ordering::Acquire) {
             true => Duration::from_nanos(self.commits.usual_ns.load(Ordering::Relaxed)),
@@ -231,21 +234,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_quick_when_its_syncs_are_and_again_soon_after_a_hiccup() {
-        let mut pace = DiskLatency::of_syncs();
-        assert!(!pace.is_quick(), "nothing is known");
+    fn sync_average_detects_fast_disk_and_recovers_after_a_spike() {
+        let mut pace = DiskLatency::for_syncs();
+        assert!(!pace.is_fast(), "nothing is known");
         pace.note(MAX_INLINE_SYNC_TIME / 5);
-        assert!(pace.is_quick());
+        assert!(pace.is_fast());
         pace.note(Duration::from_secs(5));
-        assert!(!pace.is_quick());
+        assert!(!pace.is_fast());
         let quick_again = (1..100).find(|_| {
             pace.note(MAX_INLINE_SYNC_TIME / 5);
-            pace.is_quick()
+            pace.is_fast()
         });
         assert!(quick_again.is_some_and(|syncs| syncs < 25), "{quick_again:?}");
         for _ in 0..100 {
             pace.note(MAX_INLINE_SYNC_TIME * 2);
         }
-        assert!(!pace.is_quick());
+        assert!(!pace.is_fast());
     }
 }

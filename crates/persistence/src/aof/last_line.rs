@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_read_where_it_was_written_and_nowhere_else() {
+    fn is_valid_only_where_it_was_written() {
         let place = LogPosition {
             id: ReplId::new([0xa7; 20]),
             offset: MAX_OFFSET - 1,

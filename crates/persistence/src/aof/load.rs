@@ -29,7 +29,7 @@ const READ_BUFFER_BYTES: usize = 1 << 20;
 /// Magic bytes at the start of an RDB file.
 const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the longest RDB magic, in bytes.
-const MAGIC_MAX: u64 = 6;
+const MAX_MAGIC_BYTES: u64 = 6;
 
 /// Why the data could not be loaded. The server then exits. The files are unchanged, except that an incomplete write at
 /// the end may have been truncated.
@@ -89,7 +89,7 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
         return Ok(());
     }
     let mut dir = persistence.aof.open_dir(persistence)?;
-    dir.unnamed().iter().for_each(tell_unnamed);
+    dir.unnamed().iter().for_each(log_unlisted);
     if let Err(error) = dir.remove_temporary() {
         tracing::warn!("Failed to remove files left by a killed server: {error}");
     }
@@ -99,16 +99,16 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
                 "Found a snapshot but no append only file: creating the append only file from the snapshot"
             );
         }
-        return rewrite::begin_at_start(persistence, dir).map_err(StartError::Begin);
+        return rewrite::create_at_startup(persistence, dir).map_err(StartError::Begin);
     }
     let place = load_parts(persistence, &dir, None)?;
     if let Some(place) = place {
         let all = persistence.engine.keyspace.lock(&ShardSet::All);
-        history.restore_place(&all, place);
+        history.restore_position(&all, place);
     }
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
-    if let Err(error) = dir.join_increments() {
+    if let Err(error) = dir.merge_increments() {
         tracing::warn!("Failed to compact the small parts of the append only file: {error}");
     }
     // Do not fail startup if the disk is too full for a new incremental file. The data is already loaded, so the server
@@ -127,7 +127,7 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
         .map_err(|e| StartError::Begin(e.to_string()))
 }
 
-fn tell_unnamed(part: &Unnamed) {
+fn log_unlisted(part: &Unnamed) {
     let path = part.path.display();
     match &part.line {
         Some(line) => tracing::warn!(
@@ -169,7 +169,7 @@ pub fn load_parts(
 ) -> Result<Option<LogPosition>, StartError> {
     let began = Instant::now();
     let fs = Arc::clone(dir.fs());
-    cut_off_room(persistence, dir)?;
+    truncate_tail(persistence, dir)?;
     let parts: Vec<(PathBuf, PartKind)> = dir.parts().collect();
     let mut total = 0;
     for (path, _) in &parts {
@@ -189,7 +189,7 @@ pub fn load_parts(
         held,
         before: 0,
         failed: 0,
-        last_note: None,
+        last_annotation: None,
     };
     for (i, (path, kind)) in parts.iter().enumerate() {
         tracing::info!(file = %path.display(), "Loading the append only file");
@@ -197,17 +197,17 @@ pub fn load_parts(
         match loader.load_part(dir, path, *kind) {
             Ok(()) => {}
             Err(StartError::Part {
-                error: AofError::Truncated { good_to },
+                error: AofError::Truncated { valid_up_to },
                 ..
             }) if is_last && persistence.engine.config.aof_load_truncated() => {
                 tracing::warn!(
                     "!!! Warning: short read while loading the AOF file {}!!! AOF loaded anyway because \
-                     aof-load-truncated is enabled. Truncating it at byte {good_to}.",
+                     aof-load-truncated is enabled. Truncating it at byte {valid_up_to}.",
                     path.display()
                 );
-                fs.truncate(path, good_to).map_err(|e| io_error(path, e))?;
-                loader.last_note = None;
-                loader.applier.forget_transaction();
+                fs.truncate(path, valid_up_to).map_err(|e| io_error(path, e))?;
+                loader.last_annotation = None;
+                loader.applier.discard_transaction();
             }
             Err(error) if is_last => return Err(error),
             Err(error) => return Err(not_last(error)),
@@ -225,14 +225,14 @@ pub fn load_parts(
     }
     // Discard the replication position if any command failed. Replicas may have applied that command, so their data may
     // differ.
-    let last_note = loader.last_note.take().filter(|_| loader.failed == 0);
+    let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
     drop(loader);
     memory::publish();
     tracing::info!(
         "DB loaded from append only file: {:.3} seconds",
         began.elapsed().as_secs_f64()
     );
-    let Some(note) = last_note else {
+    let Some(note) = last_annotation else {
         return Ok(None);
     };
     let before = dir.finished_len().map_err(OpenError::Dir)?;
@@ -241,12 +241,12 @@ pub fn load_parts(
 
 /// Removes preallocated space or an incomplete command from the end of the last incremental file. Either can be left
 /// over if the process was killed or the machine crashed.
-fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartError> {
-    let Some(path) = dir.found_path() else {
+fn truncate_tail(persistence: &Persistence, dir: &AofDir) -> Result<(), StartError> {
+    let Some(path) = dir.inherited_path() else {
         return Ok(());
     };
     let found = ending(&**dir.fs(), &path).map_err(|e| io_error(&path, e))?;
-    let good_to = match found {
+    let valid_up_to = match found {
         None => return Ok(()),
         Some(IncrementTail::Room(at)) => at,
         Some(IncrementTail::Torn(at)) if persistence.engine.config.aof_load_truncated() => {
@@ -257,13 +257,15 @@ fn cut_off_room(persistence: &Persistence, dir: &AofDir) -> Result<(), StartErro
             );
             at
         }
-        Some(IncrementTail::Torn(good_to)) => return Err(part_error(&path, AofError::Truncated { good_to })),
+        Some(IncrementTail::Torn(valid_up_to)) => {
+            return Err(part_error(&path, AofError::Truncated { valid_up_to }));
+        }
         Some(IncrementTail::Damaged(at)) => {
             let what = "commands that have changed since they were written";
             return Err(part_error(&path, AofError::Format { at, what }));
         }
     };
-    match dir.fs().truncate(&path, good_to) {
+    match dir.fs().truncate(&path, valid_up_to) {
         // Not fatal: the reader skips preallocated space.
         Err(error) if matches!(found, Some(IncrementTail::Room(_))) => {
             tracing::warn!(
@@ -297,19 +299,19 @@ struct Loader<'a, 'k> {
     /// Number of commands that failed.
     failed: u64,
     /// The annotation (`#...` line) at the end of the most recently read AOF file.
-    last_note: Option<Note>,
+    last_annotation: Option<Note>,
 }
 
 impl Loader<'_, '_> {
     fn load_part(&mut self, dir: &AofDir, path: &Path, kind: PartKind) -> Result<(), StartError> {
         let mut file = dir.fs().open(path).map_err(|e| io_error(path, e))?;
         let mut beginning = Vec::new();
-        let read = file.by_ref().take(MAGIC_MAX).read_to_end(&mut beginning);
+        let read = file.by_ref().take(MAX_MAGIC_BYTES).read_to_end(&mut beginning);
         match read {
             Ok(_) => {}
             // The file was cut short right after it was created, and contains no complete command.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(part_error(path, AofError::Truncated { good_to: 0 }));
+                return Err(part_error(path, AofError::Truncated { valid_up_to: 0 }));
             }
             Err(error) => return Err(io_error(path, error)),
         }
@@ -371,10 +373,10 @@ impl Loader<'_, '_> {
                 return Err(StartError::Cancelled);
             }
         }
-        self.last_note = reader.last_note().cloned();
+        self.last_annotation = reader.last_annotation().cloned();
         self.applier.flush();
         // Each AOF file starts in database 0, and a transaction never spans two files.
-        self.applier.forget_transaction();
+        self.applier.discard_transaction();
         let _exists = self.applier.select(0);
         Ok(())
     }
@@ -384,7 +386,7 @@ impl Loader<'_, '_> {
         const MAX_LOGGED_FAILURES: u64 = 10;
         let applied = match &mut self.held {
             None => self.applier.command(frame, &[]),
-            Some((locked, _)) => self.applier.command_held(frame, locked),
+            Some((locked, _)) => self.applier.command_locked(frame, locked),
         };
         self.brake.key(self.progress);
         match applied {
@@ -448,7 +450,7 @@ impl Aof {
     ///
     /// # Errors
     /// Returns an error if the file does not exist or cannot be read.
-    pub fn load_again(&self, persistence: &Arc<Persistence>, held: Held<'_, '_>) -> Result<(), String> {
+    pub fn reload_aof(&self, persistence: &Arc<Persistence>, held: Held<'_, '_>) -> Result<(), String> {
         let dir = self.dir().filter(|_| self.state() == AofState::On);
         match dir {
             Some(dir) => load_parts(persistence, &dir.lock(), Some(held))

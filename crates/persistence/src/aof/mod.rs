@@ -253,7 +253,7 @@ impl Aof {
         self.apply_policy(persistence);
         // Check `appendonly` again. A client may have turned it off while the writer was starting, when there was no
         // writer to stop yet.
-        self.apply_wanted(persistence, false)
+        self.apply_appendonly(persistence, false)
             .map_err(std::io::Error::other)
     }
 
@@ -268,7 +268,7 @@ impl Aof {
             self.set_state(AofState::On);
         }
         self.is_owed.store(false, Ordering::Release);
-        self.tell_error(persistence, None);
+        self.report_error(persistence, None);
         self.apply_policy(persistence);
         self.note_safe(persistence, self.safe.load(Ordering::Acquire));
     }
@@ -290,7 +290,7 @@ impl Aof {
         }
         self.late.store(false, Ordering::Relaxed);
         self.balance(persistence);
-        persistence.engine.acks.no_local(&persistence.engine);
+        persistence.engine.acks.on_aof_disabled(&persistence.engine);
         self.finished.store(0, Ordering::Relaxed);
         self.len.store(0, Ordering::Relaxed);
     }
@@ -358,7 +358,7 @@ impl Aof {
     /// offset otherwise.
     ///
     /// Returns `Some(0)` if a full sync has made the files outdated. Otherwise returns `None` if the AOF is not on.
-    pub fn stored_to(&self, persistence: &Persistence) -> Option<u64> {
+    pub fn stored_offset(&self, persistence: &Persistence) -> Option<u64> {
         if self.is_outdated() {
             return Some(0);
         }
@@ -382,7 +382,7 @@ impl Aof {
     ///
     /// # Errors
     /// Returns an error message for the client.
-    pub fn apply_wanted(&self, persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
+    pub fn apply_appendonly(&self, persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
         if !persistence.engine.config.flag(Param::Appendonly) {
             self.rewriting.scheduled.store(false, Ordering::Relaxed);
             persistence.snapshots.cancel_rewrite();
@@ -390,7 +390,7 @@ impl Aof {
                 tracing::warn!(error, "the end of the append only file could not be written");
             }
             if self.is_owed.swap(false, Ordering::AcqRel) {
-                self.tell_error(persistence, None);
+                self.report_error(persistence, None);
             }
             self.release();
             return Ok(());
@@ -440,7 +440,7 @@ impl Aof {
     // ---- rotation ----
 
     /// Requests a switch to a new incremental file. Called with all shards locked, so no changes can be appended.
-    fn ask_for_rotation(&self, rotation: Rotation) {
+    fn request_rotation(&self, rotation: Rotation) {
         *self.rotation.lock() = Some(rotation);
         self.rotates.store(true, Ordering::Release);
     }
@@ -537,18 +537,18 @@ impl Aof {
 
     /// Records that the AOF has no valid base file, so a restart could not load the data. If the AOF was working
     /// before, clients still expect durability, so writes are refused until a new base exists.
-    fn no_base(&self, persistence: &Persistence, error: &str) {
+    fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
         if self.is_owed.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
-            self.tell_error(persistence, Some(error));
+            self.report_error(persistence, Some(error));
         }
     }
 
     fn set_write_error(&self, persistence: &Persistence, error: Option<&str>) {
-        self.tell_error(persistence, error);
+        self.report_error(persistence, error);
         persistence.engine.gate.set_stuck(error.is_some());
     }
 
-    fn tell_error(&self, persistence: &Persistence, error: Option<&str>) {
+    fn report_error(&self, persistence: &Persistence, error: Option<&str>) {
         // Keep only the strerror text, like Redis.
         let plain = |text: &str| text.split(" (os error").next().unwrap_or(text).to_owned();
         persistence.engine.set_aof_error(error.map(plain));

@@ -41,7 +41,7 @@ pub struct Rewriting {
     /// True if a rewrite should start as soon as possible.
     pub scheduled: AtomicBool,
     last_failed: AtomicBool,
-    last_took_s: AtomicI64,
+    last_duration_s: AtomicI64,
     /// Number of rewrites started.
     pub rewrites: AtomicU64,
     failures: AtomicU64,
@@ -57,7 +57,7 @@ impl Default for Rewriting {
         Self {
             scheduled: AtomicBool::new(false),
             last_failed: AtomicBool::new(false),
-            last_took_s: AtomicI64::new(-1),
+            last_duration_s: AtomicI64::new(-1),
             rewrites: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             not_before_ms: AtomicI64::new(0),
@@ -74,8 +74,8 @@ impl Rewriting {
     }
 
     /// Returns the duration of the last rewrite in seconds, or -1 if there was none.
-    pub fn last_took_s(&self) -> i64 {
-        self.last_took_s.load(Ordering::Relaxed)
+    pub fn last_duration_s(&self) -> i64 {
+        self.last_duration_s.load(Ordering::Relaxed)
     }
 
     /// Returns the number of failures since the last successful rewrite.
@@ -97,7 +97,7 @@ impl Rewriting {
     /// minutes.
     fn note_end(&self, now_ms: i64, began: Instant, failed: bool, most: u64) {
         self.last_failed.store(failed, Ordering::Relaxed);
-        self.last_took_s
+        self.last_duration_s
             .store(began.elapsed().as_secs() as i64, Ordering::Relaxed);
         if !failed {
             self.failures.store(0, Ordering::Relaxed);
@@ -130,7 +130,7 @@ impl Rewriting {
 /// Error message for a CONFIG SET that could not turn the AOF on.
 const NOT_ON: &str = "Unable to turn on AOF. Check server logs.";
 
-/// Turns the AOF on, with the current data as its base. [`Aof::wait_for_begin`] reports whether the AOF started.
+/// Turns the AOF on, with the current data as its base. [`Aof::wait_until_started`] reports whether the AOF started.
 ///
 /// # Errors
 /// Returns an error message for the client. Details are in the server log.
@@ -183,7 +183,7 @@ impl Aof {
     ///
     /// # Errors
     /// Returns an error message for the client if the AOF did not start.
-    pub fn wait_for_begin(&self) -> Result<(), String> {
+    pub fn wait_until_started(&self) -> Result<(), String> {
         let begun = self.rewriting.begun.lock().take();
         match begun.map(Begun::wait) {
             None | Some(Ok(())) => Ok(()),
@@ -235,9 +235,9 @@ fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -
     match persistence.aof.state() {
         AofState::Off if persistence.engine.config.flag(Param::Appendonly) => {
             begin(persistence, claim, cut_made)
-                .inspect_err(|error| persistence.aof.no_base(persistence, error))
+                .inspect_err(|error| persistence.aof.mark_base_missing(persistence, error))
         }
-        AofState::Off => rewrite_unused(persistence, claim, cut_made),
+        AofState::Off => rewrite_while_disabled(persistence, claim, cut_made),
         AofState::Beginning | AofState::On => rewrite(persistence, claim, cut_made),
     }
 }
@@ -250,7 +250,7 @@ fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce(
         .ok_or("the append only file has just been turned off")?;
     let (reply, rotated) = channel();
     let cut = snapshots::cut_then(persistence, claim, BASE, |offset, selected| {
-        persistence.aof.ask_for_rotation(Rotation {
+        persistence.aof.request_rotation(Rotation {
             at: offset,
             selected,
             reply,
@@ -278,7 +278,7 @@ fn rewrite(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce(
 /// Starts a new append-only file. Existing files are replaced once the base is complete.
 fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     let mut dir = persistence.aof.open_dir(persistence).map_err(|e| e.to_string())?;
-    dir.start_over();
+    dir.mark_obsolete();
     let temporary = dir.temporary_base();
     let file = dir.begin_increment().map_err(|e| e.to_string())?;
     let first = dir.last_increment();
@@ -327,7 +327,7 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
 
 /// Handles BGREWRITEAOF while the AOF is off. Writes the current data to the AOF directory, where the server will find
 /// it if restarted with `appendonly yes`.
-fn rewrite_unused(
+fn rewrite_while_disabled(
     persistence: &Arc<Persistence>,
     claim: &Claim,
     cut_made: impl FnOnce(),
@@ -346,8 +346,8 @@ fn rewrite_unused(
 }
 
 /// Creates the first base and incremental file at startup, before any other work runs.
-pub(super) fn begin_at_start(persistence: &Arc<Persistence>, mut dir: AofDir) -> Result<(), String> {
-    let claim = persistence.snapshots.claim_in_turn(Purpose::Rewrite, false);
+pub(super) fn create_at_startup(persistence: &Arc<Persistence>, mut dir: AofDir) -> Result<(), String> {
+    let claim = persistence.snapshots.claim_when_free(Purpose::Rewrite, false);
     tracing::info!("Creating the base of the append only file on server start");
     dir.make_dir().map_err(|e| e.to_string())?;
     let mut reader = None;
@@ -436,7 +436,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_failures_it_waits_longer_and_longer_and_a_good_one_ends_that() {
+    fn backoff_grows_on_failure_and_resets_on_success() {
         let rewriting = Rewriting::default();
         let (began, mut now_ms) = (Instant::now(), 1_000_000);
         assert!(rewriting.may_begin(now_ms));
@@ -461,13 +461,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_has_grown_is_not_rewritten_again_before_its_time() {
+    fn automatic_rewrite_respects_backoff() {
         let disk = MemoryFs::new();
         let failing = FailingFs::new(disk, u64::MAX, InjectedFault::Full);
         let words = ["--appendonly", "yes", "--auto-aof-rewrite-min-size", "1"];
         let persistence = crate::testing::persistence(Arc::new(failing.clone()), &words);
         let dir = persistence.aof.open_dir(&persistence).expect("a directory");
-        begin_at_start(&persistence, dir).expect("it starts");
+        create_at_startup(&persistence, dir).expect("it starts");
 
         let rewriting = &persistence.aof.rewriting;
         let mut set = Vec::new();
@@ -506,7 +506,7 @@ mod tests {
         );
         failing.heal();
         // An explicit request ignores the backoff.
-        let claim = persistence.snapshots.claim_in_turn(Purpose::Rewrite, false);
+        let claim = persistence.snapshots.claim_when_free(Purpose::Rewrite, false);
         begin_in_background(&persistence, claim).expect("it begins");
         ended();
         assert_eq!(rewriting.failures(), 0);

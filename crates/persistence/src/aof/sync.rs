@@ -75,7 +75,7 @@ impl Syncer {
     }
 
     /// Returns the result of a sync, or `None` if it was for a previous file.
-    pub fn take_back(&mut self, done: Done) -> Option<(AofPosition, io::Result<()>)> {
+    pub fn take_result(&mut self, done: Done) -> Option<(AofPosition, io::Result<()>)> {
         if done.job.file != self.file {
             return None;
         }

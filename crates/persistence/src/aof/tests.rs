@@ -14,7 +14,7 @@ fn start(disk: &MemoryFs) -> Arc<Persistence> {
     let args = ["--appendonly", "yes", "--appendfsync", "always"];
     let persistence = crate::testing::persistence(Arc::new(disk.clone()), &args);
     let dir = persistence.aof.open_dir(&persistence).unwrap();
-    rewrite::begin_at_start(&persistence, dir).unwrap();
+    rewrite::create_at_startup(&persistence, dir).unwrap();
     persistence
 }
 
@@ -37,11 +37,11 @@ fn wait_until_written(persistence: &Persistence) {
 }
 
 #[test]
-fn a_rotation_that_is_asked_for_after_the_end_is_refused() {
+fn rotation_after_stop_is_refused() {
     let persistence = start(&MemoryFs::new());
     persistence.aof.stop(&persistence).expect("it stops");
     let (reply, rotated) = channel();
-    persistence.aof.ask_for_rotation(Rotation {
+    persistence.aof.request_rotation(Rotation {
         at: persistence.engine.log.end_offset(),
         selected: None,
         reply,
@@ -56,20 +56,20 @@ fn a_rotation_that_is_asked_for_after_the_end_is_refused() {
 /// A PING to replicas is logged without locking a shard. It can therefore be logged after a rewrite has fixed its
 /// snapshot offset, but before the rewrite requests a new incremental file.
 #[test]
-fn what_is_appended_aside_at_a_cut_takes_no_change_to_the_old_increment() {
+fn control_command_at_rotation_adds_no_write_to_the_old_increment() {
     let disk = MemoryFs::new();
     let persistence = start(&disk);
     log_push(&persistence, b"0");
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     let (at, selected) = persistence.engine.log.cut();
-    persistence.engine.log.append_aside(b"*1\r\n$4\r\nPING\r\n");
+    persistence.engine.log.append_control(b"*1\r\n$4\r\nPING\r\n");
     persistence.engine.log.notify();
     wait_until_written(&persistence);
     let writer = persistence.aof.running.lock().as_ref().map(|r| r.writer.clone());
     let writer = writer.and_then(|writer| writer.upgrade()).expect("it runs");
     let held_up = writer.lock();
     let (reply, rotated) = channel();
-    persistence.aof.ask_for_rotation(Rotation { at, selected, reply });
+    persistence.aof.request_rotation(Rotation { at, selected, reply });
     drop(all);
     log_push(&persistence, b"1");
     drop(held_up);

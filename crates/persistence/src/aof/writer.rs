@@ -115,7 +115,7 @@ pub struct Writer {
     pub(super) trouble: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// How many times workers had tried to fsync directly, as of the last call to [`Self::others_are_at_work`].
+    /// How many times workers had tried to fsync directly, as of the last call to [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The written offset when the thread last slept.
     napped_at: u64,
@@ -165,8 +165,8 @@ impl Writer {
             is_unsynced: false,
             syncing: None,
             last_sync: Instant::now(),
-            pace: DiskLatency::of_syncs(),
-            write_pace: DiskLatency::of_writes(),
+            pace: DiskLatency::for_syncs(),
+            write_pace: DiskLatency::for_writes(),
             trouble: None,
             stamped_s: 0,
             seen_visits: 0,
@@ -193,12 +193,12 @@ impl Writer {
     pub fn run(shared: &Mutex<Self>) -> WriterExit {
         loop {
             // The lock is released before the thread sleeps.
-            let nap = match shared.lock().round() {
-                Ok(nap) => nap,
+            let sleep_duration = match shared.lock().round() {
+                Ok(sleep_duration) => sleep_duration,
                 Err(end) => return end,
             };
-            if !nap.is_zero() {
-                std::thread::park_timeout(nap);
+            if !sleep_duration.is_zero() {
+                std::thread::park_timeout(sleep_duration);
             }
         }
     }
@@ -225,9 +225,9 @@ impl Writer {
             let _asker_left = reply.send(self.end());
             return Err(WriterExit::Asked);
         }
-        let called =
-            self.persistence.aof.commits.take_call() || self.persistence.aof.rotates.load(Ordering::Acquire);
-        if self.others_are_at_work() && !called {
+        let called = self.persistence.aof.commits.take_handoff()
+            || self.persistence.aof.rotates.load(Ordering::Acquire);
+        if self.workers_are_syncing() && !called {
             return Ok(BATCH_DELAY);
         }
         let sleep = match self.turn() {
@@ -245,7 +245,7 @@ impl Writer {
             }
         };
         self.tell();
-        Ok(self.nap(sleep))
+        Ok(self.sleep_duration(sleep))
     }
 
     /// Writes new data and syncs if a sync is due. Returns how long to sleep.
@@ -258,7 +258,7 @@ impl Writer {
             self.recover()?;
         }
         self.write_new()?;
-        let sleep = self.sync_as_due()?;
+        let sleep = self.sync_if_due()?;
         if self.trouble.take().is_some() {
             tracing::warn!("AOF write error looks solved, Holdfast can write again.");
             self.persistence.aof.set_write_error(&self.persistence, None);
@@ -308,7 +308,7 @@ impl Writer {
             }
             if let Some(began) = began {
                 self.write_pace.note(began.elapsed());
-                self.persistence.aof.commits.set_write_pace(self.write_pace);
+                self.persistence.aof.commits.set_write_time(self.write_pace);
             }
         }
         self.written.offset = end;
@@ -364,7 +364,7 @@ impl Writer {
 
     /// Trims the incremental file to the written data and syncs it.
     fn finish(&mut self) -> Result<(), WriteFailure> {
-        self.file()?.leave_room()?;
+        self.file()?.trim_preallocation()?;
         self.sync_now()
     }
 
@@ -494,15 +494,15 @@ impl Writer {
     }
 
     /// Returns `true` if workers have synced the AOF directly since the last call and will keep doing so.
-    fn others_are_at_work(&mut self) -> bool {
+    fn workers_are_syncing(&mut self) -> bool {
         let visits = self.persistence.aof.commits.visits();
         let came = std::mem::replace(&mut self.seen_visits, visits) != visits;
-        came && self.policy() == Appendfsync::Always && self.pace.is_quick() && self.trouble.is_none()
+        came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.trouble.is_none()
     }
 
     /// Returns how long the thread should sleep, up to `most`. Also arranges for new log data to wake the thread early,
     /// unless the thread is sleeping for `BATCH_DELAY` to collect changes.
-    fn nap(&mut self, most: Duration) -> Duration {
+    fn sleep_duration(&mut self, most: Duration) -> Duration {
         if self.trouble.is_some() || most.is_zero() {
             return most;
         }

@@ -156,7 +156,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
         };
         let mut data = Data::new(locked, key.db, now_ms, effects, &mut self.rng);
         data.access = self.options.access;
-        data.know(key.name, hash);
+        data.cache_hash(key.name, hash);
         let replace = self.options.existing == Existing::Replace;
         if !data.load(key.name, value, key.expire_at_ms, clock, replace) {
             let error = LoadError::Twice(user_data::redact(key.name.escape_ascii()), offset);

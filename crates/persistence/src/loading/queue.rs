@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_lost_and_nobody_waits_for_ever() {
+    fn no_loss_and_no_deadlock() {
         let queue = BatchQueue::<u64>::new(2);
         let sums = std::thread::scope(|scope| {
             let takers = [(); 3].map(|()| {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_room_learns_of_a_panic() {
+    fn blocked_sender_sees_a_panic() {
         let queue = BatchQueue::<u64>::new(1);
         std::thread::scope(|scope| {
             let taker = scope.spawn(|| {

@@ -67,7 +67,7 @@ impl LoadOptions {
         Self {
             limits: engine.limits().rdb(),
             access: engine.access_policy(),
-            check: engine.checks_files(),
+            check: engine.verifies_checksums(),
             existing: Existing::Refuse,
             keep_expired: false,
             log: None,

@@ -107,7 +107,7 @@ fn load_into(target: &Keyspace, file: impl Read, options: &LoadOptions) -> Resul
 }
 
 #[test]
-fn what_was_saved_comes_back_with_its_notes() {
+fn snapshot_round_trips_with_aux_fields() {
     let origin = filled(20_000);
     let file = file(&origin);
     for threads in [1, 3] {
@@ -133,7 +133,7 @@ fn what_was_saved_comes_back_with_its_notes() {
 }
 
 #[test]
-fn keys_whose_time_is_over_stay_for_a_replica_alone() {
+fn only_replicas_load_expired_keys() {
     let file = file(&filled(1_000));
     let late = LoadOptions {
         now_ms: NOW_MS + 501,
@@ -151,7 +151,7 @@ fn keys_whose_time_is_over_stay_for_a_replica_alone() {
 }
 
 #[test]
-fn keys_that_a_primary_leaves_out_are_logged_behind_the_files_place() {
+fn keys_skipped_by_a_primary_are_logged_after_the_file_offset() {
     let file = file(&filled(1_000));
     for threads in [1, 3] {
         let log = Arc::new(ReplicationLog::new(1 << 20));
@@ -189,7 +189,7 @@ fn keys_that_a_primary_leaves_out_are_logged_behind_the_files_place() {
 }
 
 #[test]
-fn a_key_that_is_there_is_an_error_or_is_replaced() {
+fn duplicate_key_fails_or_is_replaced() {
     let origin = filled(2_000);
     let file = file(&origin);
     let target = Keyspace::new(4, 8);
@@ -215,7 +215,7 @@ fn a_key_that_is_there_is_an_error_or_is_replaced() {
 }
 
 #[test]
-fn of_several_mistakes_the_first_in_the_file_is_told() {
+fn first_error_in_the_file_is_reported() {
     let mut file = b"REDIS0010".to_vec();
     for i in 0..50_000 {
         let bad = matches!(i, 30_000 | 40_000);
@@ -274,7 +274,7 @@ impl Read for Faulty<'_> {
 }
 
 #[test]
-fn a_medium_that_fails_and_a_caller_who_does_not_want_any_more() {
+fn read_error_and_cancellation() {
     let bytes = file(&filled(30_000));
     let faulty = |cancel| Faulty {
         bytes: &bytes,
@@ -312,7 +312,7 @@ fn a_panic_where_the_file_is_read_ends_the_load() {
 const DAY_US: i64 = 86_400_000_000;
 
 #[test]
-fn a_load_is_slowed_down_as_it_is_said_and_can_be_stopped_meanwhile() {
+fn delayed_load_can_be_cancelled() {
     let file = file(&filled(500));
     let loading = Loading::default();
     for (delay, least) in [(1_000, 500), (100, 50), (-1_000, 0)] {

@@ -222,7 +222,7 @@ impl<R: Read> FileReader<R> {
                     return Ok(ItemHead::Item(RdbItem::Aux(name, value)));
                 }
                 op::FUNCTION => return Ok(ItemHead::Item(RdbItem::Function(read::string(input)?))),
-                op::FUNCTION_EARLY => {
+                op::FUNCTION_PRE_GA => {
                     return Err(ItemFailure::Foreign(
                         "functions in the format of a release candidate of Redis 7.0".into(),
                     ));

@@ -94,7 +94,7 @@ fn read(bytes: &[u8]) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn write_read_round_trip() {
     let items = read(&sample(None, CLOCKS)).unwrap();
     let common = [
         "aux redis-ver 7.2.4",
@@ -279,7 +279,7 @@ fn batches_of_raw_bytes_hold_the_same() {
 }
 
 #[test]
-fn what_follows_the_file_is_not_lost() {
+fn trailing_bytes_are_preserved() {
     let bytes = [&sample(None, CLOCKS)[..], b"and more"].concat();
     let mut reader = FileReader::new(&bytes[..], &EncodingLimits::default(), true).unwrap();
     let mut batch = RawBatch::default();
@@ -298,7 +298,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_any_origin_never_panic(bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0xF0_u8..=0xFF, 0_u8..26], 0..80)) {
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![any::<u8>(), 0xF0_u8..=0xFF, 0_u8..26], 0..80)) {
         let _either = read(&[&b"REDIS0012"[..], &bytes].concat());
     }
 }

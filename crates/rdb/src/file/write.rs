@@ -209,7 +209,10 @@ impl SnapshotSink for FileWriter {
         let ty = match kind {
             Kind::Set => Type::Set,
             Kind::Zset => Type::Zset2,
-            Kind::Hash => self.format.field_expiry().map_or(Type::Hash, Dialect::timed_hash),
+            Kind::Hash => self
+                .format
+                .field_expiry()
+                .map_or(Type::Hash, Dialect::field_expiry_hash_type),
             // Written uncompressed, because compression would need the whole string in one piece.
             Kind::String => Type::String,
             Kind::List | Kind::Stream | Kind::Extension(_) => {

@@ -44,7 +44,7 @@ fn restored(mut bytes: &[u8], ty: Type) -> Result<Stream, String> {
 }
 
 #[test]
-fn a_stream_comes_back_with_its_groups() {
+fn stream_round_trips_with_groups() {
     let stream = sample();
     let bytes = written(&stream);
     let again = restored(&bytes, Type::StreamListpacks2).unwrap();

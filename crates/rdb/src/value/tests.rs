@@ -119,7 +119,7 @@ fn every_encoding_is_written_and_read() {
     ] {
         let value = match parse_canonical(text) {
             Some(int) => Value::Int(int),
-            None if text.len() <= INLINE_MAX => Value::Str(text.into()),
+            None if text.len() <= MAX_INLINE_BYTES => Value::Str(text.into()),
             None => Value::Heap(Box::new(HeapStr::Owned(text.to_vec()))),
         };
         round_trip(value);
@@ -332,7 +332,7 @@ fn limits_decide_the_encoding_of_what_is_read() {
 }
 
 #[test]
-fn damage_is_named() {
+fn corruption_is_reported() {
     for (body, expected) in [
         (&b""[..], "unexpected end of the data"),
         (b"\x63", "unknown object type 99"),
@@ -491,7 +491,7 @@ fn any_value() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn any_value_comes_back(payload in any_value()) {
+    fn any_value_round_trips(payload in any_value()) {
         let value = restored(&payload).expect("what was written is read");
         let again = restored(&payload::dump(value.value(), true, Dialect::Redis)).expect("what was written is read");
         prop_assert_eq!(seen(again.value()), seen(value.value()));

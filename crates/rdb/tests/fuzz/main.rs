@@ -31,7 +31,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Returns the number of bytes that the decoder may allocate for an input of `input` bytes, including all copies and
 /// reallocations. This budget covers fixed buffers, the worst-case LZF expansion (a factor of 88), and the overhead of
 /// data structures.
-fn may_allocate(input: usize) -> u64 {
+fn allocation_budget(input: usize) -> u64 {
     (1 << 20) + 1000 * input as u64
 }
 
@@ -42,7 +42,7 @@ fn measured(input: &[u8], read: impl FnOnce()) {
     read();
     let took = allocated() - before;
     assert!(
-        took <= may_allocate(input.len()),
+        took <= allocation_budget(input.len()),
         "{took} bytes for {} of input: {}",
         input.len(),
         input.escape_ascii()
@@ -261,7 +261,7 @@ fn mutated_files_are_read_or_refused() {
 }
 
 #[test]
-fn lengths_that_lie_are_not_believed() {
+fn bogus_lengths_are_not_trusted() {
     let huge: [&[u8]; 3] = [
         b"\x80\xff\xff\xff\xff",
         b"\x81\0\0\0\x01\0\0\0\0",

@@ -146,7 +146,7 @@ impl AttachedReplica {
     }
 
     /// Records activity from the replica: an acknowledgement, or the keepalive newline that it sends while loading.
-    pub(super) fn note_heard(&self, steady_ms: i64) {
+    pub(super) fn record_activity(&self, steady_ms: i64) {
         self.heard_ms.store(steady_ms, Ordering::Relaxed);
     }
 
@@ -156,7 +156,7 @@ impl AttachedReplica {
     }
 
     /// Records that the socket accepted data.
-    pub(super) fn note_took(&self, steady_ms: i64) {
+    pub(super) fn record_send_progress(&self, steady_ms: i64) {
         self.took_ms.store(steady_ms, Ordering::Relaxed);
     }
 
@@ -181,7 +181,7 @@ impl AttachedReplica {
         self.place.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_place(&self, offset: u64) {
+    pub(super) fn set_position(&self, offset: u64) {
         self.place.store(offset, Ordering::Release);
     }
 
@@ -207,11 +207,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signs_of_life_excuse_only_who_has_its_snapshot() {
+    fn keepalives_count_as_progress_only_after_the_snapshot() {
         let client = Client::new(1, "127.0.0.1:2".into(), "127.0.0.1:1".into(), -1, 0, false);
         let replica = AttachedReplica::new(Arc::new(client), Introduction::default(), false, 0);
-        replica.note_took(1_000);
-        replica.note_heard(9_000);
+        replica.record_send_progress(1_000);
+        replica.record_activity(9_000);
         assert_eq!(replica.stuck_ms(10_000), 9_000);
         replica.note_snapshot();
         assert_eq!(replica.stuck_ms(10_000), 1_000);

@@ -27,7 +27,7 @@ pub struct CronTimes {
 
 /// Runs the periodic replication tasks. Called on every cron tick.
 pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
-    sync::begin_due(replication);
+    sync::start_if_due(replication);
     limit_lag(replication, steady_ms);
     let primary = &replication.primary;
     let mut clock = primary.clock.lock();
@@ -40,7 +40,7 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     let period_ms = replication.engine.config.int(Param::ReplPingReplicaPeriod) * 1000;
     if steady_ms - clock.ping_ms >= period_ms {
         clock.ping_ms = steady_ms;
-        if primary.count() > 0 && replication.append_aside(PING).is_some() {
+        if primary.count() > 0 && replication.append_control(PING).is_some() {
             replication.engine.log.notify();
         }
     }
@@ -71,13 +71,13 @@ fn limit_lag(replication: &Replication, steady_ms: i64) {
         if replication.engine.over_hard_limit(client, lag as usize)
             || replication.engine.over_soft_limit(client, steady_ms)
         {
-            end_lagging(replication, &replica, lag, steady_ms);
+            disconnect_lagging(replication, &replica, lag, steady_ms);
         }
     }
 }
 
 /// Disconnects a replica for lagging by `lag` bytes.
-fn end_lagging(replication: &Replication, replica: &AttachedReplica, lag: u64, steady_ms: i64) {
+fn disconnect_lagging(replication: &Replication, replica: &AttachedReplica, lag: u64, steady_ms: i64) {
     let primary = &replication.primary;
     tracing::warn!(
         "Client {} scheduled to be closed ASAP for overcoming of output buffer limits: replica {} is {lag} bytes behind.",
@@ -200,7 +200,7 @@ fn pace(replication: &Arc<Replication>) {
             .iter()
             .filter(|r| r.is_catching_up())
             .map(|r| r.place())
-            .chain(migration_place(replication))
+            .chain(oldest_migration_offset(replication))
             .min();
         let Some(oldest) = oldest.filter(|_| !replication.engine.shutdown.is_cancelled()) else {
             replication
@@ -210,7 +210,7 @@ fn pace(replication: &Arc<Replication>) {
             primary.pacing.store(false, Ordering::Release);
             // Check again before exiting. A replica that has just attached saw this thread running and relies on it.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
-                || migration_place(replication).is_some())
+                || oldest_migration_offset(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
                 && !primary.pacing.swap(true, Ordering::AcqRel)
             {
@@ -231,12 +231,12 @@ fn pace(replication: &Arc<Replication>) {
             .throttle
             .set(&replication.engine.clients, Cause::FullSync, !open);
         if look.is_full() {
-            drop_furthest(replication, &replicas, oldest, end.saturating_sub(oldest));
+            drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
         // Whenever writers are blocked, disconnect stalled replicas. A stalled replica can also block writers
         // indirectly: it stops the snapshot scan, so the old values kept for the snapshot reach their limit.
         if replication.engine.throttle.stops() {
-            drop_stopped(replication, &replicas);
+            drop_stalled(replication, &replicas);
         }
         let little_ms =
             (look.bound / 4 / PEAK_WRITE_BYTES_PER_MS).clamp(MIN_PACING_INTERVAL_MS, MAX_PACING_INTERVAL_MS);
@@ -251,21 +251,21 @@ fn pace(replication: &Arc<Replication>) {
 
 /// Returns the oldest log offset that a slot migration still needs. The migration's target is treated like a replica
 /// that is catching up.
-fn migration_place(replication: &Replication) -> Option<u64> {
+fn oldest_migration_offset(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
 /// Disconnects the syncing replicas that are furthest behind. `place` is their log offset.
-fn drop_furthest(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
+fn drop_most_lagging(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {
-            end_lagging(replication, replica, lag, replication.engine.steady_ms());
+            disconnect_lagging(replication, replica, lag, replication.engine.steady_ms());
         }
     }
 }
 
 /// Disconnects replicas that have stalled while catching up, so that they no longer keep writers throttled.
-fn drop_stopped(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
+fn drop_stalled(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
     let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
     let steady_ms = replication.engine.steady_ms();
     for replica in replicas.iter().filter(|r| r.is_catching_up()) {
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_dropped_again_waits_longer() {
+    fn repeated_disconnects_increase_the_delay() {
         let mut lagged = Lagged::default();
         let mut waits = Vec::new();
         for _ in 0..12 {

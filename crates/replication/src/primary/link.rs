@@ -176,7 +176,7 @@ impl<'a> ReplicaLink<'a> {
     /// Executes the replica's commands. Replies are discarded, because the replica would mistake them for log data.
     /// Returns `false` if the connection must close.
     fn run(&mut self, input: &mut &[u8], w: &mut Worker) -> bool {
-        self.replica.note_heard(w.steady_ms);
+        self.replica.record_activity(w.steady_ms);
         self.session
             .client
             .last_active_ms
@@ -230,7 +230,7 @@ impl<'a> ReplicaLink<'a> {
 
     fn note_sent(&self, n: usize) {
         let replication = &self.replication;
-        self.replica.note_took(replication.engine.steady_ms());
+        self.replica.record_send_progress(replication.engine.steady_ms());
         replication
             .primary
             .counts
@@ -270,7 +270,7 @@ impl<'a> ReplicaLink<'a> {
                     Poll::Ready(None) => Next::End("its snapshot was not completed"),
                     Poll::Pending => {
                         self.phase = TransferPhase::Pieces(start);
-                        self.have_it_wait(cx)
+                        self.wait_for_chunk(cx)
                     }
                 }
             }
@@ -302,7 +302,7 @@ impl<'a> ReplicaLink<'a> {
                 Poll::Ready(Ok(Ok(_) | Err(_)) | Err(_)) => Next::End("its snapshot could not be read"),
                 Poll::Pending => {
                     self.phase = TransferPhase::Reading(start, len, part);
-                    self.have_it_wait(cx)
+                    self.wait_for_chunk(cx)
                 }
             },
             TransferPhase::Ack(reader) => {
@@ -319,8 +319,8 @@ impl<'a> ReplicaLink<'a> {
             TransferPhase::Log(mut reader, sent) => {
                 self.replica.note_snapshot();
                 reader.advance_to(sent);
-                self.replica.set_place(sent);
-                self.note_near(&reader);
+                self.replica.set_position(sent);
+                self.check_caught_up(&reader);
                 let Ok(chunk) = reader.read_from(sent, CHUNK_BYTES) else {
                     return Next::End("the replication log was reset");
                 };
@@ -356,9 +356,10 @@ impl<'a> ReplicaLink<'a> {
     }
 
     /// Waits for the next snapshot chunk. The replica does not count as stalled during this wait.
-    fn have_it_wait(&mut self, cx: &mut Context<'_>) -> Next {
+    fn wait_for_chunk(&mut self, cx: &mut Context<'_>) -> Next {
         while self.alive.poll_tick(cx).is_ready() {
-            self.replica.note_took(self.replication.engine.steady_ms());
+            self.replica
+                .record_send_progress(self.replication.engine.steady_ms());
         }
         Next::Nothing
     }
@@ -379,13 +380,13 @@ impl<'a> ReplicaLink<'a> {
             Payload::File(_) => TransferPhase::Writing(Box::new(start)),
         };
         if self.out.is_empty() {
-            self.next_later()
+            self.yield_now()
         } else {
             Next::Filled
         }
     }
 
-    fn next_later(&self) -> Next {
+    fn yield_now(&self) -> Next {
         self.session.client.waker.wake();
         Next::Nothing
     }
@@ -417,13 +418,13 @@ impl<'a> ReplicaLink<'a> {
     fn go_online(&self) {
         let replication = &self.replication;
         self.replica.set_stage(ReplicaStage::Online);
-        self.replica.note_heard(replication.engine.steady_ms());
+        self.replica.record_activity(replication.engine.steady_ms());
         replication.primary.refresh_good(replication);
         tracing::info!("Synchronization with replica {} succeeded", self.replica.name());
     }
 
     /// Stops throttling writers once the replica is close to the end of the log.
-    fn note_near(&self, reader: &LogReader) {
+    fn check_caught_up(&self, reader: &LogReader) {
         let replica = &self.replica;
         if replica.is_catching_up()
             && (replica.has_acked() || replica.is_old)

@@ -20,7 +20,7 @@ use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
-use holdfast_log::{LogReader, PsyncRequest, Said, Why, first_wanted};
+use holdfast_log::{LogReader, PsyncRequest, Said, Why, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;
@@ -139,7 +139,7 @@ impl Primary {
     }
 
     /// Records that no replicas are left, which starts the `repl-backlog-ttl` timer.
-    pub fn note_alone(&self, replication: &Replication) {
+    pub fn record_no_replicas(&self, replication: &Replication) {
         self.alone_since_ms
             .store(replication.engine.steady_ms(), Ordering::Relaxed);
     }
@@ -209,7 +209,7 @@ impl Primary {
         let start = match replication.answer(&replication.engine.log, ask) {
             Ok(reader) => {
                 self.counts.partial.fetch_add(1, Ordering::Relaxed);
-                replica.set_place(reader.place());
+                replica.set_position(reader.place());
                 // Treat the requested offset as acknowledged, unless the replica is a cluster node. A cluster node may
                 // have writes in memory that are not in its AOF yet, so it must acknowledge explicitly.
                 if replica.node.is_none() {
@@ -220,7 +220,7 @@ impl Primary {
                 tracing::info!(
                     "Partial resynchronization request from {name} accepted. Sending {} bytes of backlog starting from offset {}.",
                     reader.behind(),
-                    first_wanted(reader.place())
+                    to_psync_offset(reader.place())
                 );
                 Begin::Log(reader)
             }
@@ -243,7 +243,7 @@ impl Primary {
             let mut replicas = self.replicas.write();
             replicas.remove(&replica.client.id);
             if replicas.is_empty() {
-                self.note_alone(replication);
+                self.record_no_replicas(replication);
             }
         }
         replication.engine.acks.forget(replica.client.id);
@@ -270,7 +270,7 @@ impl Primary {
             Said::Synced(offset) => replica.note_ack(None, Some(offset)),
             Said::Noted | Said::AckWanted => return,
         }
-        replica.note_heard(replication.engine.steady_ms());
+        replica.record_activity(replication.engine.steady_ms());
         if replica.stage() == ReplicaStage::Online {
             if let Some(cluster) = replication.hooks() {
                 cluster.acknowledged(replica);
@@ -288,17 +288,17 @@ impl Primary {
     }
 
     /// Forgets the offset of the last GETACK. Called after the log has been reset, which invalidates that offset.
-    pub fn forget_questions(&self) {
+    pub fn reset_getack_offset(&self) {
         self.asked_at.store(0, Ordering::Release);
     }
 
     /// Asks all replicas for an acknowledgement. `offset` is the log offset that the caller is waiting for.
-    pub fn ask_for_acks(&self, replication: &Replication, offset: u64) {
+    pub fn request_acks(&self, replication: &Replication, offset: u64) {
         // Skip the request if the log already has a GETACK after this offset.
         if self.count() == 0 || self.asked_at.load(Ordering::Acquire) > offset {
             return;
         }
-        if let Some(end) = replication.append_aside(GETACK) {
+        if let Some(end) = replication.append_control(GETACK) {
             self.asked_at.store(end, Ordering::Release);
             replication.engine.log.notify();
         }
@@ -344,22 +344,25 @@ impl Primary {
     }
 }
 
-/// Returns the number of [lagging](behind_of) replicas.
+/// Returns the number of [lagging](lagging_replicas) replicas.
 pub fn behind(replication: &Replication, offset: u64) -> usize {
-    behind_of(&replication.primary.replicas(), offset).count()
+    lagging_replicas(&replication.primary.replicas(), offset).count()
 }
 
 /// Returns the online replicas that have not acknowledged the log up to `offset`.
-fn behind_of(replicas: &[Arc<AttachedReplica>], offset: u64) -> impl Iterator<Item = &Arc<AttachedReplica>> {
+fn lagging_replicas(
+    replicas: &[Arc<AttachedReplica>],
+    offset: u64,
+) -> impl Iterator<Item = &Arc<AttachedReplica>> {
     let online = replicas
         .iter()
         .filter(|r| r.stage() == ReplicaStage::Online && !r.client.is_killed());
     online.filter(move |r| r.acked() < offset)
 }
 
-/// Logs the replicas that are [lagging](behind_of) at shutdown.
-pub fn name_those_behind(replication: &Replication, offset: u64) {
-    for replica in behind_of(&replication.primary.replicas(), offset) {
+/// Logs the replicas that are [lagging](lagging_replicas) at shutdown.
+pub fn log_lagging_replicas(replication: &Replication, offset: u64) {
+    for replica in lagging_replicas(&replication.primary.replicas(), offset) {
         tracing::info!(
             "Lagging replica {} reported offset {} behind master, lag={}, state={}.",
             replica.name(),
@@ -371,7 +374,7 @@ pub fn name_those_behind(replication: &Replication, offset: u64) {
 }
 
 /// Returns `true` if shutdown must wait for replicas (`shutdown-timeout`).
-pub fn has_replicas_behind(replication: &Replication) -> bool {
+pub fn has_lagging_replicas(replication: &Replication) -> bool {
     replication.engine.config.int(Param::ShutdownTimeout) > 0
         && behind(replication, replication.engine.log.end_offset()) > 0
 }

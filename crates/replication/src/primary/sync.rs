@@ -139,14 +139,14 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> o
         not_before: now + penalty.unwrap_or_default(),
         start,
     });
-    if !begin_due(replication) && !kind.on_disk {
+    if !start_if_due(replication) && !kind.on_disk {
         tracing::info!("Delay next BGSAVE for diskless SYNC");
     }
     started
 }
 
 /// Starts a full sync if one is due and no other snapshot is running. Returns `true` if it started one.
-pub fn begin_due(replication: &Arc<Replication>) -> bool {
+pub fn start_if_due(replication: &Arc<Replication>) -> bool {
     let syncs = &replication.primary.syncs;
     let mut waiting = syncs.waiting.lock();
     waiting.retain(|w| !w.replica.client.is_killed() && !w.start.is_closed());
@@ -207,7 +207,7 @@ fn make(
         content: kind.content,
         ..HeaderOptions::default()
     };
-    replication.note_told();
+    replication.mark_id_shared();
     let cut = snapshots::cut(&replication.persistence, claim, notes).map_err(|e| e.to_string())?;
     let format = cut.file.format();
     if !format.is_portable() {
@@ -226,7 +226,7 @@ fn make(
     let bytes = if kind.on_disk {
         into_file(replication, cut, kind, targets)?
     } else {
-        into_sockets(replication, cut, kind, targets)?
+        sync_diskless(replication, cut, kind, targets)?
     };
     tracing::info!(
         bytes,
@@ -251,8 +251,8 @@ fn begin(
     kind: SyncKind,
 ) -> Option<(Arc<AttachedReplica>, SyncTarget)> {
     let replica = waiter.replica;
-    replica.set_place(reader.place());
-    replica.note_took(replication.engine.steady_ms());
+    replica.set_position(reader.place());
+    replica.record_send_progress(replication.engine.steady_ms());
     replica.set_catching_up(true);
     let (payload, target) = if kind.on_disk {
         let (file, made) = oneshot::channel();
@@ -326,7 +326,7 @@ fn step(walker: &mut Walker<'_>, file: &mut FileWriter, watcher: &Progress<'_>) 
     Ok(walked == WalkProgress::More)
 }
 
-fn into_sockets(
+fn sync_diskless(
     replication: &Arc<Replication>,
     cut: SnapshotPoint<'_>,
     kind: SyncKind,
@@ -411,7 +411,7 @@ fn into_file(
             match replication.persistence.saving.fs.open(&path) {
                 Ok(file) => {
                     replica.set_stage(ReplicaStage::Sending);
-                    replica.note_took(replication.engine.steady_ms());
+                    replica.record_send_progress(replication.engine.steady_ms());
                     let _gone_meanwhile = give.send((file, bytes));
                     replica.client.waker.wake();
                 }

@@ -92,7 +92,7 @@ pub struct PrimaryLink {
     /// Bytes of the stream that were received and not applied yet.
     waiting: AtomicU64,
     /// True if the primary has refused a partial resync and the full sync has not finished yet.
-    lacks_everything: AtomicBool,
+    needs_full_sync: AtomicBool,
     /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
 }
@@ -113,7 +113,7 @@ impl PrimaryLink {
             sync_total: AtomicU64::new(0),
             sync_read: AtomicU64::new(0),
             waiting: AtomicU64::new(0),
-            lacks_everything: AtomicBool::new(false),
+            needs_full_sync: AtomicBool::new(false),
             has_sentinel: AtomicBool::new(false),
         }
     }
@@ -158,8 +158,8 @@ impl PrimaryLink {
     }
 
     /// Returns `true` if the primary has refused a partial resync and the full sync has not finished yet.
-    pub fn lacks_everything(&self) -> bool {
-        self.lacks_everything.load(Ordering::Acquire)
+    pub fn needs_full_sync(&self) -> bool {
+        self.needs_full_sync.load(Ordering::Acquire)
     }
 
     /// Records that a sentinel monitors this replica. Does nothing while the link is down, because the local data may
@@ -181,7 +181,7 @@ impl PrimaryLink {
             (true, false) => self.down_since_ms.store(steady_ms, Ordering::Relaxed),
             (false, true) => {
                 self.down_since_ms.store(0, Ordering::Relaxed);
-                self.lacks_everything.store(false, Ordering::Release);
+                self.needs_full_sync.store(false, Ordering::Release);
             }
             (true, true) | (false, false) => {}
         }
@@ -241,13 +241,13 @@ impl Follower {
         self.is_whole.load(Ordering::Acquire)
     }
 
-    fn note_whole(&self) {
+    fn mark_data_complete(&self) {
         self.is_whole.store(true, Ordering::Release);
     }
 
     /// Marks the data as incomplete, because this server is about to replicate a different dataset. `_all` must hold
     /// every shard.
-    pub fn forget_data(&self, _all: &mut Locked<'_>) {
+    pub fn mark_data_incomplete(&self, _all: &mut Locked<'_>) {
         self.is_whole.store(false, Ordering::Release);
     }
 
@@ -343,7 +343,7 @@ pub fn follow(
     if was_primary {
         unblock_all(replication, all);
     }
-    note_in_config(replication, &[host.as_bytes(), port.to_string().as_bytes()]);
+    store_in_config(replication, &[host.as_bytes(), port.to_string().as_bytes()]);
     replication
         .follower
         .replace(Some(Arc::new(PrimaryLink::new(host, port, node, down_since_ms))));
@@ -360,27 +360,27 @@ pub fn follow(
 /// [`follow`].
 pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Change<'_>) -> bool {
     replication.follower.replace(None);
-    replication.engine.note_appointed();
+    replication.engine.clear_deposed();
     if !replication.become_primary(all) {
         return false;
     }
     // Treat every shard as last changed by the old primary's final write, so that replies wait for that offset.
-    all.note_logged(replication.engine.log.changed_to());
+    all.note_logged(replication.engine.log.last_change_offset());
     let history = replication.history();
     if let Some(second) = history.second() {
         tracing::warn!(
             "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
             second.id,
-            holdfast_log::first_wanted(second.end),
+            holdfast_log::to_psync_offset(second.end),
             history.id()
         );
     }
-    note_in_config(replication, &[b"no", b"one"]);
+    store_in_config(replication, &[b"no", b"one"]);
     true
 }
 
 /// Stores the current primary in the configuration, for CONFIG GET and CONFIG REWRITE.
-fn note_in_config(replication: &Replication, words: &[&[u8]]) {
+fn store_in_config(replication: &Replication, words: &[&[u8]]) {
     if replication.engine.routing.get().is_some() {
         return; // the cluster assigns roles, so the config file must not record one
     }

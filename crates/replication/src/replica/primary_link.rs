@@ -14,7 +14,7 @@ use holdfast_log::replica::{
     AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, ReconnectBackoff, ReplicaHandshake,
     ResumePoint,
 };
-use holdfast_log::{ReplId, first_wanted};
+use holdfast_log::{ReplId, to_psync_offset};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command};
 use rand::Rng;
 
@@ -26,7 +26,7 @@ use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
 /// Maximum wait for an AOF write before the replica resumes reading the primary's stream.
-const FILE_TIMEOUT: Duration = Duration::from_millis(100);
+const AOF_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Interval at which the idle thread checks for shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between acknowledgements sent to the primary, as in Redis.
@@ -60,7 +60,7 @@ pub fn run(replication: &Arc<Replication>) {
         let reached = link.state();
         link.set_state(LinkState::Connect, replication.engine.steady_ms());
         memory::publish();
-        if broken.spoils_history() {
+        if broken.invalidates_history() {
             spoiled = Some(replication.history().id());
         } else if reached == LinkState::Connected {
             spoiled = None;
@@ -69,7 +69,7 @@ pub fn run(replication: &Arc<Replication>) {
             continue;
         }
         say(&link, reached, &broken);
-        let failure = if reached == LinkState::Transfer || broken.spoils_history() {
+        let failure = if reached == LinkState::Transfer || broken.invalidates_history() {
             follower.broken_syncs.fetch_add(1, Ordering::Relaxed);
             AttemptFailure::Sync
         } else {
@@ -108,7 +108,7 @@ fn say(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
         (_, broken) => broken.to_string(),
     };
     tracing::warn!(primary = %format_args!("{}:{}", link.host, link.port), reached = reached.name(), "{line}");
-    if reached == LinkState::Connected && !broken.spoils_history() {
+    if reached == LinkState::Connected && !broken.invalidates_history() {
         tracing::info!("Caching the disconnected master state.");
     }
 }
@@ -125,7 +125,7 @@ fn follow(
     let mut socket = Socket::connect(replication, link)?;
     tracing::info!("MASTER <-> REPLICA sync started");
     link.set_state(LinkState::Handshake, replication.engine.steady_ms());
-    let shaken = shake_hands(replication, link, &mut socket, distrust);
+    let shaken = perform_handshake(replication, link, &mut socket, distrust);
     match &shaken {
         Ok(_) => failover::answered(replication, Ok(())),
         Err(LinkError::Refused(refusal)) => failover::answered(replication, Err(&refusal.to_string())),
@@ -156,14 +156,14 @@ fn follow(
     match next {
         HandshakeStep::Full { id, offset } => {
             tracing::info!("Full resync from master: {id}:{offset}");
-            link.lacks_everything.store(true, Ordering::Release);
+            link.needs_full_sync.store(true, Ordering::Release);
             if !everything {
                 tracing::info!("Discarding previously cached master state.");
             }
             full_sync(replication, link, &mut socket, &mut applier, (id, offset))?;
         }
         HandshakeStep::Continue { id } => resume(replication, link, id)?,
-        HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // `shake_hands` returns neither step
+        HandshakeStep::Wait | HandshakeStep::Send(_) => return Err(LinkError::Stopped), // `perform_handshake` returns neither step
     }
     let follower = &replication.follower;
     if let Err(error) = applier.select(follower.stream_db.load(Ordering::Relaxed)) {
@@ -189,7 +189,7 @@ fn follow(
 }
 
 /// Performs the handshake. Returns the PSYNC reply and whether a full sync was requested.
-fn shake_hands(
+fn perform_handshake(
     replication: &Replication,
     link: &PrimaryLink,
     socket: &mut Socket<'_>,
@@ -209,7 +209,7 @@ fn shake_hands(
                 } else if let ResumePoint::Rest { id, end } = wanted {
                     tracing::info!(
                         "Trying a partial resynchronization (request {id}:{}).",
-                        first_wanted(end)
+                        to_psync_offset(end)
                     );
                 } else {
                     tracing::info!("Partial resynchronization not possible (no cached master)");
@@ -228,7 +228,7 @@ fn shake_hands(
 
 /// Returns the address that this node announces in the cluster, if any. The primary shows this address in INFO instead
 /// of the connection's source address, which may differ.
-fn place_in_cluster(replication: &Replication) -> Option<(Vec<u8>, u16)> {
+fn announced_cluster_address(replication: &Replication) -> Option<(Vec<u8>, u16)> {
     let view = replication.engine.routing.get()?.view();
     let at = &view.state.nodes.get(&view.me)?.endpoint;
     let port = endpoint::port(at, replication.engine.config.flag(Param::TlsReplication));
@@ -250,7 +250,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink, distrust: bool) -> Gr
         0 => config.int(Param::Port),
         announced => announced,
     };
-    let (ip, port) = match place_in_cluster(replication) {
+    let (ip, port) = match announced_cluster_address(replication) {
         Some((ip, port)) => (Some(ip), port),
         None => (text(Param::ReplicaAnnounceIp), port as u16),
     };
@@ -272,7 +272,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink, distrust: bool) -> Gr
                 end,
             }
         },
-        fails_over: replication.failover.note_asked(),
+        fails_over: replication.failover.record_failover_request(),
         promotable: link.has_sentinel.load(Ordering::Relaxed)
             && config.int(Param::ReplicaPriority) > 0
             && !replication.engine.keyspace.is_empty(),
@@ -293,7 +293,7 @@ fn resume(replication: &Replication, link: &PrimaryLink, id: Option<ReplId>) -> 
     }
     replication.partial_sync_done(id);
     link.set_state(LinkState::Connected, replication.engine.steady_ms());
-    replication.follower.note_whole();
+    replication.follower.mark_data_complete();
     tracing::info!("MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.");
     Ok(())
 }
@@ -328,9 +328,9 @@ impl Mirror<'_> {
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
                 self.apply()?;
-                if self.replication.acknowledges_from_file() && !self.socket.has_backlog() {
+                if self.replication.acks_after_aof_write() && !self.socket.has_backlog() {
                     let persistence = &self.replication.persistence;
-                    persistence.aof.commit_and_wait(persistence, FILE_TIMEOUT);
+                    persistence.aof.commit_and_wait(persistence, AOF_WRITE_TIMEOUT);
                 }
             }
             if acked.elapsed() >= ACK_INTERVAL {
@@ -416,7 +416,7 @@ impl Mirror<'_> {
         let mut scratch = std::mem::take(&mut self.scratch);
         while at < inbox.len() {
             let rest = &inbox[at..];
-            let ahead = match self.scan.is_midway() {
+            let ahead = match self.scan.is_mid_command() {
                 true => 0,
                 false => self.decoder.batch(rest, &mut scratch, &LIMITS, BATCH_COMMANDS),
             };

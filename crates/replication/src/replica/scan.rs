@@ -47,7 +47,7 @@ pub struct Scan {
 
 impl Scan {
     /// Returns `true` if a command has been partly scanned.
-    pub fn is_midway(&self) -> bool {
+    pub fn is_mid_command(&self) -> bool {
         self.at > 0
     }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_however_they_are_cut() {
+    fn finds_commands_across_any_split() {
         let all = [SET, b"\n", SET, b"\r\n", b"*0\r\n", b"*1\r\n$0\r\n\r\n", SET].concat();
         let want = [
             StreamItem::Command(SET.len()),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_primary_sends_is_refused() {
+    fn rejects_invalid_stream_data() {
         for (bad, why) in [
             (&b"PING\r\n"[..], BadStream::Byte(b'P')),
             (b"$3\r\n", BadStream::Byte(b'$')),

@@ -64,7 +64,7 @@ pub enum LinkError {
 
 impl LinkError {
     /// Returns `true` if the most recently applied data may differ from what the primary sent.
-    pub fn spoils_history(&self) -> bool {
+    pub fn invalidates_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
     }
 }
@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_dead_primary_has_sent_is_read() {
+    fn reads_remaining_data_from_a_dead_primary() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let fs = Arc::new(holdfast_files::fs::MemoryFs::new());

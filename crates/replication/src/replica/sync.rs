@@ -109,7 +109,7 @@ pub fn full_sync(
         .unwrap_or(0);
     replication.select_in_stream(db);
     link.set_state(LinkState::Connected, replication.engine.steady_ms());
-    replication.follower.note_whole();
+    replication.follower.mark_data_complete();
     applier.exchange(locked, twin);
     drop(claim);
     replication

@@ -14,19 +14,21 @@ use memchr::memchr;
 
 use super::frame::{Frame, Slot};
 use super::inline::split_into;
-use super::{BigRead, DecodeLimits, MAX_ARGS, ProtocolError, UNAUTHENTICATED_ARGS, UNAUTHENTICATED_BULK_LEN};
+use super::{
+    BigRead, DecodeLimits, MAX_ARGS, MAX_UNAUTHENTICATED_ARGS, MAX_UNAUTHENTICATED_BULK_BYTES, ProtocolError,
+};
 use crate::number::parse_i64;
 
 /// Size threshold for a big argument, in bytes. An argument of at least this size gets its own allocation, so that it
 /// can be moved without copying.
-pub(super) const BIG_ARG: usize = 32 << 10;
+pub(super) const BIG_ARG_BYTES: usize = 32 << 10;
 /// Initial buffer capacity for a big argument, in bytes. The capacity quadruples whenever the buffer is full.
 const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
 /// Threshold for direct reads, in bytes. If at least this much of a big argument is missing, data is read directly into
 /// the argument's buffer. Otherwise the shared read buffer is used.
-const BIG_READ_MIN: usize = 16 << 10;
+const MIN_DIRECT_READ_BYTES: usize = 16 << 10;
 /// Maximum capacity that each buffer retains between commands, in bytes.
-const KEPT_BYTES: usize = 64 << 10;
+const MAX_RETAINED_BYTES: usize = 64 << 10;
 
 /// The result of feeding input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,10 +103,10 @@ impl Partial {
         self.stage = DecodeStage::Start;
         for buf in [&mut self.line, &mut self.text] {
             buf.clear();
-            buf.shrink_to(KEPT_BYTES);
+            buf.shrink_to(MAX_RETAINED_BYTES);
         }
         self.slots.clear();
-        self.slots.shrink_to(KEPT_BYTES / size_of::<Slot>());
+        self.slots.shrink_to(MAX_RETAINED_BYTES / size_of::<Slot>());
         self.shared = Vec::new();
         self.big = Vec::new();
         self.wire_len = 0;
@@ -116,7 +118,7 @@ impl Partial {
             return None;
         }
         let missing = self.arg_len + 2 - self.big.len();
-        if missing < BIG_READ_MIN {
+        if missing < MIN_DIRECT_READ_BYTES {
             return None;
         }
         let room = self.grow_big();
@@ -231,7 +233,7 @@ impl Partial {
         }
         self.arg_len = len;
         self.missing_args -= 1;
-        if len >= BIG_ARG || self.text.len() > Slot::MAX_OFFSET - 2 * BIG_ARG {
+        if len >= BIG_ARG_BYTES || self.text.len() > Slot::MAX_OFFSET - 2 * BIG_ARG_BYTES {
             self.stage = DecodeStage::BigBody;
         } else {
             self.missing_bytes = len + 2;
@@ -270,7 +272,7 @@ fn arg_count(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError>
     if count > MAX_ARGS {
         return Err(ProtocolError::InvalidMultibulkLength);
     }
-    if !limits.authenticated && count > UNAUTHENTICATED_ARGS {
+    if !limits.authenticated && count > MAX_UNAUTHENTICATED_ARGS {
         return Err(ProtocolError::UnauthenticatedMultibulkLength);
     }
     Ok(count)
@@ -288,7 +290,7 @@ fn bulk_len(line: &[u8], limits: &DecodeLimits) -> Result<usize, ProtocolError> 
         .and_then(|len| usize::try_from(len).ok())
         .filter(|len| *len <= limits.max_bulk_len)
         .ok_or(ProtocolError::InvalidBulkLength)?;
-    if !limits.authenticated && len > UNAUTHENTICATED_BULK_LEN {
+    if !limits.authenticated && len > MAX_UNAUTHENTICATED_BULK_BYTES {
         return Err(ProtocolError::UnauthenticatedBulkLength);
     }
     Ok(len)

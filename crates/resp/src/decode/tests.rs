@@ -101,7 +101,7 @@ fn commands_without_arguments_are_skipped() {
 }
 
 #[test]
-fn the_bytes_behind_cr_and_behind_an_argument_are_not_looked_at() {
+fn terminator_bytes_are_not_validated() {
     accepts(b"*1\rX$4\rYPINGab*1\r\n$4\r\nPING\r\n", &[&["PING"], &["PING"]]);
 }
 
@@ -161,7 +161,7 @@ fn malformed_numbers() {
 }
 
 #[test]
-fn lines_without_end() {
+fn unterminated_lines() {
     let digits = |prefix: &str, len: usize| [prefix.as_bytes(), &vec![b'1'; len]].concat();
     accepts(&digits("*", 65535), &[]);
     refuses(&digits("*", 65536), ProtocolError::TooBigMultibulkCount);
@@ -280,7 +280,7 @@ fn the_commands_before_an_error_are_decoded() {
 }
 
 #[test]
-fn error_replies_are_those_of_redis() {
+fn error_replies_match_redis() {
     let text = |error: ProtocolError| {
         let mut reply = Reply::new(Vec::new(), Proto::Resp2);
         error.write_reply(&mut reply).then(|| reply.into_inner())
@@ -464,7 +464,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
 
     #[test]
-    fn any_cut_gives_the_same_commands(
+    fn any_split_gives_the_same_commands(
         stream in stream(), seed: u64, authenticated: bool, max_query_buffer in 20usize..100_000,
     ) {
         let limits = DecodeLimits { authenticated, max_query_buffer, max_inline_len: 100, ..DecodeLimits::default() };
@@ -478,7 +478,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_encoded_is_decoded(
+    fn encode_decode_round_trip(
         commands in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..200), 1..20), 0..10),
         seed: u64,

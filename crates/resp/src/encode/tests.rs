@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn in_both(write: impl Fn(&mut Reply)) -> (String, String) {
+fn in_both_protocols(write: impl Fn(&mut Reply)) -> (String, String) {
     let bytes = |proto| {
         let mut reply = Reply::new(Vec::new(), proto);
         write(&mut reply);
@@ -13,7 +13,7 @@ fn in_both(write: impl Fn(&mut Reply)) -> (String, String) {
 
 fn check(write: impl Fn(&mut Reply), resp2: &str, resp3: &str) {
     assert_eq!(
-        in_both(write),
+        in_both_protocols(write),
         (
             resp2.escape_default().to_string(),
             resp3.escape_default().to_string()
@@ -120,7 +120,7 @@ fn deferred_lengths() {
 }
 
 #[test]
-fn an_error_takes_the_output_back() {
+fn error_discards_partial_output() {
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
     reply.ok();
     let mark = reply.mark();

@@ -127,7 +127,7 @@ proptest! {
     }
 
     #[test]
-    fn everyday_doubles(mantissa in -(1i64 << 53)..1 << 53, shift in 0i32..70, decimals in 0i32..20, small in -1_000_000i64..1_000_000) {
+    fn common_doubles(mantissa in -(1i64 << 53)..1 << 53, shift in 0i32..70, decimals in 0i32..20, small in -1_000_000i64..1_000_000) {
         for value in [mantissa as f64 * 2f64.powi(-shift), mantissa as f64 / 10f64.powi(decimals),
             small as f64 * 2f64.powi(-shift), small as f64 / 10f64.powi(decimals)]
         {

@@ -61,7 +61,7 @@ fn every_type() {
 }
 
 #[test]
-fn what_is_no_reply() {
+fn rejects_invalid_replies() {
     let cases: [(&[u8], RespValueError); 14] = [
         (b"x", RespValueError::UnknownType(b'x')),
         (b":x\r\n", RespValueError::InvalidNumber),
@@ -90,7 +90,7 @@ fn what_is_no_reply() {
 
 /// The expected texts are the output of `redis-cli --no-raw -3` for these replies.
 #[test]
-fn texts_of_redis_cli() {
+fn formats_like_redis_cli() {
     let cases: [(&[u8], &str); 12] = [
         (
             b"%2\r\n*2\r\n:1\r\n:2\r\n*0\r\n*1\r\n:1\r\n%2\r\n+a\r\n:1\r\n+b\r\n~2\r\n#t\r\n#f\r\n",
@@ -172,7 +172,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_written_is_read(value in value(), tail in proptest::collection::vec(any::<u8>(), 0..5), cut: prop::sample::Index) {
+    fn write_read_round_trip(value in value(), tail in proptest::collection::vec(any::<u8>(), 0..5), cut: prop::sample::Index) {
         let mut reply = Reply::new(Vec::new(), Proto::Resp3);
         value.write(&mut reply);
         let len = reply.len();

@@ -10,7 +10,7 @@ use mlua::{Error, Function, Result, Table, Value};
 use super::number;
 use super::settings::CjsonSettings;
 use crate::args::{LuaArgs, as_double, type_name};
-use crate::limits::MAX_OUTPUT;
+use crate::limits::MAX_OUTPUT_BYTES;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
@@ -57,7 +57,8 @@ impl Encoder {
             pace: StepCounter::new(args.lua()),
         };
         run.out.clear();
-        run.document(args.value(1)).map_err(|error| args.placed(error))?;
+        run.document(args.value(1))
+            .map_err(|error| args.with_location(error))?;
         let out = run.out;
         let text = args.lua().create_string(&out)?;
         if settings.keep_buffer.load(Relaxed) && out.capacity() <= MAX_KEPT_BUFFER_BYTES {
@@ -144,7 +145,7 @@ impl JsonEncoder<'_> {
 
     /// Writes a scalar, or begins a table.
     fn value(&mut self, value: &Value) -> Result<()> {
-        if self.out.len() > MAX_OUTPUT {
+        if self.out.len() > MAX_OUTPUT_BYTES {
             return Err(too_long());
         }
         self.pace.spend(STEPS_PER_VALUE)?;
@@ -281,7 +282,7 @@ fn cannot(value: &Value, reason: &str) -> Error {
 }
 
 fn too_long() -> Error {
-    Error::runtime(format!("Cannot serialise, more than {MAX_OUTPUT} bytes"))
+    Error::runtime(format!("Cannot serialise, more than {MAX_OUTPUT_BYTES} bytes"))
 }
 
 /// Appends a quoted JSON string. Bytes above 127 are not escaped.

@@ -38,7 +38,7 @@ fn strings() {
 }
 
 #[test]
-fn errors_name_the_place() {
+fn errors_include_the_position() {
     let expected = |what: &str, found: &str, at: usize| {
         format!("! user_script:1: Expected {what} but found {found} at character {at}")
     };

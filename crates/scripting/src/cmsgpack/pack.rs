@@ -3,7 +3,7 @@
 use mlua::{Error, Result, Table, Value};
 
 use crate::args::{LuaArgs, as_double};
-use crate::limits::MAX_OUTPUT;
+use crate::limits::MAX_OUTPUT_BYTES;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Maximum nesting depth. Tables nested more deeply are written as `nil`. Without a limit, a table that contains itself
@@ -25,7 +25,9 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
         pace: StepCounter::new(args.lua()),
     };
     for value in args.values() {
-        packer.value(value, 0).map_err(|error| args.placed(error))?;
+        packer
+            .value(value, 0)
+            .map_err(|error| args.with_location(error))?;
     }
     args.lua().create_string(packer.out).map(Value::String)
 }
@@ -41,9 +43,9 @@ struct Packer<'a> {
 
 impl Packer<'_> {
     fn value(&mut self, value: &Value, nesting: usize) -> Result<()> {
-        if self.out.len() > MAX_OUTPUT {
+        if self.out.len() > MAX_OUTPUT_BYTES {
             return Err(Error::runtime(format!(
-                "MessagePack output exceeds {MAX_OUTPUT} bytes"
+                "MessagePack output exceeds {MAX_OUTPUT_BYTES} bytes"
             )));
         }
         self.pace.spend(STEPS_PER_VALUE)?;

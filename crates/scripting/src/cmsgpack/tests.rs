@@ -35,7 +35,7 @@ fn tables() {
 }
 
 #[test]
-fn tables_in_themselves_end_at_sixteen() {
+fn recursive_tables_stop_at_depth_sixteen() {
     let written = format!("\"{}\\xc0\"", "\\x91".repeat(16));
     check(
         "(function() local t = {} t[1] = t return cmsgpack.pack(t) end)()",

@@ -170,7 +170,7 @@ fn hello(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if let Some((user, password)) = login {
         authenticate(call, args.get(0), user, password)?;
     }
-    if call.session.must_log_in() {
+    if call.session.needs_auth() {
         return Err(ServerError::new(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));

@@ -59,7 +59,7 @@ impl<'k> Call<'_, 'k> {
         let session = &*self.session;
         let muted = session.replies != Replies::On;
         let blocking = &session.engine.blocking;
-        let waiter = blocking.enter_job(&session.client, self.entry, session.db, session.proto, muted);
+        let waiter = blocking.block_on_job(&session.client, self.entry, session.db, session.proto, muted);
         let wait = Wait {
             waiter: Arc::clone(&waiter),
             timeout_ms: None,
@@ -121,7 +121,7 @@ impl<'k> Call<'_, 'k> {
         self.with_shards(&shards, |locked, w| {
             let result = f(locked, w);
             if is_read {
-                execute::remember_keys(w, std::iter::once(key));
+                execute::track_keys(w, std::iter::once(key));
             }
             result
         })

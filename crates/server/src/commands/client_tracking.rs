@@ -53,7 +53,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     run: Action::Server(|call, _| {
-        let id = call.session.client.redirect_shown();
+        let id = call.session.client.reported_redirect_id();
         call.w.reply.int(id);
         Ok(Flow::Continue)
     }),
@@ -244,7 +244,7 @@ fn trackinginfo(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     .filter_map(|(on, word)| on.then_some(word))
     .collect();
     let prefixes = call.server.engine.tracking.prefixes_of(client);
-    let redirect = client.redirect_shown();
+    let redirect = client.reported_redirect_id();
     let reply = &mut call.w.reply;
     reply.map(3);
     reply.bulk(b"flags");

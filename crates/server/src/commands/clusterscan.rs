@@ -222,7 +222,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let next = next.map_or_else(|| "0".to_owned(), |next| next.print());
     let found = walk.found;
-    call.w.saw(server.engine.log.changed_to());
+    call.w.saw(server.engine.log.last_change_offset());
     answer(call, &next, found, keys.as_bytes());
     Ok(Flow::Continue)
 }
@@ -266,7 +266,7 @@ impl Walk<'_> {
         locked: &mut Locked<'_>,
         keys: &mut Reply,
     ) -> Result<Visited, ServerError> {
-        if !serves_whole(view, self.at.slot) {
+        if !has_all_slot_keys(view, self.at.slot) {
             // Refuse to scan a migrating slot, because the scan would miss the keys that have already moved.
             return Err(ServerError::new(
                 "TRYAGAIN Keys of the slot are migrating to another node",
@@ -280,7 +280,7 @@ impl Walk<'_> {
                 ..Cursor::begin(first)
             };
         }
-        let served = (self.at.slot..=self.at.last).take_while(|slot| serves_whole(view, *slot));
+        let served = (self.at.slot..=self.at.last).take_while(|slot| has_all_slot_keys(view, *slot));
         self.at.last = served.last().unwrap_or(self.at.slot);
         let shards = (self.at.last - self.at.slot + 1).min(self.keyspace.shard_count() as u16);
         while self.at.step < shards {
@@ -332,7 +332,7 @@ impl Walk<'_> {
 }
 
 /// Returns `true` if all keys of the slot are on this node.
-fn serves_whole(view: &View, slot: u16) -> bool {
+fn has_all_slot_keys(view: &View, slot: u16) -> bool {
     let here = matches!(view.route(slot), Route::Mine { migrating_to: None });
     here && !(view.is_primary() && view.holds && view.held.contains(slot))
 }
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn cursors_come_back_and_others_are_refused() {
+    fn cursors_round_trip_and_invalid_ones_are_rejected() {
         let on_its_way = Cursor {
             fingerprint: 0xabc,
             slot: 5,

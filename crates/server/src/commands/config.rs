@@ -171,7 +171,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             .check(&pairs, local)
             .map_err(ServerError::new)?;
         let (wide, own): (Vec<_>, Vec<_>) = pairs.iter().copied().partition(|(name, _)| concerns_all(name));
-        set_here(&server, &own, local, true)?;
+        set_locally(&server, &own, local, true)?;
         call.w.refresh();
         let named =
             |(name, value): (&[u8], &[u8])| Some((settings::find(name)?.name().to_owned(), value.to_vec()));
@@ -180,14 +180,14 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     // A snapshot cannot start inside EXEC, because it needs the shard locks that EXEC holds.
     let may_cut = call.locked.is_none();
-    set_here(&server, &pairs, local, may_cut)?;
+    set_locally(&server, &pairs, local, may_cut)?;
     // Reload the worker's settings, so that the client's next command sees the change even within the same pipeline.
     call.w.refresh();
     call.ok()
 }
 
 /// Sets directives on this node atomically.
-fn set_here(
+fn set_locally(
     server: &Arc<Server>,
     pairs: &[(&[u8], &[u8])],
     local: bool,
@@ -209,7 +209,7 @@ fn set_here(
     // would deadlock, because the AOF's first snapshot needs the locks that EXEC holds.
     if may_cut
         && !before.is_empty()
-        && let Err(reason) = server.persistence.aof.wait_for_begin()
+        && let Err(reason) = server.persistence.aof.wait_until_started()
     {
         let before: Vec<_> = before.iter().map(|(name, value)| (*name, &**value)).collect();
         let _what_was_right_before = set(&before);
@@ -236,16 +236,16 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
     for &param in changed {
         match param {
             Param::Maxclients => startup::allow_clients(&server.engine.config).map_err(|e| (param, e))?,
-            Param::Dir => enter_dir(server).map_err(|e| (param, e))?,
+            Param::Dir => change_dir(server).map_err(|e| (param, e))?,
             Param::Appendonly => server
                 .persistence
                 .aof
-                .apply_wanted(&server.persistence, may_cut)
+                .apply_appendonly(&server.persistence, may_cut)
                 .map_err(|e| (param, e))?,
             Param::EncryptionKeyFile => {
                 encryption::read_keys(&server.persistence).map_err(|e| (param, e.to_string()))?
             }
-            tls if holdfast_wire::tls::concerns(tls) => {
+            tls if holdfast_wire::tls::is_tls_param(tls) => {
                 server
                     .engine
                     .tls
@@ -272,7 +272,7 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
 
 /// Changes the working directory, where new files are created. Fails while the AOF is enabled, because all AOF files
 /// must stay in one directory.
-fn enter_dir(server: &Server) -> Result<(), String> {
+fn change_dir(server: &Server) -> Result<(), String> {
     if server.engine.config.flag(Param::Appendonly) {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
     }
@@ -362,6 +362,6 @@ fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 impl holdfast_cluster::ApplySetting for Server {
     fn apply(self: Arc<Self>, name: &[u8], value: &[u8]) -> Result<(), String> {
-        set_here(&self, &[(name, value)], true, false).map_err(|error| error.0)
+        set_locally(&self, &[(name, value)], true, false).map_err(|error| error.0)
     }
 }

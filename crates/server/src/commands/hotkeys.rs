@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_arguments_are_reported() {
         let mut desk = Desk::new();
         let mut s = desk.session();
         for (words, text) in [

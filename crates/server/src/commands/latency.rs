@@ -268,7 +268,7 @@ fn histogram(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         reply.bulk(b"calls");
         reply.int(times.total() as i64);
         reply.bulk(b"histogram_usec");
-        let bounds = times.doubling();
+        let bounds = times.cumulative_buckets();
         reply.map(bounds.len());
         for (bound, count) in bounds {
             reply.int(bound as i64);

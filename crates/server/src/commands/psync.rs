@@ -13,8 +13,8 @@ use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
-use holdfast_log::{Introduction, PsyncRequest, ReplId, Said, SnapshotContent, first_wanted};
-use holdfast_replication::failover::NOT_TO_A_PRIMARY;
+use holdfast_log::{Introduction, PsyncRequest, ReplId, Said, SnapshotContent, to_psync_offset};
+use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
 use holdfast_replication::replica;
 use holdfast_resp::parse_i64;
 
@@ -84,7 +84,7 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let server = call.server;
         let has = server.engine.log.end_offset();
         if server.replication.follower.is_up()
-            && u64::try_from(offset).is_ok_and(|first| first > first_wanted(has))
+            && u64::try_from(offset).is_ok_and(|first| first > to_psync_offset(has))
         {
             // Postpone the promotion until the link to the old primary has closed. Only then has its whole stream
             // arrived.
@@ -99,7 +99,7 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
     let server = Arc::clone(call.server);
     if !server.engine.role.is_replica() {
-        return Err(ServerError(format!("ERR {NOT_TO_A_PRIMARY}")));
+        return Err(ServerError(format!("ERR {PSYNC_FAILOVER_ERROR}")));
     }
     let ours = server.replication.history().id();
     if ReplId::parse(id) != Some(ours) {
@@ -131,11 +131,11 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 ///
 /// A replica must not sync from such a node. The node may have restarted without its data, and the replica may be about
 /// to be promoted in its place.
-fn is_doubtful(server: &Server) -> bool {
+fn is_unconfirmed_primary(server: &Server) -> bool {
     if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
         return false;
     }
-    let serves = |cluster: &Arc<Cluster>| cluster.view().is_primary() && cluster.plane().lease_holds();
+    let serves = |cluster: &Arc<Cluster>| cluster.view().is_primary() && cluster.plane().is_lease_valid();
     !server.cluster.get().is_some_and(serves)
 }
 
@@ -160,7 +160,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     check_node(&server, session.introduction.as_deref())?;
     // A client that only wants an RDB copy gets the current data even if this node's role is uncertain.
     let keeps_it = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
-    if !keeps_it && is_doubtful(&server) {
+    if !keeps_it && is_unconfirmed_primary(&server) {
         return Ok(Flow::Paused(args.frame().to_owned()));
     }
     let replication = &server.replication;
@@ -215,7 +215,7 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 }
             }
             Ok(Said::AckWanted) => return Ok(Flow::Continue),
-            Err(misfit) => return Err(ServerError::new(misfit)),
+            Err(options_error) => return Err(ServerError::new(options_error)),
         }
     }
     if !call.session.is_replica {

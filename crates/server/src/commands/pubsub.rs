@@ -286,7 +286,7 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
         // disconnected the existing subscribers just before this subscription was added.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
-        if !args.from(1).all(|name| user.may_listen(name, is_pattern)) {
+        if !args.from(1).all(|name| user.may_subscribe(name, is_pattern)) {
             return Ok(Flow::Close);
         }
     }
@@ -329,15 +329,15 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
 ///
 /// Replicating them would also be harmful during a failover. The messages could advance the other replicas' offsets
 /// past the offset of the promoted replica, which would force full syncs.
-const SENTINELS: &[u8] = b"__sentinel__:hello";
+const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let receivers = server.engine.pubsub.publish(args.get(1), args.get(2));
-    if args.get(1) == SENTINELS {
-        hear_sentinel(call, args.get(2));
+    if args.get(1) == SENTINEL_CHANNEL {
+        handle_sentinel_hello(call, args.get(2));
     } else {
-        tell_others(call, args, false);
+        forward_to_cluster(call, args, false);
     }
     call.w.reply.int(receivers as i64);
     Ok(Flow::Continue)
@@ -345,7 +345,7 @@ fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// Starts refusing writes if a sentinel announces that another server has replaced this primary. The announcement is
 /// ignored unless the publishing user may run REPLICAOF or SLAVEOF.
-fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
+fn handle_sentinel_hello(call: &mut Call<'_, '_>, message: &[u8]) {
     let server = Arc::clone(call.server);
     let Ok(own) = call.session.client.laddr.parse() else {
         return; // a Unix socket
@@ -376,7 +376,7 @@ fn hear_sentinel(call: &mut Call<'_, '_>, message: &[u8]) {
 }
 
 /// Forwards a published message to subscribers on other cluster nodes or on replicas.
-pub(super) fn tell_others(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
+pub(super) fn forward_to_cluster(call: &mut Call<'_, '_>, args: Args<'_>, sharded: bool) {
     let server = Arc::clone(call.server);
     match server.cluster.get() {
         Some(cluster) if call.session.client.has_flag(flag::NO_REPLICATION_ACKS) => {
@@ -399,7 +399,7 @@ fn channels(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn numsub(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    show_listeners(call, args, PubSub::listeners)
+    reply_subscriber_counts(call, args, PubSub::listeners)
 }
 
 /// A function that lists the channels matching an optional pattern.
@@ -417,7 +417,7 @@ pub(super) fn show_channels(call: &mut Call<'_, '_>, args: Args<'_>, names: Name
     Ok(Flow::Continue)
 }
 
-pub(super) fn show_listeners(
+pub(super) fn reply_subscriber_counts(
     call: &mut Call<'_, '_>,
     args: Args<'_>,
     count: fn(&PubSub, &[u8]) -> usize,

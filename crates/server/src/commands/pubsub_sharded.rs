@@ -11,7 +11,9 @@ use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::session::Flow;
 
-use super::pubsub::{SubscriptionKind, show_channels, show_listeners, subscribe, tell_others, unsubscribe};
+use super::pubsub::{
+    SubscriptionKind, forward_to_cluster, reply_subscriber_counts, show_channels, subscribe, unsubscribe,
+};
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
 
@@ -48,7 +50,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
         // If the cluster state changed during this command, the channel's slot may have just moved away. Make this
         // client drop any subscriptions that this node no longer serves.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
-            react::send_away(&call.session.client);
+            react::request_shard_unsubscribe(&call.session.client);
         }
         flow
     }),
@@ -113,7 +115,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
-    run: Action::Server(|call, args| show_listeners(call, args, PubSub::shard_listeners)),
+    run: Action::Server(|call, args| reply_subscriber_counts(call, args, PubSub::shard_subscriber_count)),
 };
 
 const SHARD_CHANNELS: SubscriptionKind = SubscriptionKind {
@@ -128,7 +130,7 @@ const SHARD_CHANNELS: SubscriptionKind = SubscriptionKind {
 fn spublish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let receivers = server.engine.pubsub.spublish(args.get(1), args.get(2));
-    tell_others(call, args, true);
+    forward_to_cluster(call, args, true);
     call.w.reply.int(receivers as i64);
     Ok(Flow::Continue)
 }

@@ -75,7 +75,7 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     refuse_during_failover(&server)?;
     let who = client_line(&call.session.client, call.w.steady_ms);
     if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") {
-        log_what_was_done(call);
+        log_pending_writes(call);
         let done = call.with_all(|all, _| -> Result<bool, ServerError> {
             refuse_during_failover(&server)?; // a failover may have started since the first check
             let functions = server.engine.scripts.libraries.change();
@@ -107,7 +107,7 @@ fn replicaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         call.w.reply.simple("OK Already connected to specified master");
         return Ok(holdfast_engine::session::Flow::Continue);
     }
-    log_what_was_done(call);
+    log_pending_writes(call);
     call.with_all(|all, _| -> Result<(), ServerError> {
         refuse_during_failover(&server)?;
         tracing::info!("REPLICAOF {host}:{port} enabled (user request from '{who}')");
@@ -127,7 +127,7 @@ fn refuse_during_failover(server: &Server) -> Result<(), ServerError> {
 
 /// Logs the writes that the current transaction has made so far. This must happen before the role changes, because the
 /// writes belong to the old replication history.
-fn log_what_was_done(call: &mut Call<'_, '_>) {
+fn log_pending_writes(call: &mut Call<'_, '_>) {
     if call.w.transaction.is_some() {
         call.with_all(|all, w| execute::end_transaction(w, all));
         call.w.transaction = Some(Transaction::default());

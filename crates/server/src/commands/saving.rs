@@ -105,7 +105,7 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         return Err(ServerError::new(IN_PROGRESS));
     }
     if tokio::runtime::Handle::try_current().is_err() {
-        let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, false);
+        let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, false);
         return match saving::save(&server.persistence, &claim, || {}) {
             Ok(()) => call.ok(),
             Err(_) => Err(ServerError::new("ERR")),
@@ -115,7 +115,7 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let job = Arc::clone(&waiter);
     let thread = holdfast_threads::spawn("save", move || {
         // Wait for any running AOF rewrite to finish.
-        let claim = server.persistence.snapshots.claim_in_turn(Purpose::Save, false);
+        let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, false);
         let saved = saving::save(&server.persistence, &claim, || {});
         drop(claim);
         memory::publish();

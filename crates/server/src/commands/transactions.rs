@@ -154,7 +154,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let mut flow = Flow::Continue;
     let begin = call.w.reply.len();
     {
-        let shards = shards_of_all(call, &multi);
+        let shards = transaction_shards(call, &multi);
         let Some(mut locked) = server
             .engine
             .keyspace
@@ -247,7 +247,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 /// Returns the shards needed by the queued commands and the watched keys.
-fn shards_of_all(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
+fn transaction_shards(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
     let keyspace = &call.server.engine.keyspace;
     let mut all = ShardSet::none();
     for (_, key) in call.session.watching.keys.keys() {

@@ -56,15 +56,15 @@ const WAITAOF: ServerCommand = ServerCommand {
     run: Action::Server(waitaof),
 };
 
-const ON_A_REPLICA: &str = "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
+const WAIT_ON_REPLICA_ERROR: &str = "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
                             configured to be writable (which is not the default) writes to replicas are just local and are not \
                             propagated.";
-const AOF_ON_A_REPLICA: &str = "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are \
+const WAITAOF_ON_REPLICA_ERROR: &str = "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are \
                                 just local and are not propagated.";
 
 fn wait(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if call.server.engine.role.is_replica() {
-        return Err(ServerError::new(ON_A_REPLICA));
+        return Err(ServerError::new(WAIT_ON_REPLICA_ERROR));
     }
     let replicas = args.int(1)?;
     let timeout_ms = timeout(call, args.get(2))?;
@@ -84,7 +84,7 @@ fn waitaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let timeout_ms = timeout(call, args.get(3))?;
     if call.server.engine.role.is_replica() {
-        return Err(ServerError::new(AOF_ON_A_REPLICA));
+        return Err(ServerError::new(WAITAOF_ON_REPLICA_ERROR));
     }
     if local > 0 && !call.server.engine.config.flag(Param::Appendonly) {
         return Err(ServerError::new(NO_AOF));
@@ -125,7 +125,7 @@ fn wait_for(
         return Ok(Flow::Continue);
     }
     let replication = &call.server.replication;
-    replication.primary.ask_for_acks(replication, need.offset);
+    replication.primary.request_acks(replication, need.offset);
     let blocked = ForAcks {
         entry: call.entry,
         args,
@@ -133,11 +133,11 @@ fn wait_for(
         proto: session.proto,
         muted: session.replies != Replies::On,
     };
-    let waiter = engine.blocking.enter_for_acks(&engine, &session.client, &blocked);
+    let waiter = engine.blocking.block_on_acks(&engine, &session.client, &blocked);
     // Check the role and `appendonly` again. A change to either unblocks the waiting clients, but it would have missed
     // this client if it happened just before the client blocked.
     let gone = if engine.role.is_replica() {
-        Some(ON_A_REPLICA)
+        Some(WAIT_ON_REPLICA_ERROR)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {
         Some(NO_AOF)
     } else {

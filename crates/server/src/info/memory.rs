@@ -37,12 +37,12 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge(
             "total_system_memory",
             Bytes,
-            holdfast_engine::memory::of_machine(),
+            holdfast_engine::memory::system_total(),
         )
         .help("Physical memory of the machine."),
         text(
             "total_system_memory_human",
-            bytes_human(holdfast_engine::memory::of_machine()),
+            bytes_human(holdfast_engine::memory::system_total()),
         )
         .help("total_system_memory in human-readable form."),
         gauge("used_memory_lua", Bytes, 0).help("Always 0: Lua memory is part of used_memory."),
@@ -131,8 +131,12 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("used_memory_rss divided by used_memory."),
         gauge("mem_fragmentation_bytes", Bytes, minus(s.rss, s.used))
             .help("used_memory_rss minus used_memory."),
-        gauge("mem_not_counted_for_evict", Bytes, s.server.engine.not_counted())
-            .help("Memory that does not count toward maxmemory."),
+        gauge(
+            "mem_not_counted_for_evict",
+            Bytes,
+            s.server.engine.uncounted_bytes(),
+        )
+        .help("Memory that does not count toward maxmemory."),
         gauge("mem_replication_backlog", Bytes, {
             let extent = s.server.engine.log.extent();
             extent.stored() - extent.held

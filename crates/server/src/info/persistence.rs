@@ -54,7 +54,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             saving::changes(&s.server.persistence),
         )
         .help("Changes since the last save."),
-        gauge("rdb_bgsave_in_progress", Flag, saving_for(s).is_some())
+        gauge("rdb_bgsave_in_progress", Flag, save_elapsed(s).is_some())
             .help("Whether a background save or full synchronization is running."),
         gauge(
             "rdb_last_save_time",
@@ -70,13 +70,13 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge(
             "rdb_last_bgsave_time_sec",
             Seconds,
-            s.server.persistence.saving.last_took_s(),
+            s.server.persistence.saving.last_duration_s(),
         )
         .help("Duration of the last background save, or -1."),
         gauge(
             "rdb_current_bgsave_time_sec",
             Seconds,
-            seconds_or_none(saving_for(s)),
+            seconds_or_none(save_elapsed(s)),
         )
         .help("Age of the running background save, or -1."),
         counter("rdb_saves", Number, s.server.persistence.saving.saves()).help("RDB saves."),
@@ -108,7 +108,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.persistence.aof.state() != AofState::Off,
         )
         .help("Whether the AOF is enabled."),
-        gauge("aof_rewrite_in_progress", Flag, rewriting_for(s).is_some())
+        gauge("aof_rewrite_in_progress", Flag, rewrite_elapsed(s).is_some())
             .help("Whether an AOF rewrite is running."),
         gauge(
             "aof_rewrite_scheduled",
@@ -116,12 +116,16 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             rewriting(s).scheduled.load(Ordering::Relaxed),
         )
         .help("Whether an AOF rewrite is scheduled."),
-        gauge("aof_last_rewrite_time_sec", Seconds, rewriting(s).last_took_s())
-            .help("Duration of the last AOF rewrite, or -1."),
+        gauge(
+            "aof_last_rewrite_time_sec",
+            Seconds,
+            rewriting(s).last_duration_s(),
+        )
+        .help("Duration of the last AOF rewrite, or -1."),
         gauge(
             "aof_current_rewrite_time_sec",
             Seconds,
-            seconds_or_none(rewriting_for(s)),
+            seconds_or_none(rewrite_elapsed(s)),
         )
         .help("Age of the running AOF rewrite, or -1."),
         text("aof_last_bgrewrite_status", status(rewriting(s).last_failed()))
@@ -196,7 +200,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
 }
 
 /// Returns how long the current background save or full sync has been running. Redis counts both as snapshots.
-fn saving_for(s: &Snapshot<'_>) -> Option<Duration> {
+fn save_elapsed(s: &Snapshot<'_>) -> Option<Duration> {
     let purposes = [Purpose::BackgroundSave, Purpose::FullSync];
     s.server.persistence.snapshots.running_for(&purposes)
 }
@@ -259,7 +263,7 @@ fn rewriting<'s>(s: &'s Snapshot<'_>) -> &'s Rewriting {
     &s.server.persistence.aof.rewriting
 }
 
-fn rewriting_for(s: &Snapshot<'_>) -> Option<Duration> {
+fn rewrite_elapsed(s: &Snapshot<'_>) -> Option<Duration> {
     s.server.persistence.snapshots.running_for(&[Purpose::Rewrite])
 }
 

@@ -21,7 +21,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let heard = link.as_ref().and_then(|link| link.last_io_ms());
     // Report offset 0 if this replica needs a full sync. Its stale offset could mislead Sentinel, which promotes the
     // replica with the highest offset.
-    let offset = match link.as_ref().is_some_and(|link| link.lacks_everything()) {
+    let offset = match link.as_ref().is_some_and(|link| link.needs_full_sync()) {
         true => 0,
         false => s.server.engine.log.end_offset(),
     };

@@ -99,7 +99,7 @@ impl<'a> Snapshot<'a> {
         };
         match locked {
             Some(locked) => locked.each().for_each(|(_, shard)| look(shard)),
-            None => each_alone(&server.engine.keyspace, look),
+            None => for_each_shard(&server.engine.keyspace, look),
         }
         let used = memory::used();
         Self {
@@ -147,7 +147,7 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-fn each_alone(keyspace: &Keyspace, mut look: impl FnMut(&Shard)) {
+fn for_each_shard(keyspace: &Keyspace, mut look: impl FnMut(&Shard)) {
     for i in 0..keyspace.shard_count() as u16 {
         look(keyspace.lock_one(i).shard(i));
     }

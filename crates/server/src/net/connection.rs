@@ -37,11 +37,11 @@ use waiting::Waiting;
 /// Replies are sent in the middle of a batch once they total this many bytes.
 const BATCH_REPLY_BYTES: usize = 512 << 10;
 /// Bytes of buffered input to execute before yielding to other connections.
-const BACKLOG_STEP: usize = 256 << 10;
+const BACKLOG_STEP_BYTES: usize = 256 << 10;
 /// Maximum number of socket reads before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
 /// Maximum buffered input for a client that has yet to authenticate, in bytes.
-const UNAUTHENTICATED_INPUT: usize = 2 * READ_BUFFER;
+const MAX_UNAUTHENTICATED_INPUT_BYTES: usize = 2 * READ_BUFFER;
 /// A buffer larger than this many bytes is freed after use.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
@@ -129,7 +129,7 @@ impl Connection {
                 return Poll::Ready(());
             }
             if self.session.client.is_killed() {
-                if self.session.client.has_flag(flag::MAIL_IS_VOID) {
+                if self.session.client.has_flag(flag::MAILBOX_INVALID) {
                     return Poll::Ready(());
                 }
                 if self.session.client.overflowed() {
@@ -145,8 +145,8 @@ impl Connection {
             if self.session.client.has_mail() {
                 self.take_mail();
             }
-            if self.session.client.has_flag(flag::LEAVES_SHARDS) {
-                self.session.client.set_flag(flag::LEAVES_SHARDS, false);
+            if self.session.client.has_flag(flag::SHARD_CHANNELS_MOVED) {
+                self.session.client.set_flag(flag::SHARD_CHANNELS_MOVED, false);
                 let told = self.session.leave_foreign_channels();
                 self.out.buffer().extend_from_slice(&told);
                 self.hold(true);
@@ -257,7 +257,7 @@ impl Connection {
         Worker::with(|w, _| {
             w.begin_batch();
             let backlog = std::mem::take(&mut self.backlog);
-            let end = backlog.len().min(self.taken + BACKLOG_STEP);
+            let end = backlog.len().min(self.taken + BACKLOG_STEP_BYTES);
             let mut input = &backlog[self.taken..end];
             self.run(&mut input, w, cx);
             self.taken = end - input.len();
@@ -326,8 +326,8 @@ impl Connection {
             };
         }
         for _ in 0..MAX_READS_PER_POLL {
-            let limit = match self.session.must_log_in() {
-                true => UNAUTHENTICATED_INPUT,
+            let limit = match self.session.needs_auth() {
+                true => MAX_UNAUTHENTICATED_INPUT_BYTES,
                 false => self.session.engine.config.int(Param::ClientQueryBufferLimit) as usize,
             };
             if self.backlog.len() - self.taken > limit {

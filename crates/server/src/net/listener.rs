@@ -33,7 +33,7 @@ pub enum Accepted {
 async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
     let opened = match accepted {
         // Box the handshake, because its large future would otherwise increase the size of every connection's task.
-        Accepted::Tls(stream, peer) => Box::pin(shake_hands(&server, stream, peer)).await.inspect_err(|error| {
+        Accepted::Tls(stream, peer) => Box::pin(perform_handshake(&server, stream, peer)).await.inspect_err(|error| {
             tracing::warn!(
                 "Error accepting a client connection: TLS handshake failed: {error} (addr={peer}). Check that the client uses TLS."
             );
@@ -46,7 +46,7 @@ async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
 }
 
 /// Performs the TLS handshake with a timeout. The connection already counts as a client during the handshake.
-async fn shake_hands(
+async fn perform_handshake(
     server: &Arc<Server>,
     stream: std::net::TcpStream,
     peer: SocketAddr,
@@ -138,7 +138,7 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener) {
                     count_connection(&server, true);
                     give(&server, Accepted::Unix(stream));
                 }
-                Ok(stream) => refuse(&server, SockRef::from(&stream), TOO_MANY),
+                Ok(stream) => refuse(&server, SockRef::from(&stream), MAX_CLIENTS_ERROR),
                 Err(error) => tracing::debug!(%error, "a connection could not be set up"),
             },
             Err(error) => accept_failed(&error).await,
@@ -153,7 +153,7 @@ async fn accept_failed(error: &io::Error) {
     tokio::time::sleep(Duration::from_millis(100)).await;
 }
 
-const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
+const MAX_CLIENTS_ERROR: &str = "-ERR max number of clients reached\r\n";
 const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from external computers, either set a password with 'requirepass' (CONFIG SET requirepass <password>, also in the configuration file), or disable protected mode with CONFIG SET protected-mode no after making sure that the server cannot be reached from the internet.\r\n";
 
 fn max_clients(server: &Server) -> usize {
@@ -167,7 +167,11 @@ fn admit_tcp(
     tls: bool,
 ) -> io::Result<()> {
     if server.engine.clients.count() >= max_clients(server) {
-        refuse(server, SockRef::from(&stream), if tls { "" } else { TOO_MANY });
+        refuse(
+            server,
+            SockRef::from(&stream),
+            if tls { "" } else { MAX_CLIENTS_ERROR },
+        );
         return Ok(());
     }
     if server.engine.config.flag(Param::ProtectedMode)

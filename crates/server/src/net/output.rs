@@ -103,7 +103,7 @@ impl Output {
     /// Returns the bytes that may be sent now. `open` holds the log offsets that are confirmed so far.
     pub fn sendable(&mut self, open: Open) -> &[u8] {
         while let Some(mark) = self.marks.front()
-            && open.lets_through(mark.offset, mark.wrote)
+            && open.allows_reply(mark.offset, mark.wrote)
         {
             self.free = mark.end;
             self.marks.pop_front();
@@ -119,7 +119,7 @@ impl Output {
     }
 
     /// Forgets which offset is registered with the reply gate, so that `take_offset_to_await` returns the offset again.
-    pub fn ask_again(&mut self) {
+    pub fn reset_awaited_offset(&mut self) {
         self.asked = None;
     }
 
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_order_and_not_before_their_time() {
+    fn replies_are_sent_in_order_once_released() {
         let mut out = Output::default();
         push(&mut out, b"free", None);
         push(&mut out, b"ten", Some(10));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_has_not_taken_stays_free_when_something_waits_behind_it() {
+    fn unsent_output_stays_sendable_ahead_of_held_replies() {
         let mut out = Output::default();
         push(&mut out, b"0123456789", None);
         out.advance(4);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_disk_fails_what_only_reads_leaves_unless_it_stands_behind_a_write() {
+    fn disk_failure_releases_read_replies_unless_queued_after_a_write() {
         let mut out = Output::default();
         out.buffer().extend_from_slice(b"seen");
         out.mark(5, false);

@@ -90,7 +90,7 @@ fn users_of_the_configuration_file_and_its_password() {
 }
 
 #[test]
-fn wrong_users_end_the_start() {
+fn invalid_users_abort_startup() {
     let dir = tempfile::tempdir().unwrap();
     let file = write(&dir.path().join("u.acl"), "user a on\nfoo\n");
     let error = |words: &[&str]| Desk::new(words).err().expect("it does not start");
@@ -161,7 +161,7 @@ fn the_acl_file_is_saved_and_loaded_as_a_whole() {
 }
 
 #[test]
-fn a_client_that_waits_is_asked_again_when_its_turn_comes() {
+fn blocked_client_permissions_are_rechecked_when_served() {
     let mut desk = Desk::new(&[]).unwrap();
     let (mut s, mut a, mut other) = (desk.session(), desk.session(), desk.session());
     desk.run(&mut s, "ACL SETUSER a on nopass +@all ~*");
@@ -180,7 +180,7 @@ fn a_client_that_waits_is_asked_again_when_its_turn_comes() {
 }
 
 #[test]
-fn who_removes_itself_may_do_nothing_more() {
+fn self_deleted_user_loses_all_permissions() {
     let mut desk = Desk::new(&[]).unwrap();
     let (mut s, mut a) = (desk.session(), desk.session());
     desk.run(&mut s, "ACL SETUSER a on nopass +@all ~* &*");
@@ -199,7 +199,7 @@ fn who_removes_itself_may_do_nothing_more() {
 }
 
 #[test]
-fn who_listens_to_what_it_may_not_any_more_is_ended() {
+fn subscriber_losing_channel_access_is_disconnected() {
     let mut desk = Desk::new(&[]).unwrap();
     let (mut s, mut a, mut b) = (desk.session(), desk.session(), desk.session());
     desk.run(&mut s, "ACL SETUSER a on nopass +@all &x &y*");

@@ -109,7 +109,7 @@ impl Run {
         let claim = server
             .persistence
             .snapshots
-            .claim_in_turn(Purpose::Rewrite, false);
+            .claim_when_free(Purpose::Rewrite, false);
         let begun = rewrite::begin_in_background(&server.persistence, claim).is_ok();
         while server.persistence.snapshots.running().is_some() {
             std::thread::yield_now();
@@ -171,7 +171,7 @@ fn found(fs: MemoryFs) -> Vec<u32> {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_wherever_the_machine_stops() {
+fn acknowledged_writes_survive_a_crash_at_any_point() {
     for words in [ALWAYS, COMMANDS] {
         let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
         let fs: Arc<dyn Fs> = Arc::new(counter.clone());
@@ -324,7 +324,7 @@ fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
 }
 
 #[test]
-fn a_log_that_begins_anew_is_followed_by_a_new_base() {
+fn log_reset_triggers_a_new_base() {
     let disk = MemoryFs::new();
     let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
     assert!(run.write(3));
@@ -376,7 +376,7 @@ fn without_a_base_for_new_data_writes_are_refused() {
 
 /// Turning the AOF off allows writes again, because clients no longer rely on the file.
 #[test]
-fn who_turns_a_file_off_that_has_no_base_may_write() {
+fn disabling_an_aof_without_a_base_allows_writes() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
     failing.fail_from_now_on();
@@ -389,7 +389,7 @@ fn who_turns_a_file_off_that_has_no_base_may_write() {
 /// A role change updates the configuration while it holds all shard locks. To avoid a deadlock, turning on the AOF must
 /// not hold the configuration lock while it waits for the shards.
 #[test]
-fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_shards() {
+fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
     let server = Arc::clone(&run.desk.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
@@ -399,11 +399,11 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
         move || {
             let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
             let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-                let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+                let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
                 applied.map_err(|error| (Param::Appendonly, error))
             });
             done.send(changed.is_ok()).expect("somebody waits");
-            server.persistence.aof.wait_for_begin()
+            server.persistence.aof.wait_until_started()
         }
     });
     assert_eq!(
@@ -424,24 +424,24 @@ fn a_file_that_is_turned_on_does_not_hold_the_configuration_while_it_waits_for_s
 /// CONFIG SET must not wait for an AOF that another client is turning on. Inside EXEC this would deadlock, because EXEC
 /// holds the shard locks that the AOF's snapshot needs.
 #[test]
-fn who_sets_something_else_does_not_wait_for_a_file_that_another_turns_on() {
+fn unrelated_config_set_does_not_wait_for_aof_start() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
     let server = Arc::clone(&run.desk.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
     let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-        let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+        let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
         applied.map_err(|error| (Param::Appendonly, error))
     });
     assert!(changed.is_ok());
     assert_eq!(run.run("CONFIG SET hz 11"), "+OK ");
     drop(all);
-    server.persistence.aof.wait_for_begin().expect("it begins");
+    server.persistence.aof.wait_until_started().expect("it begins");
 }
 
 /// Writes numbers to a server that keeps a replication backlog, then shuts the server down cleanly. Returns how many
 /// numbers were acknowledged, how many were written, and the final log offset.
-fn to_the_end(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
+fn write_until_shutdown(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let Ok(mut run) = Run::start(fs, ALWAYS) else {
         return (0, 0, 0);
     };
@@ -453,9 +453,9 @@ fn to_the_end(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
 }
 
 #[test]
-fn a_history_goes_on_after_an_orderly_end_and_not_after_another() {
+fn history_resumes_only_after_clean_shutdown() {
     let disk = MemoryFs::new();
-    let (.., end) = to_the_end(Arc::new(disk.clone()));
+    let (.., end) = write_until_shutdown(Arc::new(disk.clone()));
     let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
     let second = run.desk.server.replication.history().second();
     assert_eq!(second.map(|second| second.end), Some(end));
@@ -466,10 +466,10 @@ fn a_history_goes_on_after_an_orderly_end_and_not_after_another() {
 }
 
 #[test]
-fn who_learns_late_that_it_is_a_replica_is_where_its_file_is_unless_it_has_written() {
+fn late_replica_resumes_from_its_file_unless_it_has_written() {
     for writes in [false, true] {
         let disk = MemoryFs::new();
-        to_the_end(Arc::new(disk.clone()));
+        write_until_shutdown(Arc::new(disk.clone()));
         let mut run = Run::start(Arc::new(disk), ALWAYS).expect("it starts");
         let server = Arc::clone(&run.desk.server);
         let own = server.replication.history();
@@ -488,7 +488,7 @@ fn who_learns_late_that_it_is_a_replica_is_where_its_file_is_unless_it_has_writt
 #[test]
 fn the_last_line_costs_no_data_wherever_the_machine_stops_or_the_disk_fails() {
     let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
-    assert_eq!(to_the_end(Arc::new(counter.clone())).0, 5);
+    assert_eq!(write_until_shutdown(Arc::new(counter.clone())).0, 5);
     for fault in [
         InjectedFault::Stop,
         InjectedFault::Full,
@@ -496,7 +496,8 @@ fn the_last_line_costs_no_data_wherever_the_machine_stops_or_the_disk_fails() {
     ] {
         for at in 0..counter.operations() {
             let disk = MemoryFs::new();
-            let (acknowledged, written, end) = to_the_end(Arc::new(FailingFs::new(disk.clone(), at, fault)));
+            let (acknowledged, written, end) =
+                write_until_shutdown(Arc::new(FailingFs::new(disk.clone(), at, fault)));
             for survives in ALL {
                 let mut run = Run::start(Arc::new(disk.after_crash(survives)), ALWAYS)
                     .unwrap_or_else(|e| panic!("operation {at}, {fault:?}, {survives:?}: {e}"));

@@ -47,7 +47,7 @@ fn a_replay_changes_the_data_and_logs_nothing() {
 }
 
 #[test]
-fn a_mirror_logs_the_bytes_that_came() {
+fn mirror_logs_received_bytes_verbatim() {
     let desk = Desk::new();
     let mut a = applier(&desk, Source::Mirror);
     let text = "SELECT 2\nSET k v EX 100\nPING\nSPOP nokey\nMULTI\nRPUSH l a b\nPUBLISH c m\nEXEC\nPUBLISH c n\nNOSUCH x";
@@ -74,7 +74,7 @@ fn a_mirror_logs_the_bytes_that_came() {
 }
 
 #[test]
-fn a_key_whose_time_is_over_stays_until_the_log_says_del() {
+fn expired_key_stays_until_del_is_replayed() {
     let mut desk = Desk::new();
     let mut a = applier(&desk, Source::Replay);
     let errors = apply(
@@ -87,7 +87,7 @@ fn a_key_whose_time_is_over_stays_until_the_log_says_del() {
 }
 
 #[test]
-fn neither_rights_nor_memory_nor_a_pause_stop_a_log() {
+fn replay_ignores_acl_maxmemory_and_pause() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(
@@ -115,7 +115,7 @@ fn neither_rights_nor_memory_nor_a_pause_stop_a_log() {
 }
 
 #[test]
-fn what_fails_says_so_and_the_rest_goes_on() {
+fn failed_command_is_reported_and_replay_continues() {
     let mut desk = Desk::new();
     let mut a = applier(&desk, Source::Replay);
     let errors = apply(
@@ -140,12 +140,12 @@ fn what_fails_says_so_and_the_rest_goes_on() {
     assert_eq!(desk.run(&mut s, "GET k\nGET n"), "$1 v $1 1 ");
     apply(&mut a, "MULTI\nSET never 1");
     assert!(a.in_transaction());
-    a.forget_transaction();
+    a.discard_transaction();
     assert_eq!(desk.run(&mut s, "EXISTS never"), ":0 ");
 }
 
 #[test]
-fn a_mirror_tells_clients_and_a_replay_does_not() {
+fn mirror_notifies_clients_but_replay_does_not() {
     for (source, told) in [(Source::Mirror, true), (Source::Replay, false)] {
         let mut desk = Desk::new();
         let (mut watcher, mut listener, mut waiter) = (desk.session(), desk.session(), desk.session());

@@ -192,7 +192,7 @@ fn errors_of_waitaof() {
 }
 
 #[test]
-fn in_import_mode_only_the_importer_sees_keys_whose_time_is_over() {
+fn only_the_import_source_sees_expired_keys() {
     let mut desk = Desk::new();
     let (mut importer, mut reader) = (desk.session(), desk.session());
     assert_eq!(
@@ -253,7 +253,7 @@ fn events(desk: &mut Desk, listener: &mut Session, s: &mut Session, line: &str) 
 }
 
 #[test]
-fn values_that_replace_others_are_told_of_where_asked_for() {
+fn overwrite_events_are_sent_when_enabled() {
     let mut desk = Desk::new();
     let (mut s, mut listener) = (desk.session(), desk.session());
     desk.run(&mut s, "CONFIG SET notify-keyspace-events Eoc$");

@@ -15,7 +15,7 @@ fn times_ms(replies: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_command_behind_a_slow_one_has_a_time_of_its_own() {
+fn clock_is_refreshed_after_a_slow_command() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     let slow = "XADD s * f v\nDEBUG SLEEP 0.02\nXADD s * f v";
@@ -27,7 +27,7 @@ fn a_command_behind_a_slow_one_has_a_time_of_its_own() {
 }
 
 #[test]
-fn a_command_that_has_waited_for_its_key_runs_at_the_time_at_which_it_gets_it() {
+fn command_that_waited_for_its_key_uses_the_current_time() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     let server = Arc::clone(&desk.server);
@@ -116,7 +116,7 @@ fn a_waiting_reader_claims_an_entry_that_becomes_old_enough() {
 }
 
 #[test]
-fn entries_that_were_given_back_are_claimed_in_that_order() {
+fn released_entries_are_claimed_in_release_order() {
     let mut desk = Desk::new();
     let (mut s, mut reader) = (desk.session(), desk.session());
     desk.run(

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_cluster as cluster;
-use holdfast_cluster::testing::{Agreed, EVER};
+use holdfast_cluster::testing::{Agreed, ENDLESS_LEASE};
 use holdfast_config::Param;
 use holdfast_consensus::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
 use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
@@ -53,7 +53,7 @@ fn newcomer(n: u8, slots: SlotSet) -> Newcomer {
 impl Node {
     /// Creates a node that owns slots 8192 to 16383 in a two-node cluster.
     fn new() -> Self {
-        let lease = Arc::new(AtomicU64::new(EVER));
+        let lease = Arc::new(AtomicU64::new(ENDLESS_LEASE));
         let mut behind = Arc::default();
         let desk = Desk::with(&["--cluster-enabled", "yes"], |server| {
             let state = holdfast_consensus::state::ClusterState::founded(
@@ -84,7 +84,7 @@ impl Node {
         let pending = cluster.plane().propose(change);
         let applied = futures_util::FutureExt::now_or_never(pending).expect("no runtime, no wait");
         applied.expect("a valid change");
-        cluster::react::to_view(&self.desk.cluster());
+        cluster::react::on_view_change(&self.desk.cluster());
     }
 
     fn give(&mut self, slot: u16, to: NodeId) {
@@ -130,7 +130,7 @@ const DOWN: &str = "-CLUSTERDOWN The cluster is down ";
 const UNBOUND: &str = "-CLUSTERDOWN Hash slot not served ";
 
 #[test]
-fn a_node_that_is_behind_sends_no_client_away_at_once() {
+fn lagging_node_delays_redirects() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.behind.store(1, Ordering::SeqCst);
@@ -140,7 +140,7 @@ fn a_node_that_is_behind_sends_no_client_away_at_once() {
     node.check(&mut s, &[("GET b", "$-1 ")]);
     node.give(B, node.other);
     // If no change arrives, the client is redirected after a short wait.
-    node.behind.store(EVER, Ordering::SeqCst);
+    node.behind.store(ENDLESS_LEASE, Ordering::SeqCst);
     let mut s = node.desk.session();
     node.check(&mut s, &[("GET b", "")]);
     node.desk.ahead_ms = 1000;
@@ -148,7 +148,7 @@ fn a_node_that_is_behind_sends_no_client_away_at_once() {
 }
 
 #[test]
-fn keys_of_others_are_sent_there() {
+fn foreign_keys_are_redirected() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(
@@ -179,7 +179,7 @@ fn keys_of_others_are_sent_there() {
 }
 
 #[test]
-fn clients_are_told_the_address_that_fits_them() {
+fn redirects_use_the_right_endpoint_for_the_client() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.set(Param::ClusterPreferredEndpointType, "hostname");
@@ -203,7 +203,7 @@ fn clients_are_told_the_address_that_fits_them() {
 }
 
 #[test]
-fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
+fn migrating_slot_redirects_missing_keys_with_ask() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(&mut s, &[("MSET a 1 {a}y 2", "+OK ")]);
@@ -238,7 +238,7 @@ fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
         .keyspace
         .lock_one(shard)
         .shard(shard)
-        .depart(0, b"a");
+        .begin_transfer(0, b"a");
     node.check(
         &mut s,
         &[("GET a", "$-1 "), ("GET {a}x", ASK_A), ("SET a 2", "+OK ")],
@@ -249,7 +249,7 @@ fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
             .keyspace
             .lock_one(shard)
             .shard(shard)
-            .arrive(0, b"a")
+            .end_transfer(0, b"a")
     );
     node.check(&mut s, &[("DEL a", ":1 "), ("GET a", ASK_A)]);
     let line = format!("[15495->-{}]", node.other);
@@ -264,7 +264,7 @@ fn a_slot_that_leaves_is_asked_for_where_its_keys_are() {
 }
 
 #[test]
-fn a_slot_that_comes_is_served_to_those_who_ask() {
+fn importing_slot_is_served_after_asking() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.agree(Change::MarkImporting {
@@ -309,7 +309,7 @@ fn a_slot_that_comes_is_served_to_those_who_ask() {
 }
 
 #[test]
-fn a_transaction_goes_where_its_keys_are_when_it_runs() {
+fn transaction_is_routed_at_exec() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(
@@ -342,7 +342,7 @@ fn a_transaction_goes_where_its_keys_are_when_it_runs() {
 }
 
 #[test]
-fn a_replica_reads_for_those_who_say_readonly() {
+fn replica_serves_reads_after_readonly() {
     let mut node = Node::new();
     const MOVED_HERE: &str = "-MOVED 15495 127.0.0.1:1 ";
     let mut s = node.desk.session();
@@ -416,7 +416,7 @@ fn a_replica_reads_for_those_who_say_readonly() {
 }
 
 #[test]
-fn what_is_served_while_slots_lack_an_owner() {
+fn serving_with_unassigned_slots() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(&mut s, &[("SET a 1", "+OK ")]);
@@ -449,7 +449,7 @@ fn what_is_served_while_slots_lack_an_owner() {
 }
 
 #[test]
-fn who_waits_for_a_key_follows_it() {
+fn blocked_client_is_redirected_when_its_slot_moves() {
     let mut node = Node::new();
     let (mut s, mut stays) = (node.desk.session(), node.desk.session());
     node.check(&mut s, &[("BLPOP {a}list {a}other 0", "")]);
@@ -470,7 +470,7 @@ fn who_waits_for_a_key_follows_it() {
 }
 
 #[test]
-fn subscribers_leave_channels_that_have_left() {
+fn subscribers_of_moved_channels_are_unsubscribed() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(
@@ -481,14 +481,14 @@ fn subscribers_leave_channels_that_have_left() {
         )],
     );
     node.give(A, node.other);
-    assert!(s.client.has_flag(flag::LEAVES_SHARDS));
+    assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
     let told = String::from_utf8(s.leave_foreign_channels()).expect("text");
     assert_eq!(told.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :1 ");
     node.check(&mut s, &[("SUNSUBSCRIBE", "*3 $12 sunsubscribe $4 {d}1 :0 ")]);
 }
 
 #[test]
-fn keys_of_a_lost_slot_go_away_and_others_stay() {
+fn only_keys_of_a_lost_slot_are_removed() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     for i in 0..200 {
@@ -515,7 +515,7 @@ fn keys_of_a_lost_slot_go_away_and_others_stay() {
 }
 
 #[test]
-fn the_operator_is_told_what_cannot_be() {
+fn invalid_admin_commands_are_rejected() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     let other = node.other;
@@ -596,7 +596,7 @@ fn nothing_is_acknowledged_when_the_lease_is_over() {
             node.lease.store(looks, Ordering::SeqCst);
             let reply = node.desk.run(&mut s, line);
             let is_over = node.lease.load(Ordering::SeqCst) == 0;
-            node.lease.store(EVER, Ordering::SeqCst);
+            node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
             // Read through a new session, because the first client may still be waiting for its reply.
             let mut other = node.desk.session();
             let value = node.desk.run(&mut other, "GET a");
@@ -640,7 +640,7 @@ fn reads_end_with_the_lease_unless_they_are_allowed() {
 }
 
 #[test]
-fn who_waits_is_served_under_the_lease_only() {
+fn blocked_client_is_served_only_under_a_lease() {
     let mut replies = Vec::new();
     for looks in 0..100 {
         let mut node = Node::new();
@@ -649,7 +649,7 @@ fn who_waits_is_served_under_the_lease_only() {
         node.lease.store(looks, Ordering::SeqCst);
         let pushed = node.desk.run(&mut pushes, "RPUSH a 1");
         let is_over = node.lease.load(Ordering::SeqCst) == 0;
-        node.lease.store(EVER, Ordering::SeqCst);
+        node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
         let mut mail = Vec::new();
         waits.client.take_mail(&mut mail);
         let mail = String::from_utf8_lossy(&mail).replace("\r\n", " ");
@@ -682,14 +682,14 @@ fn who_waits_is_served_under_the_lease_only() {
 }
 
 #[test]
-fn who_begins_to_wait_while_the_lease_ends_is_answered_once() {
+fn client_blocking_during_lease_expiry_gets_one_reply() {
     let mut served = 0;
     for looks in 0..10 {
         let mut node = Node::new();
         let (mut waits, mut pushes) = (node.desk.session(), node.desk.session());
         node.lease.store(looks, Ordering::SeqCst);
         let first = node.desk.run(&mut waits, "BLPOP a 0");
-        node.lease.store(EVER, Ordering::SeqCst);
+        node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
         node.desk.run(&mut pushes, "RPUSH a 1");
         let mut mail = Vec::new();
         waits.client.take_mail(&mut mail);
@@ -704,7 +704,7 @@ fn who_begins_to_wait_while_the_lease_ends_is_answered_once() {
 }
 
 #[test]
-fn the_order_to_drop_a_lost_shards_data_ends_when_the_node_is_a_replica_again() {
+fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
     let mut node = Node::new();
     let mut session = node.desk.session();
     let other = node.other;
@@ -722,7 +722,7 @@ fn the_order_to_drop_a_lost_shards_data_ends_when_the_node_is_a_replica_again() 
         let plane = node.desk.server.cluster.get().expect("a cluster").plane();
         let reset = futures_util::FutureExt::now_or_never(plane.reset(false));
         reset.expect("at once").expect("it is");
-        cluster::react::to_view(&node.desk.cluster());
+        cluster::react::on_view_change(&node.desk.cluster());
     }
     // The node rejoins before its data is dropped.
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::all())));

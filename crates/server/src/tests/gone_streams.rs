@@ -21,7 +21,7 @@ enum Member {
 
 /// The test cases. Each row has the commands that another client runs, the expected result of the blocked XREADGROUP,
 /// and whether the blocked XREAD receives an entry.
-const WAYS: &[(&str, Member, bool)] = &[
+const CASES: &[(&str, Member, bool)] = &[
     ("DEL k", NoGroup, false),
     ("UNLINK k", NoGroup, false),
     ("PEXPIREAT k 1", NoGroup, false),
@@ -92,7 +92,7 @@ const WAYS: &[(&str, Member, bool)] = &[
 /// A change that the server itself makes to the stream.
 type Act = fn(&mut Desk, &mut Session);
 
-const ACTS: &[(&str, Act, Member, bool)] = &[
+const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
         "its time is over, and the periodic job removes it",
         |desk, other| {
@@ -189,11 +189,11 @@ fn check(what: &str, act: impl FnOnce(&mut Desk, &mut Session), member: Member, 
 }
 
 #[test]
-fn a_client_that_waits_for_a_stream_is_told_when_it_goes() {
-    for (lines, member, reads) in WAYS {
+fn blocked_stream_reader_is_notified_of_deletion() {
+    for (lines, member, reads) in CASES {
         check(lines, |desk, other| drop(desk.run(other, lines)), *member, *reads);
     }
-    for (what, act, member, reads) in ACTS {
+    for (what, act, member, reads) in ACTIONS {
         check(what, act, *member, *reads);
     }
 }

@@ -6,7 +6,7 @@ use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, encode_command}
 use proptest::prelude::*;
 
 /// Creates a filter for slot 15495, the slot of `{a}`. `{b}` is in slot 3300.
-fn of_a() -> SlotFilter {
+fn filter_for_tag_a() -> SlotFilter {
     crate::registry();
     SlotFilter::new(SlotSet::from_iter([15495]), 0)
 }
@@ -37,7 +37,7 @@ fn lines(mut bytes: &[u8]) -> Vec<String> {
 }
 
 fn part(commands: &[&str]) -> Result<Vec<String>, NoPart> {
-    let (mut filter, mut out) = (of_a(), Vec::new());
+    let (mut filter, mut out) = (filter_for_tag_a(), Vec::new());
     filter.take(&log(commands), &mut out)?;
     assert!(filter.is_between_commands());
     Ok(lines(&out))
@@ -84,7 +84,7 @@ fn a_database_is_selected_where_it_changes_for_the_part() {
 }
 
 #[test]
-fn a_transaction_stays_one() {
+fn transaction_stays_atomic() {
     let kept = part(&[
         "MULTI",
         "SET {b}1 x",
@@ -123,7 +123,7 @@ fn a_transaction_without_a_part_selects_nothing() {
 }
 
 #[test]
-fn what_has_no_part_is_an_error() {
+fn unfilterable_command_is_an_error() {
     for whole in ["FLUSHALL", "FLUSHDB ASYNC", "SWAPDB 0 1"] {
         assert!(matches!(part(&[whole]), Err(NoPart::Whole(_))), "{whole}");
     }
@@ -140,20 +140,20 @@ fn what_has_no_part_is_an_error() {
     }
     assert!(matches!(part(&["NEVERHEARD {a}1"]), Err(NoPart::Unknown(_))));
     assert!(matches!(
-        of_a().take(b"*1\r\nx\r\n", &mut Vec::new()),
+        filter_for_tag_a().take(b"*1\r\nx\r\n", &mut Vec::new()),
         Err(NoPart::Malformed(_))
     ));
 }
 
 #[test]
-fn keys_that_go_away_together_are_parted() {
+fn multi_key_deletion_is_split_by_slot() {
     let kept = part(&["DEL {a}1 {b}1 {a}2", "UNLINK {b}1 {b}2", "UNLINK {a}3 {b}3"]);
     assert_eq!(kept.unwrap(), ["SELECT 0", "DEL {a}1 {a}2", "DEL {a}3"]);
 }
 
 #[test]
-fn a_transaction_that_is_cut_is_not_told_in_part() {
-    let (mut filter, mut out) = (of_a(), Vec::new());
+fn incomplete_transaction_is_not_emitted() {
+    let (mut filter, mut out) = (filter_for_tag_a(), Vec::new());
     filter.take(&log(&["MULTI", "SET {a}1 x"]), &mut out).unwrap();
     assert!(out.is_empty() && !filter.is_between_commands());
     filter.take(&log(&["EXEC"]), &mut out).unwrap();
@@ -164,7 +164,7 @@ fn a_transaction_that_is_cut_is_not_told_in_part() {
 proptest! {
     /// The output does not depend on how the log is split into reads.
     #[test]
-    fn the_cuts_do_not_matter(
+    fn chunk_boundaries_do_not_matter(
         picks in proptest::collection::vec(0usize..8, 0..40),
         cuts in proptest::collection::vec(1usize..50, 1..60),
     ) {
@@ -180,7 +180,7 @@ proptest! {
         }
         let bytes = log(&commands);
         let whole = part(&commands).unwrap();
-        let (mut filter, mut out) = (of_a(), Vec::new());
+        let (mut filter, mut out) = (filter_for_tag_a(), Vec::new());
         let (mut rest, mut sizes) = (bytes.as_slice(), cuts.iter().cycle());
         while !rest.is_empty() {
             let (piece, left) = rest.split_at((*sizes.next().unwrap()).min(rest.len()));

@@ -147,7 +147,7 @@ impl Desk {
 }
 
 #[test]
-fn a_key_that_was_over_when_it_was_watched_does_not_stop_exec() {
+fn key_expired_before_watch_does_not_abort_exec() {
     let mut desk = Desk::new();
     let (mut a, mut b) = (desk.session(), desk.session());
     desk.run(&mut a, "SET k v PX 10");
@@ -173,7 +173,7 @@ fn a_key_that_was_over_when_it_was_watched_does_not_stop_exec() {
 }
 
 #[test]
-fn a_swap_that_brings_a_key_whose_time_is_over_changes_nothing() {
+fn swapping_in_an_expired_key_is_not_a_change() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SELECT 1\nSET k v PX 10\nSELECT 0");
@@ -228,7 +228,7 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
 }
 
 #[test]
-fn what_is_evicted_is_free_when_the_next_key_is_chosen() {
+fn evicted_memory_is_freed_before_the_next_eviction() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     for i in 0..200 {
@@ -262,7 +262,7 @@ fn a_transaction_of_one_command_that_becomes_several_is_a_block_in_the_log() {
 }
 
 #[test]
-fn writers_wait_while_somebody_is_behind_and_readers_do_not() {
+fn throttle_delays_writers_but_not_readers() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SET k v");
@@ -291,7 +291,7 @@ fn writers_wait_while_somebody_is_behind_and_readers_do_not() {
 }
 
 #[test]
-fn nothing_goes_away_by_itself_while_clients_are_paused() {
+fn no_keys_are_removed_during_client_pause() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SET k v PX 10\nCLIENT PAUSE 100000 WRITE");
@@ -326,7 +326,7 @@ fn a_huge_command_leaves_no_huge_buffer_behind() {
 }
 
 #[test]
-fn what_a_command_that_panicked_left_behind_reaches_nobody() {
+fn leftovers_of_a_panicked_command_reach_no_client() {
     let mut desk = Desk::new();
     let (mut s, mut other) = (desk.session(), desk.session());
     desk.w.begin_batch();
@@ -347,7 +347,7 @@ fn what_a_command_that_panicked_left_behind_reaches_nobody() {
 }
 
 #[test]
-fn a_client_that_is_being_ended_is_given_nothing() {
+fn killed_client_is_not_served() {
     let mut desk = Desk::new();
     let (mut slow, mut patient, mut pusher) = (desk.session(), desk.session(), desk.session());
     assert_eq!(desk.run(&mut slow, "BLPOP k 0"), "");
@@ -476,7 +476,7 @@ const WORDS: &[&str] = &[
 ];
 
 /// Commands that are excluded because they terminate or stall by design.
-const LEFT_OUT: &[&str] = &[
+const EXCLUDED: &[&str] = &[
     "shutdown", "debug", "quit", "monitor", "config", "client", "psync", "sync", "replconf",
 ];
 
@@ -528,7 +528,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
     let mut s = desk.session();
     let entries: Vec<&CommandEntry> = Registry::get()
         .all()
-        .filter(|e| !LEFT_OUT.contains(&e.spec.name.split('|').next().unwrap_or_default()))
+        .filter(|e| !EXCLUDED.contains(&e.spec.name.split('|').next().unwrap_or_default()))
         .filter(|e| !e.spec.name.contains("subscribe") && !e.spec.name.starts_with("auth"))
         .collect();
     for round in 0..rounds {
@@ -606,7 +606,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
 }
 
 #[test]
-fn while_the_data_are_loaded_only_some_commands_are_taken() {
+fn only_some_commands_run_while_loading() {
     let mut d = Desk::new();
     let mut s = d.session();
     d.server.engine.set_loading(true);

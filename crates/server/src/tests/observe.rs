@@ -40,7 +40,7 @@ fn every_command_of_a_pipeline_is_in_the_histogram() {
 }
 
 #[test]
-fn the_time_of_a_command_is_its_own() {
+fn commands_are_timed_individually() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "GET k\nDEBUG SLEEP 0.02\nGET k");
@@ -91,7 +91,7 @@ fn monitors_see_commands_once_and_in_order() {
 }
 
 #[test]
-fn a_monitor_that_does_not_read_is_ended_at_the_limit_of_subscribers() {
+fn slow_monitor_is_disconnected_at_the_pubsub_limit() {
     let mut desk = Desk::new();
     let (mut watcher, mut other) = (desk.session(), desk.session());
     desk.server

@@ -50,7 +50,7 @@ fn clients_are_refused_writes_until_this_server_is_given_a_role() {
 }
 
 #[test]
-fn who_is_promoted_alone_refuses_writes_that_want_replicas() {
+fn promoted_node_without_replicas_enforces_min_replicas() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     let server = std::sync::Arc::clone(&desk.server);

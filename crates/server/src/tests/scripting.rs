@@ -22,7 +22,7 @@ fn is_declared(desk: &Desk, script: &str) -> bool {
 }
 
 #[test]
-fn what_a_script_writes_is_one_block_of_the_log() {
+fn script_writes_are_logged_as_one_block() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     eval(
@@ -99,7 +99,7 @@ fn a_script_whose_source_names_its_keys_is_declared_from_the_start() {
 }
 
 #[test]
-fn a_database_chosen_in_a_script_is_left_behind() {
+fn select_in_a_script_does_not_leak() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     eval(
@@ -165,7 +165,7 @@ fn many_scripts_on_many_threads_count_right() {
 }
 
 #[test]
-fn an_endless_script_makes_others_busy_and_is_ended() {
+fn endless_script_causes_busy_and_can_be_killed() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     assert_eq!(desk.run(&mut s, "CONFIG SET busy-reply-threshold 1"), "+OK ");

@@ -68,7 +68,7 @@ fn another_client_gets_the_messages_until_it_is_gone() {
 }
 
 #[test]
-fn keys_that_go_away_by_themselves_are_told() {
+fn automatically_removed_keys_are_invalidated() {
     let mut desk = Desk::new();
     let (mut reader, mut writer) = pair(&mut desk, "");
     desk.run(&mut writer, "SET k v PX 10");
@@ -91,7 +91,7 @@ fn keys_that_go_away_by_themselves_are_told() {
 }
 
 #[test]
-fn an_eviction_is_nobodys_own_change() {
+fn eviction_is_not_attributed_to_a_client() {
     let mut desk = Desk::new();
     let (mut reader, _) = pair(&mut desk, "NOLOOP");
     desk.run(&mut reader, "SET k v\nGET k");
@@ -111,7 +111,7 @@ fn a_key_evicted_for_a_command_is_invalidated_before_the_reply() {
 }
 
 #[test]
-fn databases_that_change_places_are_told_as_one_change_of_everything() {
+fn swapdb_invalidates_everything_once() {
     let mut desk = Desk::new();
     let (mut reader, mut writer) = pair(&mut desk, "");
     desk.run(&mut reader, "GET k");
@@ -124,7 +124,7 @@ fn databases_that_change_places_are_told_as_one_change_of_everything() {
 }
 
 #[test]
-fn what_is_read_in_a_transaction_behind_a_change_of_it_is_remembered() {
+fn read_after_write_in_a_transaction_is_tracked() {
     let mut desk = Desk::new();
     let (mut reader, mut writer) = pair(&mut desk, "");
     desk.run(&mut reader, "MULTI\nSET k 1\nGET k\nFLUSHALL\nGET k\nEXEC");
@@ -137,7 +137,7 @@ fn what_is_read_in_a_transaction_behind_a_change_of_it_is_remembered() {
 }
 
 #[test]
-fn what_a_script_reads_is_remembered_for_its_client() {
+fn script_reads_are_tracked_for_the_caller() {
     let mut desk = Desk::new();
     let (mut reader, mut writer) = pair(&mut desk, "");
     let eval =
@@ -196,7 +196,7 @@ fn a_connection_that_ends_leaves_nothing_but_forgotten_ids() {
 }
 
 #[test]
-fn while_nobody_tracks_nothing_is_noted() {
+fn nothing_is_recorded_without_tracking_clients() {
     let mut desk = Desk::new();
     let mut s = desk.session();
     desk.run(&mut s, "SET k 1\nMSET a 1 b 2\nFLUSHALL");

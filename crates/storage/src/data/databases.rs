@@ -31,7 +31,7 @@ impl Data<'_, '_> {
             None => 0..self.keyspace().databases(),
         };
         let keyspace = self.keyspace();
-        let mut removed = self.remove_walked(databases.clone());
+        let mut removed = self.remove_partly_scanned(databases.clone());
         for (_, shard) in self.locked.each() {
             for db in databases.clone() {
                 let table = &shard.dbs[db as usize].table;
@@ -62,13 +62,13 @@ impl Data<'_, '_> {
 
     /// Removes the collections that a running snapshot has only partly scanned, and returns how many were removed. The
     /// snapshot takes ownership of these collections so that it can finish scanning them.
-    fn remove_walked(&mut self, databases: std::ops::Range<u32>) -> u64 {
+    fn remove_partly_scanned(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
-        let Some(cut) = keyspace.running_cut() else {
+        let Some(cut) = keyspace.running_snapshot() else {
             return 0;
         };
         for db in databases {
-            for (_, key) in cut.bigs_of(db) {
+            for (_, key) in cut.big_collections_of(db) {
                 let h = keyspace.hash(&key);
                 let s = keyspace.shard_of(h.slot);
                 if let Some(pos) = self.locked.shard(s).dbs[db as usize].table.find(h.hash, &key) {
@@ -96,7 +96,7 @@ impl Data<'_, '_> {
         }
         self.effects.flushed = true;
         let (keyspace, now_ms) = (self.keyspace(), self.now_ms);
-        if let Some(cut) = keyspace.running_cut() {
+        if let Some(cut) = keyspace.running_snapshot() {
             cut.swapped(a, b);
         }
         for (_, shard) in self.locked.each() {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_empties_the_database_and_tells_watchers_of_what_was_there() {
+    fn flush_empties_the_database_and_notifies_watchers_of_existing_keys() {
         let (keyspace, mut effects) = (Keyspace::new(4, 8), Effects::default());
         with_data(&keyspace, &mut effects, |d| {
             (0..50).for_each(|i| set(d, 1, format!("k{i}").as_bytes()));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_wakes_those_who_wait_for_keys_of_the_other_database() {
+    fn swap_wakes_clients_blocked_on_swapped_in_keys() {
         let (keyspace, mut effects) = (Keyspace::new(4, 8), Effects::default());
         with_data(&keyspace, &mut effects, |d| {
             set(d, 1, b"k");

@@ -5,7 +5,7 @@
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-use super::{Collection, Data, WrongType, discard, keep_state, note_touched, remove_entry};
+use super::{Collection, Data, WrongType, discard, note_touched, remove_entry, save_pre_image};
 use crate::effects::{Effects, Event};
 use crate::encoding::table::Pos;
 use crate::features::DataFeatures;
@@ -38,7 +38,7 @@ pub struct Edit<'d, T: Collection> {
 impl Data<'_, '_> {
     /// Returns a guard for modifying a collection, if the key exists.
     pub fn edit<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Option<Edit<'d, T>>, WrongType> {
-        let Some((s, pos)) = self.find_whole(key) else {
+        let Some((s, pos)) = self.find_for_write(key) else {
             return Ok(None);
         };
         self.check_kind::<T>(s, pos)?;
@@ -48,7 +48,7 @@ impl Data<'_, '_> {
     /// Returns a guard for modifying a collection. If the key does not exist, the collection starts empty, and the key
     /// is created only if elements are added.
     pub fn edit_or_create<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Edit<'d, T>, WrongType> {
-        match self.find_whole(key) {
+        match self.find_for_write(key) {
             None => {
                 let (s, pos) = self.insert_entry(self.db, key, T::empty().into_value(), None);
                 Ok(self.guard(s, pos, key, true))
@@ -104,7 +104,7 @@ impl<T: Collection> Edit<'_, T> {
     }
 
     /// Records the modification like [`Edit::finish`], but with two events.
-    pub fn finish2(mut self, first: Event, second: Event, changes: u64) {
+    pub fn finish_with_two_events(mut self, first: Event, second: Event, changes: u64) {
         self.note(first);
         self.record(Some(second), changes.max(1));
     }
@@ -213,7 +213,7 @@ impl<T: Collection> Edit<'_, T> {
     }
 
     fn remove(&mut self) {
-        keep_state(self.shard, self.db, self.pos);
+        save_pre_image(self.shard, self.db, self.pos);
         let entry = remove_entry(self.keyspace, &mut self.shard.dbs[self.db as usize], self.pos);
         discard(self.effects, entry.into_value());
     }
@@ -239,7 +239,7 @@ impl<T: Collection> Deref for Edit<'_, T> {
 
 impl<T: Collection> DerefMut for Edit<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        keep_state(self.shard, self.db, self.pos);
+        save_pre_image(self.shard, self.db, self.pos);
         T::of_mut(
             self.shard.dbs[self.db as usize]
                 .table
@@ -278,7 +278,7 @@ mod tests {
     use crate::types::set::{Set, SetLimits};
 
     #[test]
-    fn a_quiet_change_is_noted_for_a_key_that_travels_and_its_watchers_are_not_told() {
+    fn quiet_change_marks_a_migrating_key_without_triggering_watch() {
         let (keyspace, mut effects) = (Keyspace::new(1, 1), Effects::default());
         let (mut locked, mut rng) = (keyspace.lock(&ShardSet::All), SmallRng::seed_from_u64(1));
         let mut d = Data::new(&mut locked, 0, 1_000, &mut effects, &mut rng);
@@ -290,12 +290,12 @@ mod tests {
         change(&mut d, b"1");
         let flag = Arc::new(AtomicBool::new(false));
         d.locked().shard(0).watch(0, b"k", &flag);
-        d.locked().shard(0).depart(0, b"k");
-        assert!(d.locked().shard(0).travels(0, b"k"));
-        assert!(!d.locked().shard(0).arrive(0, b"k"));
-        d.locked().shard(0).depart(0, b"k");
+        d.locked().shard(0).begin_transfer(0, b"k");
+        assert!(d.locked().shard(0).in_transit(0, b"k"));
+        assert!(!d.locked().shard(0).end_transfer(0, b"k"));
+        d.locked().shard(0).begin_transfer(0, b"k");
         change(&mut d, b"2");
-        assert!(d.locked().shard(0).arrive(0, b"k") && !flag.load(Ordering::Relaxed));
+        assert!(d.locked().shard(0).end_transfer(0, b"k") && !flag.load(Ordering::Relaxed));
         d.locked().shard(0).unwatch(0, b"k", &flag);
         assert_eq!(d.locked().shard(0).interest(), (0, 0));
     }

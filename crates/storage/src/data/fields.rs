@@ -22,7 +22,7 @@ impl Data<'_, '_> {
     /// Finds a key for writing. Unlike [`Data::find`], which may only hide some expired hash fields, this function
     /// removes them all.
     #[inline]
-    pub(super) fn find_whole(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
+    pub(super) fn find_for_write(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         let (mut s, mut pos) = self.find(key)?;
         while self.hides_fields(s, pos) {
             (s, pos) = self.find(key)?;
@@ -38,7 +38,7 @@ impl Data<'_, '_> {
         // hidden fields.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
-            && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.hides_some())
+            && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.has_hidden_fields())
     }
 
     /// Handles expired fields during a lookup. Called if any hash in the same shard and database has fields that are
@@ -50,7 +50,7 @@ impl Data<'_, '_> {
         if self.on_expired == OnExpired::Remove
             && matches!(shard.dbs[db as usize].table.get(pos).value(), ValueRef::Hash(hash) if hash.next_expiry_ms().is_some_and(|at| at <= now_ms))
         {
-            super::keep_state(shard, db, pos);
+            super::save_pre_image(shard, db, pos);
         }
         let d = &mut shard.dbs[db as usize];
         let ValueMut::Hash(hash) = d.table.get_mut(pos).value_mut() else {
@@ -107,7 +107,7 @@ impl Data<'_, '_> {
     }
 
     /// Records the events for a hash that was deleted because all its fields expired.
-    pub(super) fn tell_emptied(&mut self, db: u32, key: &[u8]) {
+    pub(super) fn notify_emptied(&mut self, db: u32, key: &[u8]) {
         self.effects.event(db, HEXPIRED, key);
         self.effects.subkeys.clear();
         self.effects.event(db, Event::DEL, key);

@@ -3,14 +3,14 @@
 //! Must not know: files, formats.
 
 use super::{Data, discard};
-use crate::encoding::entry::{Entry, INLINE_MAX};
+use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::features::DataFeatures;
 use crate::value::Value;
 
 /// A value to load.
 #[derive(Debug)]
 pub enum NewValue<'a> {
-    /// A string of at most [`INLINE_MAX`] bytes that is not an integer.
+    /// A string of at most [`MAX_INLINE_BYTES`] bytes that is not an integer.
     Text(&'a [u8]),
     /// Any value.
     Value(Value),
@@ -39,7 +39,7 @@ impl Data<'_, '_> {
         }
         let mut entry = match value {
             NewValue::Text(text) => {
-                debug_assert!(text.len() <= INLINE_MAX);
+                debug_assert!(text.len() <= MAX_INLINE_BYTES);
                 Entry::new_str(key, text, expire_at_ms, false)
             }
             NewValue::Value(value) => Entry::new(key, value, expire_at_ms),
@@ -68,7 +68,7 @@ mod tests {
     use crate::keyspace::{Keyspace, ShardSet};
 
     #[test]
-    fn what_is_loaded_is_there_and_nobody_is_told() {
+    fn loading_inserts_keys_without_notifications() {
         let (keyspace, mut effects) = (Keyspace::new(2, 8), Effects::default());
         effects.event_mask = u16::MAX;
         let (mut locked, mut rng) = (keyspace.lock(&ShardSet::All), SmallRng::seed_from_u64(1));

@@ -8,9 +8,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::text::edit_text;
-use super::{Data, Expiry, WrongType, discard, keep_state, note_touched};
+use super::{Data, Expiry, WrongType, discard, note_touched, save_pre_image};
 use crate::effects::{Effects, Event};
-use crate::encoding::entry::{Entry, INLINE_MAX};
+use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::encoding::table::Pos;
 use crate::keyspace::Shard;
 use crate::numeric;
@@ -119,7 +119,7 @@ impl Data<'_, '_> {
                 |at| Entry::new(key, Value::Int(i), at),
             );
         }
-        if value.len() <= INLINE_MAX {
+        if value.len() <= MAX_INLINE_BYTES {
             return self.set_with(
                 key,
                 expiry,
@@ -138,7 +138,7 @@ impl Data<'_, '_> {
 
     /// Sets a string from a shared buffer. Long strings are kept by reference, not copied.
     pub fn set_shared(&mut self, key: &[u8], value: Bytes, expiry: Expiry, event: Event) {
-        if value.len() <= INLINE_MAX {
+        if value.len() <= MAX_INLINE_BYTES {
             return self.set_string(key, &value, expiry, event);
         }
         self.set(key, Value::Heap(Box::new(HeapStr::from(value))), expiry, event);
@@ -154,7 +154,7 @@ impl Data<'_, '_> {
     ) -> Result<i64, E> {
         let Some((s, pos)) = self.find(key) else {
             let new = change(None)?;
-            self.insert_made(self.db, key, Entry::new(key, Value::Int(new), None));
+            self.insert_prebuilt(self.db, key, Entry::new(key, Value::Int(new), None));
             self.announce_new(self.db, key);
             self.changed(self.db, key, event);
             return Ok(new);
@@ -162,7 +162,7 @@ impl Data<'_, '_> {
         let new = change(as_string(self.lend(s, pos))?)?;
         let db = self.db as usize;
         let shard = self.locked.shard(s);
-        keep_state(shard, self.db, pos);
+        save_pre_image(shard, self.db, pos);
         let entry = shard.dbs[db].table.get_mut(pos);
         let (access, at) = (entry.access(), entry.expire_at_ms());
         let old = entry.replace_int(new, at);
@@ -221,7 +221,7 @@ impl EditStr<'_> {
     /// Calls `change` on the string. `change` returns `(modified, result)`, and the edit is recorded only if `modified`
     /// is true. No keyspace event is emitted if `event` is `None`.
     pub fn finish_if<R>(self, event: Option<Event>, change: impl FnOnce(&mut Vec<u8>) -> (bool, R)) -> R {
-        keep_state(self.shard, self.db, self.pos);
+        save_pre_image(self.shard, self.db, self.pos);
         let entry = self.shard.dbs[self.db as usize].table.get_mut(self.pos);
         if let ValueMut::Heap(text) = entry.value_mut() {
             text.note(&self.touches);

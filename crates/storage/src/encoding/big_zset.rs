@@ -95,14 +95,14 @@ impl BigZset {
             let old = self.slab.get(id).0;
             if old != score {
                 if self.undo.is_open() {
-                    self.keep_old(member, Some(old), Some(score));
+                    self.save_old_value(member, Some(old), Some(score));
                 }
                 self.move_to(ScoreEntry { score: old, id }, score, member);
             }
             return Some(old);
         }
         if self.undo.is_open() {
-            self.keep_old(member, None, Some(score));
+            self.save_old_value(member, None, Some(score));
         }
         let id = self.slab.alloc(score, member);
         let slab = &self.slab;
@@ -121,7 +121,7 @@ impl BigZset {
         let id = self.find(hash, member)?;
         let score = self.slab.get(id).0;
         if self.undo.is_open() {
-            self.keep_old(member, Some(score), None);
+            self.save_old_value(member, Some(score), None);
         }
         let rank = self.rank_of(ScoreEntry { score, id }, member);
         self.tree.remove_run(rank, 1, |_| ());
@@ -140,7 +140,7 @@ impl BigZset {
             for ScoreEntry { score, id } in run.drain(..) {
                 if self.undo.is_open() {
                     let member: Box<[u8]> = self.slab.member(id).into();
-                    self.keep_old(&member, Some(score), None);
+                    self.save_old_value(&member, Some(score), None);
                 }
                 let member = self.slab.member(id);
                 each(member, score);
@@ -221,7 +221,7 @@ impl BigZset {
 
     /// Notifies a running snapshot that a member is about to be added, removed or given a new score.
     #[cold]
-    fn keep_old(&mut self, member: &[u8], old: Option<f64>, new: Option<f64>) {
+    fn save_old_value(&mut self, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if let Some(undo) = self.undo.get() {
             let ahead = |score: &f64| match &undo.cursor {
                 None => true,

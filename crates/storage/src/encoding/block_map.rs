@@ -261,7 +261,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map_and_its_copies_stay_as_they_were(
+        fn behaves_as_a_map_with_independent_clones(
             steps in prop::collection::vec(step(), 0..400),
             ranges in prop::collection::vec(any::<(u8, u8, u8, u8)>(), 1..20),
         ) {

@@ -33,9 +33,9 @@ use crate::types::zset::Zset;
 use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 
 /// Maximum length in bytes of a string stored inline. Longer strings get a separate allocation that can be shared.
-pub const INLINE_MAX: usize = 2048;
+pub const MAX_INLINE_BYTES: usize = 2048;
 /// Longest string that OBJECT ENCODING calls `embstr`.
-pub const EMBSTR_MAX: usize = 44;
+pub const MAX_EMBSTR_BYTES: usize = 44;
 /// Maximum key length in bytes: the largest value that the length field can hold. In practice, keys reach the protocol
 /// limit (`proto-max-bulk-len`) first.
 pub const KEY_MAX: usize = u32::MAX as usize;
@@ -168,7 +168,7 @@ impl Entry {
     /// Creates a string entry. A short string is stored inline, and a long string gets a separate allocation. Numeric
     /// strings are not converted to integers.
     pub fn new_str(key: &[u8], value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Self {
-        if value.len() > INLINE_MAX {
+        if value.len() > MAX_INLINE_BYTES {
             let heap = Value::Heap(Box::new(HeapStr::from(Bytes::copy_from_slice(value))));
             return Self::new(key, heap, expire_at_ms);
         }
@@ -304,7 +304,7 @@ impl Entry {
                 P_INT => ValueRef::Int(word.cast::<i64>().read()),
                 P_INLINE => ValueRef::Str {
                     bytes: std::slice::from_raw_parts(self.0.as_ptr().add(s.value_at()), s.vlen),
-                    raw: s.flags & RAW != 0 || s.vlen > EMBSTR_MAX,
+                    raw: s.flags & RAW != 0 || s.vlen > MAX_EMBSTR_BYTES,
                 },
                 P_HEAP => ValueRef::Heap(&*word.cast::<Box<HeapStr>>()),
                 P_LIST => ValueRef::List(&*word.cast::<List>()),
@@ -349,8 +349,8 @@ impl Entry {
     /// preserved.
     pub fn replace(&mut self, value: Value, expire_at_ms: Option<i64>) -> Option<Value> {
         match value {
-            Value::Str(s) if s.len() <= INLINE_MAX => self.replace_str(&s, expire_at_ms, false),
-            Value::RawStr(s) if s.len() <= INLINE_MAX => self.replace_str(&s, expire_at_ms, true),
+            Value::Str(s) if s.len() <= MAX_INLINE_BYTES => self.replace_str(&s, expire_at_ms, false),
+            Value::RawStr(s) if s.len() <= MAX_INLINE_BYTES => self.replace_str(&s, expire_at_ms, true),
             other => {
                 let (access, epoch) = (self.access(), self.epoch());
                 let mut old = std::mem::replace(self, Self::new(self.key(), other, expire_at_ms));
@@ -361,10 +361,10 @@ impl Entry {
         }
     }
 
-    /// Replaces the value with a string of at most [`INLINE_MAX`] bytes, like [`Entry::replace`] but without building a
+    /// Replaces the value with a string of at most [`MAX_INLINE_BYTES`] bytes, like [`Entry::replace`] but without building a
     /// [`Value`].
     pub fn replace_str(&mut self, value: &[u8], expire_at_ms: Option<i64>, raw: bool) -> Option<Value> {
-        debug_assert!(value.len() <= INLINE_MAX);
+        debug_assert!(value.len() <= MAX_INLINE_BYTES);
         let old = self.shape();
         let new = EntryHeader::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
         if old.payload == P_INLINE && old.key_at() == new.key_at() && old.layout() == new.layout() {

@@ -4,4 +4,4 @@
 pub use crate::numeric::parse_i64 as parse_canonical;
 
 /// Longest text of an `i64`: `-9223372036854775808`.
-pub const MAX_INTEGER_TEXT: usize = 20;
+pub const MAX_INTEGER_TEXT_BYTES: usize = 20;

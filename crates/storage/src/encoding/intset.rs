@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_redis() {
+    fn bytes_match_redis() {
         // The expected bytes are the DUMP output of redis-server 7.0.15 after `SADD s 1 2 -3` and after `SADD s 1
         // 65536`, without the type byte and footer.
         let mut set = Intset::new();
@@ -383,7 +383,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_of_any_origin_never_panic(width in prop::sample::select(vec![0_u32, 2, 3, 4, 8, 16]), len in 0..5_u32, mut tail in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn arbitrary_bytes_never_panic(width in prop::sample::select(vec![0_u32, 2, 3, 4, 8, 16]), len in 0..5_u32, mut tail in prop::collection::vec(any::<u8>(), 0..40)) {
             let mut bytes = [width.to_le_bytes(), len.to_le_bytes()].concat();
             bytes.append(&mut tail);
             if let Ok(set) = Intset::from_bytes(&bytes) {

@@ -29,7 +29,7 @@ pub use entry::{Item, Needle};
 
 use smallvec::SmallVec;
 
-use super::integer::MAX_INTEGER_TEXT;
+use super::integer::MAX_INTEGER_TEXT_BYTES;
 use super::thin::{ThinBuf, ThinFormat};
 
 /// Header size in bytes.
@@ -143,7 +143,7 @@ impl Listpack {
     /// Each value is encoded twice: once to measure it and once to write it. The results of the first pass are not
     /// cached, because for short values the cache would be many times larger than the data.
     fn reencoded(items: &ListpackIter<'_>) -> Self {
-        let entries = || items.clone().map(Encoded::of_item);
+        let entries = || items.clone().map(Encoded::from_item);
         let mut pack = Self::new();
         let mut gap = pack.resize(HEADER, 0, entries().map(|entry| entry.span()).sum());
         for entry in entries() {
@@ -312,7 +312,7 @@ impl Listpack {
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
         // A string that is longer than the whole listpack cannot be in it. Integers are the exception, because they are
         // stored in fewer bytes than their text.
-        if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT) {
+        if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT_BYTES) {
             return None;
         }
         let wanted = Encoded::of(value);
@@ -353,7 +353,7 @@ impl Listpack {
 
     /// Appends an integer.
     pub fn push_back_int(&mut self, value: i64) {
-        self.splice(self.end(), 0, 0, &[Encoded::of_int(value)]);
+        self.splice(self.end(), 0, 0, &[Encoded::from_int(value)]);
     }
 
     /// Appends a field and its value with one reallocation.
@@ -364,7 +364,7 @@ impl Listpack {
     /// Appends several values with one reallocation. Integer strings are stored as integers.
     pub fn extend(&mut self, values: &[Item<'_>]) {
         let entries: SmallVec<[Encoded<'_>; 16]> =
-            values.iter().map(|value| Encoded::of_item(*value)).collect();
+            values.iter().map(|value| Encoded::from_item(*value)).collect();
         self.splice(self.end(), 0, 0, &entries);
     }
 
@@ -395,7 +395,7 @@ impl Listpack {
     /// Replaces the value at `pos` by an integer; the position stays valid.
     pub fn replace_int(&mut self, pos: Position, value: i64) {
         let span = span_at(self.as_bytes(), pos.offset());
-        self.splice(pos.offset(), span, 1, &[Encoded::of_int(value)]);
+        self.splice(pos.offset(), span, 1, &[Encoded::from_int(value)]);
     }
 
     /// Removes the entry at `pos` and returns the position of the next entry, if any.

@@ -13,10 +13,10 @@ use super::prefetch::prefetch;
 const SLOTS: usize = 12;
 /// A bucket is split when the average number of entries per bucket exceeds this value. Buckets that have not been split
 /// yet hold up to twice the average.
-const SPLIT_ABOVE: usize = 9;
+const SPLIT_LOAD_FACTOR: usize = 9;
 /// The table shrinks when the average number of entries per bucket falls below this value. The last bucket is then
 /// merged back into the bucket it was split from.
-const MERGE_BELOW: usize = 4;
+const MERGE_LOAD_FACTOR: usize = 4;
 /// Link value meaning "no overflow bucket".
 const NONE: u32 = u32::MAX;
 
@@ -106,7 +106,7 @@ impl MemberIndex {
     pub(crate) fn insert(&mut self, hash: u64, id: MemberId, hash_of: impl Fn(MemberId) -> u64) {
         self.append(self.bucket_of(hash), tag_of(hash), id);
         self.len += 1;
-        if self.len > self.buckets.len() * SPLIT_ABOVE {
+        if self.len > self.buckets.len() * SPLIT_LOAD_FACTOR {
             self.split_one(hash_of);
         }
     }
@@ -131,7 +131,7 @@ impl MemberIndex {
             self.release(number);
         }
         self.len -= 1;
-        if self.len < self.buckets.len() * MERGE_BELOW {
+        if self.len < self.buckets.len() * MERGE_LOAD_FACTOR {
             self.merge_one();
         }
         true
@@ -356,7 +356,7 @@ mod tests {
     proptest! {
         /// A scan visits every member that is present throughout, even if others are added and removed between calls.
         #[test]
-        fn a_scan_sees_all_that_stays(
+        fn scan_returns_all_stable_entries(
             stay in 1u32..600,
             moves in prop::collection::vec((any::<bool>(), 1u32..400), 0..60),
         ) {

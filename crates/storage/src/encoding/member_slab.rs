@@ -22,13 +22,13 @@ const PAGE_SLOTS: usize = 1 << SLOT_BITS;
 /// Maximum size of a page's buffer in bytes. This limits how much is copied when the buffer doubles in size.
 const MAX_PAGE_BYTES: usize = 32 << 10;
 /// Initial number of slots in a page. The page grows by doubling.
-const FIRST_SLOTS: usize = 8;
+const INITIAL_PAGE_SLOTS: usize = 8;
 /// Maximum size of a packed slot in bytes. Longer members get their own allocation.
-const MAX_SMALL_SLOT: usize = 128;
+const MAX_SMALL_SLOT_BYTES: usize = 128;
 /// Size in bytes of the header before a packed member: the score and a length byte.
-const SLOT_HEADER: usize = 9;
-/// Number of size classes: one per even slot size up to [`MAX_SMALL_SLOT`], plus one for large members.
-const CLASSES: usize = MAX_SMALL_SLOT / 2 + 2;
+const SLOT_HEADER_BYTES: usize = 9;
+/// Number of size classes: one per even slot size up to [`MAX_SMALL_SLOT_BYTES`], plus one for large members.
+const CLASSES: usize = MAX_SMALL_SLOT_BYTES / 2 + 2;
 const LARGE_CLASS: usize = CLASSES - 1;
 /// End-of-list markers: `NO_PAGE` for lists of pages, and `NO_SLOT` for a page's list of vacant slots.
 const NO_PAGE: u32 = u32::MAX;
@@ -158,7 +158,7 @@ impl MemberSlab {
         match &self.pages[number as usize].body {
             SlabBody::Small { slot_len, buffer } => {
                 let slot = &buffer[slot * *slot_len as usize..][..*slot_len as usize];
-                (read_score(slot), &slot[SLOT_HEADER..][..slot[8] as usize])
+                (read_score(slot), &slot[SLOT_HEADER_BYTES..][..slot[8] as usize])
             }
             SlabBody::Large(slots) => match &slots[slot] {
                 LargeSlot::Held { score, member } => (*score, member),
@@ -303,7 +303,8 @@ impl Page {
                 let slot = if self.vacant == NO_SLOT {
                     let end = buffer.len() + slot_len;
                     if end > buffer.capacity() {
-                        let slots = (buffer.len() / slot_len * 2).clamp(FIRST_SLOTS, page_slots(slot_len));
+                        let slots =
+                            (buffer.len() / slot_len * 2).clamp(INITIAL_PAGE_SLOTS, page_slots(slot_len));
                         buffer.reserve_exact(slots * slot_len - buffer.len());
                     }
                     buffer.resize(end, 0);
@@ -316,7 +317,7 @@ impl Page {
                 let bytes = &mut buffer[slot * slot_len..][..slot_len];
                 bytes[..8].copy_from_slice(&score.to_le_bytes());
                 bytes[8] = member.len() as u8;
-                bytes[SLOT_HEADER..][..member.len()].copy_from_slice(member);
+                bytes[SLOT_HEADER_BYTES..][..member.len()].copy_from_slice(member);
                 slot
             }
             SlabBody::Large(slots) => {
@@ -367,8 +368,8 @@ impl SlabBody {
 }
 
 fn class_of(member_len: usize) -> usize {
-    let slot_len = (SLOT_HEADER + member_len).next_multiple_of(2);
-    if slot_len <= MAX_SMALL_SLOT {
+    let slot_len = (SLOT_HEADER_BYTES + member_len).next_multiple_of(2);
+    if slot_len <= MAX_SMALL_SLOT_BYTES {
         slot_len / 2
     } else {
         LARGE_CLASS
@@ -441,7 +442,7 @@ mod tests {
 
     #[test]
     fn pages_fill_their_allocation() {
-        for slot_len in (10..=MAX_SMALL_SLOT).step_by(2) {
+        for slot_len in (10..=MAX_SMALL_SLOT_BYTES).step_by(2) {
             let slots = page_slots(slot_len);
             assert!((250..=PAGE_SLOTS).contains(&slots), "{slot_len}: {slots}");
             assert!(slots * slot_len <= MAX_PAGE_BYTES);

@@ -121,7 +121,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         let tag = hash::tag(hash);
         let found = self.view(self.index_of(hash)).find(tag, field);
         if self.undo.is_open() {
-            self.keep_old(hash, field, found.as_ref());
+            self.save_old_value(hash, field, found.as_ref());
         }
         self.edit(self.index_of(hash), |bucket| match &found {
             Some(place) => bucket.set_value::<VALUES>(place, value),
@@ -132,7 +132,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
         // Split up to two buckets, because one split may not be enough after a long entry is inserted.
         for _ in 0..2 {
-            if !self.wants_split() {
+            if !self.should_split() {
                 break;
             }
             self.split_one();
@@ -301,7 +301,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
 
     /// Notifies a running snapshot that an entry is about to be changed or added.
     #[cold]
-    fn keep_old(&mut self, hash: u64, field: &[u8], found: Option<&BucketPosition>) {
+    fn save_old_value(&mut self, hash: u64, field: &[u8], found: Option<&BucketPosition>) {
         let old = found.map(|place| OldEntry {
             value: self.view(self.index_of(hash)).entry(place).1.into(),
             expire_at_ms: None,
@@ -314,12 +314,12 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     }
 
     /// Returns `true` while a snapshot is partway through the table.
-    pub(crate) fn is_walked(&self) -> bool {
+    pub(crate) fn is_being_scanned(&self) -> bool {
         self.undo.is_open()
     }
 
     /// Notifies a running snapshot that an entry or its expiry is about to change.
-    pub(crate) fn keep_timed(&mut self, field: &[u8], expire_at_ms: Option<i64>) {
+    pub(crate) fn save_old_with_expiry(&mut self, field: &[u8], expire_at_ms: Option<i64>) {
         let hash = hash::hash(field);
         let old = self.get(field).map(|value| OldEntry {
             value: value.into(),
@@ -380,7 +380,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     fn remove_at(&mut self, index: usize, place: &BucketPosition) {
         if self.undo.is_open() {
             let field: Box<[u8]> = self.view(index).entry(place).0.into();
-            self.keep_old(hash::hash(&field), &field, Some(place));
+            self.save_old_value(hash::hash(&field), &field, Some(place));
         }
         self.edit(index, |bucket| bucket.remove::<VALUES>(place));
         self.len -= 1;
@@ -392,10 +392,10 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
         // Merge at most twice per removal, which is enough to shrink the table as fast as it empties.
         for _ in 0..2 {
-            if !self.wants_join() {
+            if !self.should_merge() {
                 break;
             }
-            self.join_one();
+            self.merge_one();
         }
     }
 
@@ -403,12 +403,12 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         self.sizes.packed + self.sizes.large_len * bucket::LARGE_ENTRY_BYTES
     }
 
-    fn wants_split(&self) -> bool {
+    fn should_split(&self) -> bool {
         self.len > self.buckets * ENTRIES_PER_BUCKET
             || (self.len > self.buckets && self.weight() > self.buckets * BYTES_PER_BUCKET)
     }
 
-    fn wants_join(&self) -> bool {
+    fn should_merge(&self) -> bool {
         let light = self.len < self.buckets * ENTRIES_PER_BUCKET_MIN
             && self.weight() < self.buckets * BYTES_PER_BUCKET_MIN;
         self.buckets > 1 && (light || self.len < self.buckets / 2)
@@ -436,7 +436,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
     }
 
     /// Merges the last bucket back into the bucket it was split from.
-    fn join_one(&mut self) {
+    fn merge_one(&mut self) {
         let last = self.buckets - 1;
         let buddy = last ^ top_bit(last);
         let mut moved = PackedBucket::default();

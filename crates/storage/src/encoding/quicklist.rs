@@ -177,9 +177,9 @@ impl Quicklist {
             match end {
                 ListEnd::Front => {
                     if let Some(full) = self.nodes.front_mut() {
-                        full.straighten();
+                        full.restore_order();
                     }
-                    self.nodes.push_front(ListNode::of_first(value, limits));
+                    self.nodes.push_front(ListNode::new_head(value, limits));
                 }
                 ListEnd::Back => self.nodes.push_back(ListNode::of_value(value, limits)),
             }
@@ -398,7 +398,7 @@ impl Quicklist {
                 left: count.min(self.len - start),
                 end: ListEnd::Front,
             },
-            None => QuicklistIter::of_pack(listpack::ListpackIter::default(), 0, ListEnd::Front),
+            None => QuicklistIter::from_pack(listpack::ListpackIter::default(), 0, ListEnd::Front),
         }
     }
 }

@@ -431,7 +431,7 @@ impl KeyTable {
     /// Returns the position of an expired entry in the bucket for `hash`. If the chunk has no expired entries, this
     /// costs only one comparison.
     #[inline]
-    pub fn expired_beside(&self, hash: u64, now_ms: i64) -> Option<Pos> {
+    pub fn expired_in_bucket(&self, hash: u64, now_ms: i64) -> Option<Pos> {
         if self.volatile == 0 {
             return None;
         }
@@ -703,7 +703,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_sees_all_that_stays_while_the_table_changes() {
+    fn scan_returns_all_stable_entries_while_the_table_changes() {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(2);
         for case in 0..60u32 {
             let mut t = KeyTable::default();

@@ -75,7 +75,7 @@ unsafe impl ThinOwner for HashFields {
 
 /// Returns `true` if `tag` is in the set `tags`. Uses a plain comparison if the set has one member.
 #[inline]
-const fn carries(tags: u8, tag: usize) -> bool {
+const fn contains_tag(tags: u8, tag: usize) -> bool {
     if tags.is_power_of_two() {
         tag == tags.trailing_zeros() as usize
     } else {
@@ -232,7 +232,7 @@ macro_rules! tagged {
             pub fn as_ref(&self) -> $one_of<$(&$variant),+> {
                 let tag = self.tag();
                 $(
-                    if carries($variant::TAGS, tag) {
+                    if contains_tag($variant::TAGS, tag) {
                         // SAFETY: the tag matches, so the word holds this variant (invariant). `ThinOwner` guarantees
                         // that the variant has the same layout as the word. The reference borrows `self`.
                         return $one_of::$variant(unsafe { &*(&raw const self.word).cast::<$variant>() });
@@ -246,7 +246,7 @@ macro_rules! tagged {
             pub fn as_mut(&mut self) -> $one_of<$(&mut $variant),+> {
                 let tag = self.tag();
                 $(
-                    if carries($variant::TAGS, tag) {
+                    if contains_tag($variant::TAGS, tag) {
                         // SAFETY: the tag matches, so the word holds this variant (see `as_ref`), and `self` is
                         // borrowed mutably. Only a value of the same type can be written through the reference.
                         // `ThinOwner` guarantees that such a value also has a correct tag.
@@ -261,7 +261,7 @@ macro_rules! tagged {
                 let this = ManuallyDrop::new(self);
                 let tag = this.tag();
                 $(
-                    if carries($variant::TAGS, tag) {
+                    if contains_tag($variant::TAGS, tag) {
                         // SAFETY: by the type's invariant, the word holds an owned value of this variant. `this` is
                         // never dropped, so the returned copy is the only owner.
                         return $one_of::$variant(unsafe { transmute_copy(&this.word) });
@@ -275,7 +275,7 @@ macro_rules! tagged {
             fn drop(&mut self) {
                 let tag = self.tag();
                 $(
-                    if carries($variant::TAGS, tag) {
+                    if contains_tag($variant::TAGS, tag) {
                         // SAFETY: by the type's invariant, the word holds an owned value of this variant. The word is
                         // never used after this drop.
                         unsafe { (&raw mut self.word).cast::<$variant>().drop_in_place() };
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn lends_changes_clones_and_gives_away_each_variant() {
+    fn borrows_mutates_clones_and_unwraps_each_variant() {
         for which in 0..3 {
             let mut word = filled(which);
             for value in 100..400_i64 {

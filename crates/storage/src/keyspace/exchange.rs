@@ -38,7 +38,7 @@ impl Locked<'_> {
                 && twin.table_hash(b"twin") == keyspace.table_hash(b"twin"),
             "both keyspaces must hash keys the same way"
         );
-        if let Some(cut) = keyspace.running_cut() {
+        if let Some(cut) = keyspace.running_snapshot() {
             cut.fail(SnapshotError::Replaced);
             *keyspace.cut.lock() = Weak::new();
         }
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_new_data_are_there_and_the_old_are_garbage() {
+    fn exchange_installs_new_data_and_discards_the_old() {
         let keyspace = Keyspace::new(2, 8);
         let twin = keyspace.twin();
         (0..100).for_each(|i| set(&keyspace, 0, &format!("old{i}")));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_is_going_on_fails_and_the_next_is_whole() {
+    fn running_snapshot_fails_and_the_next_is_complete() {
         let keyspace = Keyspace::new(1, 8);
         (0..500).for_each(|i| set(&keyspace, 0, &format!("old{i}")));
         let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).unwrap();

@@ -131,7 +131,7 @@ impl Keyspace {
 
     /// Acquires the permit that allows locking additional shards later, waiting if necessary. The caller must not hold
     /// any shard lock. Returns `None` if `give_up` is set while waiting.
-    pub fn extender_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
+    pub fn extend_permit_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
         loop {
             if let Some(right) = self.extender.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
                 return Some(Extender(right));
@@ -301,7 +301,7 @@ impl<'k> Locked<'k> {
 
     /// Releases the one locked shard and locks `shard` instead. Does nothing if `self` already holds `shard`, or holds
     /// several shards.
-    pub fn roam(&mut self, shard: u16) {
+    pub fn switch_shard(&mut self, shard: u16) {
         if self.holds(shard) {
             return;
         }

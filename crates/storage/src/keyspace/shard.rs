@@ -39,7 +39,7 @@ struct KeyWatchers {
     flags: BTreeMap<usize, WatchFlag>,
     /// Present while the key is migrating to another server. The flag is set if the key has changed since the migration
     /// began.
-    travels: Option<AtomicBool>,
+    in_transit: Option<AtomicBool>,
 }
 
 impl KeyWatchers {
@@ -49,13 +49,13 @@ impl KeyWatchers {
     }
 
     fn touch_quietly(&self) {
-        if let Some(changed) = &self.travels {
+        if let Some(changed) = &self.in_transit {
             changed.store(true, Ordering::Release);
         }
     }
 
     fn is_over(&self) -> bool {
-        self.flags.is_empty() && self.travels.is_none()
+        self.flags.is_empty() && self.in_transit.is_none()
     }
 }
 
@@ -169,20 +169,20 @@ impl Shard {
         }
     }
 
-    /// Marks the key as migrating to another server. Changes to the key are tracked until [`Shard::arrive`] is called.
+    /// Marks the key as migrating to another server. Changes to the key are tracked until [`Shard::end_transfer`] is called.
     /// During that time, this server remains responsible for the key, even if the key is deleted locally.
-    pub fn depart(&mut self, db: u32, key: &[u8]) {
-        self.watched.entry((db, key.into())).or_default().travels = Some(AtomicBool::new(false));
+    pub fn begin_transfer(&mut self, db: u32, key: &[u8]) {
+        self.watched.entry((db, key.into())).or_default().in_transit = Some(AtomicBool::new(false));
     }
 
     /// Marks the key as no longer migrating, when its transfer ends or restarts. Returns `true` if the key changed
     /// during the transfer. Changes that do not trigger WATCH count too.
-    pub fn arrive(&mut self, db: u32, key: &[u8]) -> bool {
+    pub fn end_transfer(&mut self, db: u32, key: &[u8]) -> bool {
         let id = (db, Box::from(key));
         let Some(watched) = self.watched.get_mut(&id) else {
             return false;
         };
-        let changed = watched.travels.take();
+        let changed = watched.in_transit.take();
         if watched.is_over() {
             self.watched.remove(&id);
         }
@@ -190,9 +190,9 @@ impl Shard {
     }
 
     /// Returns `true` if the key is migrating to another server.
-    pub fn travels(&self, db: u32, key: &[u8]) -> bool {
+    pub fn in_transit(&self, db: u32, key: &[u8]) -> bool {
         let watched = || self.watched.get(&(db, Box::from(key)));
-        !self.watched.is_empty() && watched().is_some_and(|watched| watched.travels.is_some())
+        !self.watched.is_empty() && watched().is_some_and(|watched| watched.in_transit.is_some())
     }
 
     /// Notifies a key's watchers that it has changed.

@@ -24,7 +24,7 @@ fn count(locked: &mut Locked<'_>, shard: u16) {
 }
 
 #[test]
-fn extending_among_many_never_stands_still_and_loses_nothing() {
+fn concurrent_lock_extension_never_deadlocks_or_loses_updates() {
     const SHARDS: u16 = 16;
     const ROUNDS: u16 = 400;
     const THREADS: u16 = 8;
@@ -40,7 +40,7 @@ fn extending_among_many_never_stands_still_and_loses_nothing() {
                     let never = AtomicBool::new(false);
                     for i in 0..ROUNDS {
                         let (a, b) = ((t * 5 + i * 3) % SHARDS, (t * 11 + i * 7) % SHARDS);
-                        let right = (i % 4 > 1).then(|| keyspace.extender_unless(&never).unwrap());
+                        let right = (i % 4 > 1).then(|| keyspace.extend_permit_unless(&never).unwrap());
                         let mut locked = match i % 4 {
                             0 => keyspace.lock(&ShardSet::All),
                             1 => keyspace.lock(&set(&[a, b, (a + b) % SHARDS])),
@@ -92,11 +92,11 @@ fn a_wait_gives_up_when_asked() {
 fn one_thread_at_a_time_may_extend() {
     let keyspace = Keyspace::new(1, 4);
     let give_up = AtomicBool::new(true);
-    let right = keyspace.extender_unless(&give_up).unwrap();
+    let right = keyspace.extend_permit_unless(&give_up).unwrap();
     let mut locked = keyspace.lock(&set(&[1, 2]));
-    assert!(keyspace.extender_unless(&give_up).is_none());
+    assert!(keyspace.extend_permit_unless(&give_up).is_none());
     locked.extend_to_all(&right);
     assert!(locked.holds_all());
     drop(right);
-    assert!(keyspace.extender_unless(&give_up).is_some());
+    assert!(keyspace.extend_permit_unless(&give_up).is_some());
 }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_stand_in_the_order_of_their_tickets_in_each_class() {
+    fn clients_are_in_ticket_order_per_class() {
         let mut queue = WaitQueue::default();
         let client: Waiting = Arc::new(());
         let place = |class, ticket| WaitTicket { class, ticket };

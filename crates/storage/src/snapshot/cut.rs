@@ -214,7 +214,7 @@ impl SnapshotCut {
     }
 
     /// Returns (id, key) for each tracked big collection that is currently in database `db`.
-    pub(crate) fn bigs_of(&self, db: u32) -> Vec<(u64, Box<[u8]>)> {
+    pub(crate) fn big_collections_of(&self, db: u32) -> Vec<(u64, Box<[u8]>)> {
         let bigs = self.bigs.lock();
         let of_db = bigs.iter().filter(|(_, (d, _))| *d == db);
         of_db.map(|(id, (_, key))| (*id, key.clone())).collect()

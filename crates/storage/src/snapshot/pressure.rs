@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_told_once_and_left_with_some_slack() {
+    fn thresholds_notify_once_with_hysteresis() {
         let (gauge, heard) = (Gauge::default(), Arc::new(Heard::default()));
         gauge.watch(1_000, Arc::clone(&heard) as Arc<dyn PressureWatcher>);
         gauge.add(499);

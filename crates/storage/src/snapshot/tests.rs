@@ -322,7 +322,7 @@ fn fill(keyspace: &Keyspace, rng: &mut SmallRng) {
 }
 
 #[test]
-fn a_walk_sees_the_data_of_its_beginning() {
+fn snapshot_is_point_in_time() {
     for seed in 0..60 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let keyspace = Keyspace::new(2, 8);
@@ -371,7 +371,7 @@ fn a_walk_sees_the_data_of_its_beginning() {
 }
 
 #[test]
-fn a_snapshot_that_is_given_up_frees_its_images_and_fails() {
+fn aborted_snapshot_frees_its_images_and_fails() {
     let keyspace = Keyspace::new(2, 8);
     let mut rng = SmallRng::seed_from_u64(1);
     fill(&keyspace, &mut rng);
@@ -395,7 +395,7 @@ fn a_snapshot_that_is_given_up_frees_its_images_and_fails() {
 }
 
 #[test]
-fn only_one_walk_at_a_time() {
+fn only_one_snapshot_at_a_time() {
     let keyspace = Keyspace::new(1, 4);
     let first = Walker::begin(&mut keyspace.lock(&ShardSet::All));
     assert!(first.is_some());
@@ -406,7 +406,7 @@ fn only_one_walk_at_a_time() {
 }
 
 #[test]
-fn epochs_may_come_round_by_walks_that_are_given_up() {
+fn aborted_snapshots_may_wrap_the_epoch() {
     let keyspace = Keyspace::new(1, 2);
     let set = |key: &str| {
         let mut locked = keyspace.lock(&ShardSet::All);

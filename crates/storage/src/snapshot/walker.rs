@@ -43,14 +43,14 @@ impl<'k> Walker<'k> {
     /// Panics if any shard is not locked.
     pub fn begin(locked: &mut Locked<'k>) -> Option<Self> {
         assert!(locked.holds_all(), "starting a snapshot locks every shard");
-        if locked.keyspace().running_cut().is_some() {
+        if locked.keyspace().running_snapshot().is_some() {
             return None;
         }
         let cut = Arc::new(SnapshotCut::default());
         for (_, shard) in locked.each() {
             shard.begin_snapshot(&cut);
         }
-        locked.keyspace().set_cut(&cut);
+        locked.keyspace().set_running_snapshot(&cut);
         Some(Self {
             keyspace: locked.keyspace(),
             cut,

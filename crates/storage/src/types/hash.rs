@@ -75,11 +75,11 @@ struct Timed {
 
 impl Timed {
     /// Notifies a running snapshot that a field or its expiry is about to change.
-    fn keep_old(&mut self, field: &[u8]) {
+    fn save_old_value(&mut self, field: &[u8]) {
         if let Some(table) = self.fields.as_table_mut()
-            && table.is_walked()
+            && table.is_being_scanned()
         {
-            table.keep_timed(field, self.times.get(field));
+            table.save_old_with_expiry(field, self.times.get(field));
         }
     }
 }
@@ -193,11 +193,11 @@ impl Hash {
         match self.0.as_mut() {
             OneOf2::A(fields) => fields.set(field, value, limits),
             OneOf2::B(timed) => {
-                timed.keep_old(field);
+                timed.save_old_value(field);
                 let hidden = timed.times.hides(field);
                 let new = timed.fields.set(field, value, limits);
                 timed.times.remove(field);
-                self.forget_empty_times();
+                self.drop_empty_expiries();
                 new || hidden
             }
         }
@@ -209,7 +209,7 @@ impl Hash {
             OneOf2::A(fields) => fields.set(field, value, limits),
             OneOf2::B(timed) if timed.times.hides(field) => self.set(field, value, limits),
             OneOf2::B(timed) => {
-                timed.keep_old(field);
+                timed.save_old_value(field);
                 timed.fields.set(field, value, limits)
             }
         }
@@ -221,10 +221,10 @@ impl Hash {
             OneOf2::A(fields) => fields.remove(field),
             OneOf2::B(timed) if timed.times.hides(field) => false,
             OneOf2::B(timed) => {
-                timed.keep_old(field);
+                timed.save_old_value(field);
                 let removed = timed.fields.remove(field);
                 timed.times.remove(field);
-                self.forget_empty_times();
+                self.drop_empty_expiries();
                 removed
             }
         }
@@ -349,7 +349,7 @@ impl Hash {
             (OneOf2::A(_), None) => {}
             (OneOf2::A(fields), Some(at_ms)) => {
                 if let Some(table) = fields.as_table_mut() {
-                    table.keep_timed(field, None);
+                    table.save_old_with_expiry(field, None);
                 }
                 let fields = std::mem::take(fields);
                 let mut times = FieldTimes::default();
@@ -357,13 +357,13 @@ impl Hash {
                 self.0 = Tagged2::from_b(MarkedBox::new(Timed { fields, times }));
             }
             (OneOf2::B(timed), Some(at_ms)) => {
-                timed.keep_old(field);
+                timed.save_old_value(field);
                 timed.times.set(field, at_ms);
             }
             (OneOf2::B(timed), None) => {
-                timed.keep_old(field);
+                timed.save_old_value(field);
                 timed.times.remove(field);
-                self.forget_empty_times();
+                self.drop_empty_expiries();
             }
         }
         true
@@ -399,18 +399,18 @@ impl Hash {
         let OneOf2::B(timed) = self.0.as_mut() else {
             return Vec::new();
         };
-        if timed.fields.as_table().is_some_and(HashTable::is_walked) {
+        if timed.fields.as_table().is_some_and(HashTable::is_being_scanned) {
             timed
                 .times
                 .due(now_ms, most)
                 .iter()
-                .for_each(|field| timed.keep_old(field));
+                .for_each(|field| timed.save_old_value(field));
         }
         let due = timed.times.take_due(now_ms, most);
         for field in &due {
             timed.fields.remove(field);
         }
-        self.forget_empty_times();
+        self.drop_empty_expiries();
         due
     }
 
@@ -423,7 +423,7 @@ impl Hash {
     }
 
     /// Returns `true` if any expired field is still stored but hidden from reads.
-    pub fn hides_some(&self) -> bool {
+    pub fn has_hidden_fields(&self) -> bool {
         self.hiding().is_some()
     }
 
@@ -464,7 +464,7 @@ impl Hash {
     }
 
     /// Converts back to a plain hash if no field has an expiry any more.
-    fn forget_empty_times(&mut self) {
+    fn drop_empty_expiries(&mut self) {
         if let OneOf2::B(timed) = self.0.as_mut()
             && timed.times.len() == 0
         {

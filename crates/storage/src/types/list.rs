@@ -177,7 +177,7 @@ impl List {
     /// Iterates over the elements in order.
     pub fn iter(&self) -> QuicklistIter<'_> {
         match self.0.as_ref() {
-            OneOf2::A(pack) => QuicklistIter::of_pack(pack.iter(), pack.len(), ListEnd::Front),
+            OneOf2::A(pack) => QuicklistIter::from_pack(pack.iter(), pack.len(), ListEnd::Front),
             OneOf2::B(list) => list.iter(),
         }
     }
@@ -185,7 +185,7 @@ impl List {
     /// Iterates over the elements in reverse order.
     pub fn iter_rev(&self) -> QuicklistIter<'_> {
         match self.0.as_ref() {
-            OneOf2::A(pack) => QuicklistIter::of_pack(pack.iter(), pack.len(), ListEnd::Back),
+            OneOf2::A(pack) => QuicklistIter::from_pack(pack.iter(), pack.len(), ListEnd::Back),
             OneOf2::B(list) => list.iter_rev(),
         }
     }
@@ -202,10 +202,12 @@ impl List {
     pub fn iter_range(&self, start: usize, count: usize) -> QuicklistIter<'_> {
         match self.0.as_ref() {
             OneOf2::A(pack) => match pack.seek(start as i64) {
-                Some(pos) => {
-                    QuicklistIter::of_pack(pack.iter_from(pos), count.min(pack.len() - start), ListEnd::Front)
-                }
-                None => QuicklistIter::of_pack(pack.iter(), 0, ListEnd::Front),
+                Some(pos) => QuicklistIter::from_pack(
+                    pack.iter_from(pos),
+                    count.min(pack.len() - start),
+                    ListEnd::Front,
+                ),
+                None => QuicklistIter::from_pack(pack.iter(), 0, ListEnd::Front),
             },
             OneOf2::B(list) => list.iter_range(start, count),
         }

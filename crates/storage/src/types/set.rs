@@ -7,7 +7,7 @@
 
 use rand::Rng;
 
-use crate::encoding::integer::{MAX_INTEGER_TEXT, parse_canonical};
+use crate::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use crate::encoding::intset::{self, Intset};
 use crate::encoding::listpack::{self, Item, Listpack};
 use crate::encoding::packed_table::{self, SetTable};
@@ -21,7 +21,7 @@ mod tests;
 /// Hard limit on intset members regardless of configuration, so that the 32-bit length cannot overflow.
 const MAX_INTSET_ENTRIES: usize = 1 << 30;
 /// Maximum listpack overhead per entry, in bytes.
-const LISTPACK_ENTRY_OVERHEAD: usize = 14;
+const LISTPACK_ENTRY_OVERHEAD_BYTES: usize = 14;
 
 /// Size limits for keeping a set in an intset or listpack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,13 +73,13 @@ impl std::fmt::Debug for Set {
 impl Set {
     /// Creates an empty set; the first member decides its encoding.
     pub fn new() -> Self {
-        Set::of_intset(Intset::new())
+        Set::wrap_intset(Intset::new())
     }
 
     /// Creates a set from an intset. Uses a table instead if the intset exceeds the entry limit.
     pub fn from_intset(ints: Intset, limits: &SetLimits) -> Self {
-        let mut set = Set::of_intset(ints);
-        set.leave_long_intset(limits);
+        let mut set = Set::wrap_intset(ints);
+        set.convert_oversized_intset(limits);
         set
     }
 
@@ -96,7 +96,7 @@ impl Set {
         Some(if packed {
             Set::of_listpack(pack)
         } else {
-            Set::of_table(table)
+            Set::from_table(table)
         })
     }
 
@@ -109,14 +109,14 @@ impl Set {
                 if !ints && additions <= limits.max_listpack_entries {
                     *self = Set::of_listpack(Listpack::new());
                 } else if !ints {
-                    *self = Set::of_table(SetTable::new());
+                    *self = Set::from_table(SetTable::new());
                 }
             }
             OneOf3::A(_) if additions > limits.intset_entries() => {
-                self.become_table();
+                self.convert_to_table();
             }
             OneOf3::B(_) if additions > limits.max_listpack_entries => {
-                self.become_table();
+                self.convert_to_table();
             }
             OneOf3::A(_) | OneOf3::B(_) | OneOf3::C(_) => {}
         }
@@ -129,13 +129,16 @@ impl Set {
                 Some(int) => {
                     let new = ints.insert(int);
                     if new {
-                        self.leave_long_intset(limits);
+                        self.convert_oversized_intset(limits);
                     }
                     return new;
                 }
                 None if ints.len() < limits.max_listpack_entries
                     && member.len().max(longest_text(ints)) <= limits.max_listpack_value
-                    && has_room(&Listpack::new(), ints.len() * MAX_INTEGER_TEXT + member.len()) =>
+                    && has_room(
+                        &Listpack::new(),
+                        ints.len() * MAX_INTEGER_TEXT_BYTES + member.len(),
+                    ) =>
                 {
                     let mut pack = Listpack::new();
                     ints.iter().for_each(|int| pack.push_back_int(int));
@@ -159,7 +162,7 @@ impl Set {
             }
             OneOf3::C(table) => return table.insert(member, b""),
         }
-        self.become_table().insert(member, b"")
+        self.convert_to_table().insert(member, b"")
     }
 
     /// Removes a member. Returns `true` if it was present.
@@ -345,7 +348,7 @@ impl Set {
         }
     }
 
-    fn of_intset(ints: Intset) -> Self {
+    fn wrap_intset(ints: Intset) -> Self {
         Set(Tagged3::from_a(ints))
     }
 
@@ -353,27 +356,27 @@ impl Set {
         Set(Tagged3::from_b(pack))
     }
 
-    fn of_table(table: SetTable) -> Self {
+    fn from_table(table: SetTable) -> Self {
         Set(Tagged3::from_c(Box::new(table)))
     }
 
-    fn leave_long_intset(&mut self, limits: &SetLimits) {
+    fn convert_oversized_intset(&mut self, limits: &SetLimits) {
         if self
             .as_intset()
             .is_some_and(|ints| ints.len() > limits.intset_entries())
         {
-            self.become_table();
+            self.convert_to_table();
         }
     }
 
     /// Converts to the table encoding if necessary and returns the table.
-    fn become_table(&mut self) -> &mut SetTable {
+    fn convert_to_table(&mut self) -> &mut SetTable {
         if !matches!(self.0.as_ref(), OneOf3::C(_)) {
             let mut table = SetTable::new();
             for item in self.iter() {
                 item.with_bytes(|member| table.insert(member, b""));
             }
-            *self = Set::of_table(table);
+            *self = Set::from_table(table);
         }
         match self.0.as_mut() {
             OneOf3::C(table) => table,
@@ -383,7 +386,7 @@ impl Set {
 }
 
 fn has_room(pack: &Listpack, bytes: usize) -> bool {
-    pack.has_room(bytes.saturating_add(LISTPACK_ENTRY_OVERHEAD))
+    pack.has_room(bytes.saturating_add(LISTPACK_ENTRY_OVERHEAD_BYTES))
 }
 
 /// Returns the length of the longest member in decimal form. Only the smallest and largest members need to be checked.

@@ -139,7 +139,7 @@ impl Zset {
         let sorted = packed::pairs(&pack).all(|pair| {
             let in_order = previous.as_ref().is_none_or(|previous| {
                 pair.member
-                    .with_bytes(|bytes| packed::stands_before(previous, pair.score, bytes))
+                    .with_bytes(|bytes| packed::sorts_before(previous, pair.score, bytes))
             });
             previous = Some(pair);
             in_order
@@ -215,7 +215,7 @@ impl Zset {
         }
         let fits = pack.len() / 2 < limits.max_listpack_entries
             && member.len() <= limits.max_listpack_value
-            && pack.has_room(member.len() + PAIR_OVERHEAD);
+            && pack.has_room(member.len() + PAIR_OVERHEAD_BYTES);
         if fits {
             packed::insert(pack, member, score);
         } else {
@@ -423,7 +423,7 @@ impl Zset {
 
 /// Maximum overhead in bytes of a (member, score) pair in a listpack. It covers everything except the member's own
 /// bytes.
-const PAIR_OVERHEAD: usize = 64;
+const PAIR_OVERHEAD_BYTES: usize = 64;
 
 /// An ordered iterator over members and scores, returned by [`Zset::range`].
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use holdfast_config::{Config, Param};
 
-use super::{TlsError, authority_files, text};
+use super::{TlsError, ca_files, text};
 
 /// The state of the files at the last successful load.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ fn fingerprint(config: &Config) -> u64 {
         Param::TlsClientCertFile,
         Param::TlsClientKeyFile,
     ];
-    let mut paths = authority_files(config).unwrap_or_default();
+    let mut paths = ca_files(config).unwrap_or_default();
     paths.sort();
     paths.extend(own.map(|param| PathBuf::from(text(config, param))));
     let mut hasher = DefaultHasher::new();

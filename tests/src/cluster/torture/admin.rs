@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use super::machines::{Machines, POLL_INTERVAL};
 use crate::cluster::tags;
 use crate::reply::Reply;
-use crate::wait::{look_for, wait_for};
+use crate::wait::{poll_until, wait_for};
 
 /// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,7 +94,7 @@ impl Machines {
             .position(|nodes| nodes.contains(&node))
             .context("no shard")?;
         self.kill(&[node])?;
-        if look_for(TAKEOVER_TIMEOUT, || Ok(self.primary(shard)))?.is_none() {
+        if poll_until(TAKEOVER_TIMEOUT, || Ok(self.primary(shard)))?.is_none() {
             return Ok(false);
         }
         let id = self.cluster.id(node).to_owned();

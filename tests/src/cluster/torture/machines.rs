@@ -212,7 +212,7 @@ impl Machines {
         self.save_log(node);
         if !self.cluster.runs(node) {
             self.cluster
-                .start_again(node)
+                .restart_node(node)
                 .with_context(|| format!("restarting node {node}"))
         } else if self.cluster.nodes[node].stopped {
             self.cluster.resume(node)
@@ -229,7 +229,7 @@ impl Machines {
             (0..self.cluster.count()).try_for_each(|node| self.heal(node))?;
             problem = self
                 .cluster
-                .amiss()
+                .health_problem()
                 .unwrap_or_else(|error| Some(format!("{error:#}")));
             Ok(problem.is_none())
         });

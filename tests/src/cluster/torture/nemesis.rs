@@ -126,7 +126,7 @@ impl<'r> Nemesis<'r> {
         let slot = GROUP_SLOTS[rng.random_range(0..GROUP_SLOTS.len())];
         let (coin, fraction): (bool, f64) = rng.random();
         let pairs = (0..nodes.len()).flat_map(|a| (0..nodes.len()).map(move |b| (a, b)));
-        let cut = |(a, b): (usize, usize)| network.cut_way(nodes[a], nodes[b]);
+        let cut = |(a, b): (usize, usize)| network.cut_one_way(nodes[a], nodes[b]);
         match fault {
             ClusterFault::KillOne => return machines.kill(&[target]),
             ClusterFault::KillSeveral => return machines.kill(side),

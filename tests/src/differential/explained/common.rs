@@ -26,7 +26,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             c.call.is(&["ACL"])
                 && c.subject.text().is_some()
                 && (*c.oracle == Reply::ok() || c.oracle_says("no permissions to access"))
-                && has_untold_keys(c.call.inner().0)
+                && has_undeclared_keys(c.call.inner().0)
         },
     ),
     Replies(
@@ -96,7 +96,7 @@ fn start_alike(c: &Case<'_>) -> bool {
 
 /// Returns `true` if some of the command's keys cannot be determined from its arguments. This happens if no source keys
 /// are given or the key count is invalid.
-fn has_untold_keys(args: &[Vec<u8>]) -> bool {
+fn has_undeclared_keys(args: &[Vec<u8>]) -> bool {
     let name = args
         .first()
         .map(|name| name.to_ascii_uppercase())

@@ -6,7 +6,7 @@ use crate::differential::pool::{Args, Command, Pool, cmd};
 /// The ACL users that the test creates. They are deleted before each command stream starts.
 pub(crate) const USERS: [&str; 3] = ["u:0", "u:1", "u:2"];
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     set_user,
     set_user,
     |p| cmd("ACL").arg("SETUSER").arg(p.one_of(&USERS)).arg(any_rule(p)),
@@ -88,7 +88,7 @@ const PATTERNS: &[&str] = &["s:*", "l:*", "h:*", "z:*", "*:1", "*:[0-2]", "s:?",
 fn set_user(p: &mut Pool) -> Command {
     let mut command = cmd("ACL").arg("SETUSER").arg(p.one_of(&USERS));
     for _ in 0..p.below(6) {
-        command = command.arg(right_rule(p));
+        command = command.arg(valid_rule(p));
     }
     command
 }
@@ -118,12 +118,12 @@ fn any_rule(p: &mut Pool) -> Vec<u8> {
     if p.chance(1, 2) {
         p.one_of(WRONG).into()
     } else {
-        right_rule(p)
+        valid_rule(p)
     }
 }
 
 /// Returns a rule that is usually valid.
-fn right_rule(p: &mut Pool) -> Vec<u8> {
+fn valid_rule(p: &mut Pool) -> Vec<u8> {
     const SWITCHES: &[&str] = &[
         "on",
         "off",

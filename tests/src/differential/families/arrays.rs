@@ -3,7 +3,7 @@
 use super::Maker;
 use crate::differential::pool::{Args, Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| on_array(p, "ARSET").arg(index(p)).args(values(p)),
     |p| on_array(p, "ARMSET").args([index(p), p.value(), index(p), p.float()]),
     |p| on_array(p, "ARINSERT").args(values(p)),

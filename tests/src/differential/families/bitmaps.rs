@@ -5,7 +5,7 @@ use crate::differential::oracle::REDIS8;
 use crate::differential::pool::Kind::Bits;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| {
         cmd("SETBIT")
             .arg(p.key(Bits))

@@ -7,7 +7,7 @@ use crate::differential::pool::{Command, Pool, cmd};
 /// Number of databases that the command streams use.
 pub(crate) const DATABASES: u64 = 4;
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| cmd("DEL").arg(p.any_key()),
     |p| cmd("DEL").arg(p.any_key()).arg(p.any_key()).arg(p.any_key()),
     |p| cmd("UNLINK").arg(p.any_key()).arg(p.any_key()),
@@ -98,7 +98,7 @@ pub(super) const MAKERS: &[Maker] = &[
     },
 ];
 
-pub(super) const EXPIRY_MAKERS: &[Maker] = &[
+pub(super) const EXPIRY_GENERATORS: &[Maker] = &[
     |p| cmd("EXPIRE").arg(p.any_key()).arg(p.far_seconds()),
     |p| cmd("PEXPIRE").arg(p.any_key()).arg(p.far_milliseconds()),
     expire_at,

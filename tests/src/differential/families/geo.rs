@@ -5,7 +5,7 @@ use crate::differential::oracle::VALKEY9;
 use crate::differential::pool::Kind::{Geo, Scored};
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     add,
     polygon,
     add,

@@ -5,7 +5,7 @@ use crate::differential::oracle::{CURRENT, REDIS8, VALKEY9};
 use crate::differential::pool::Kind::Hash;
 use crate::differential::pool::{Args, Command, Pool, cmd};
 
-const MAKERS: &[Maker] = &[
+const GENERATORS: &[Maker] = &[
     set,
     set,
     expire,
@@ -40,7 +40,7 @@ const MAKERS: &[Maker] = &[
 
 pub(super) fn command(p: &mut Pool) -> Command {
     p.require(CURRENT);
-    p.one_of(MAKERS)(p)
+    p.one_of(GENERATORS)(p)
 }
 
 fn set(p: &mut Pool) -> Command {

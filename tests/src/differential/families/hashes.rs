@@ -4,7 +4,7 @@ use super::{Maker, hash_expiry};
 use crate::differential::pool::Kind::Hash;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     hash_expiry::command,
     hash_expiry::command,
     hash_expiry::command,

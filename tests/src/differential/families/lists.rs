@@ -6,7 +6,7 @@ use super::Maker;
 use crate::differential::pool::Kind::List;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| push("LPUSH", p),
     |p| push("RPUSH", p),
     |p| push("RPUSH", p),

@@ -103,20 +103,20 @@ impl Family {
     /// Returns a random, usually valid command of this family.
     pub fn command(self, pool: &mut Pool) -> Command {
         let makers: &[Maker] = match self {
-            Family::Strings => strings::MAKERS,
-            Family::Lists => lists::MAKERS,
-            Family::Hashes => hashes::MAKERS,
-            Family::Sets => sets::MAKERS,
-            Family::SortedSets => sorted_sets::MAKERS,
-            Family::Streams => streams::MAKERS,
-            Family::Arrays => arrays::MAKERS,
-            Family::Bitmaps => bitmaps::MAKERS,
-            Family::Sketches => sketches::MAKERS,
-            Family::Geo => geo::MAKERS,
-            Family::Generic => generic::MAKERS,
-            Family::Expiry => generic::EXPIRY_MAKERS,
-            Family::Acl => acl::MAKERS,
-            Family::Scripts => scripts::MAKERS,
+            Family::Strings => strings::GENERATORS,
+            Family::Lists => lists::GENERATORS,
+            Family::Hashes => hashes::GENERATORS,
+            Family::Sets => sets::GENERATORS,
+            Family::SortedSets => sorted_sets::GENERATORS,
+            Family::Streams => streams::GENERATORS,
+            Family::Arrays => arrays::GENERATORS,
+            Family::Bitmaps => bitmaps::GENERATORS,
+            Family::Sketches => sketches::GENERATORS,
+            Family::Geo => geo::GENERATORS,
+            Family::Generic => generic::GENERATORS,
+            Family::Expiry => generic::EXPIRY_GENERATORS,
+            Family::Acl => acl::GENERATORS,
+            Family::Scripts => scripts::GENERATORS,
         };
         pool.known_command(|pool| pool.one_of(makers)(pool))
     }

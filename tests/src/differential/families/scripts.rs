@@ -43,7 +43,7 @@ const SCRIPTS: &[&str] = &[
     "redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[1]); return redis.call('MGET', KEYS[1], KEYS[2])",
 ];
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     eval,
     eval,
     |p| {

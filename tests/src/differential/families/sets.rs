@@ -4,7 +4,7 @@ use super::Maker;
 use crate::differential::pool::Kind::Set;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| cmd("SADD").arg(p.key(Set)).args(p.members()),
     |p| cmd("SADD").arg(p.key(Set)).args(p.members()),
     |p| {

@@ -4,7 +4,7 @@ use super::Maker;
 use crate::differential::pool::Kind::{Sketch, Text};
 use crate::differential::pool::{Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| {
         let elements = elements(p);
         cmd("PFADD").arg(p.key(Sketch)).args(elements)

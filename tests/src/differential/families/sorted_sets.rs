@@ -6,7 +6,7 @@ use crate::differential::oracle::{CURRENT, REDIS8};
 use crate::differential::pool::Kind::{Lexical, Scored, Set};
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     add,
     add,
     add,

@@ -6,7 +6,7 @@ use crate::differential::oracle::REDIS8;
 use crate::differential::pool::Kind::Log;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     add,
     add,
     add,

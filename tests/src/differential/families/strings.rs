@@ -5,7 +5,7 @@ use crate::differential::oracle::{CURRENT, REDIS8, VALKEY9};
 use crate::differential::pool::Kind::Text;
 use crate::differential::pool::{Command, Pool, cmd};
 
-pub(super) const MAKERS: &[Maker] = &[
+pub(super) const GENERATORS: &[Maker] = &[
     |p| cmd("SET").arg(p.key(Text)).arg(p.value()),
     |p| cmd("SET").arg(p.key(Text)).arg(p.value()),
     set_with_options,

@@ -38,14 +38,14 @@ impl<'a> Pause<'a> {
     }
 
     /// Returns the time since the pause began.
-    pub(super) fn lasts(&self) -> Duration {
+    pub(super) fn pause_duration(&self) -> Duration {
         self.began.elapsed()
     }
 }
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        let ms = self.lasts().as_millis() as u64;
+        let ms = self.pause_duration().as_millis() as u64;
         let (id, now_ms) = (self.migration.id, self.engine.now_ms());
         self.migrations.table.note(id, now_ms, |told| told.pause_ms = ms);
     }

@@ -139,7 +139,7 @@ fn sort_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> CmdResult {
     let loaded = load(ctx, args.get(1), &mut options)?;
     let range = options.range(loaded.elements.len());
-    let number = if ctx.obeys() {
+    let number = if ctx.is_replaying() {
         order::lenient_number
     } else {
         order::strict_number

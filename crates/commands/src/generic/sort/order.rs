@@ -120,10 +120,10 @@ pub(super) type ReadNumber = fn(&[u8]) -> Result<f64, CmdError>;
 
 /// Parses a number for a SORT sent by a client. The entire text must be a number.
 pub(super) fn strict_number(text: &[u8]) -> Result<f64, CmdError> {
-    numeric::parse_f64(text).ok_or_else(no_number)
+    numeric::parse_f64(text).ok_or_else(invalid_score_error)
 }
 
-fn no_number() -> CmdError {
+fn invalid_score_error() -> CmdError {
     CmdError::msg("ERR One or more scores can't be converted into double")
 }
 
@@ -137,5 +137,5 @@ pub(super) fn lenient_number(text: &[u8]) -> Result<f64, CmdError> {
     }
     let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let skipped = text.iter().take_while(is_space).count();
-    numeric::parse_f64(&text[skipped..]).ok_or_else(no_number)
+    numeric::parse_f64(&text[skipped..]).ok_or_else(invalid_score_error)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{ClusterChange, ClusterState, Outcome, Rejected};
-use crate::state::{MAX_BLOB, MAX_BLOBS};
+use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS};
 
 impl ClusterState {
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
@@ -38,7 +38,7 @@ impl ClusterState {
         }
         if libraries
             .iter()
-            .any(|(name, code)| name.len() + code.len() > MAX_BLOB)
+            .any(|(name, code)| name.len() + code.len() > MAX_BLOB_BYTES)
         {
             return Err(Rejected::Limit("bytes of a library"));
         }
@@ -66,7 +66,7 @@ fn set<K: Ord + Clone + AsRef<[u8]>>(
     let Some(value) = value else {
         return Ok(map.remove(name).is_some());
     };
-    if name.as_ref().len() + value.len() > MAX_BLOB {
+    if name.as_ref().len() + value.len() > MAX_BLOB_BYTES {
         return Err(Rejected::Limit("bytes of a value"));
     }
     if !map.contains_key(name) && map.len() >= MAX_BLOBS {

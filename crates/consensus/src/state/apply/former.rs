@@ -13,7 +13,7 @@ use crate::state::{Former, FormerCluster, MAX_NODES};
 
 impl ClusterState {
     /// Records a node's former role and slots. `others` lists all the nodes that `node` knew in the Redis Cluster.
-    pub(super) fn tell_former(&mut self, node: NodeId, former: &Former, others: &[NodeId]) -> Outcome {
+    pub(super) fn report_former_role(&mut self, node: NodeId, former: &Former, others: &[NodeId]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
         }
@@ -30,7 +30,7 @@ impl ClusterState {
         self.former.awaited = awaited;
         self.former.given_up.remove(&node);
         self.former.told.insert(node, former.clone());
-        self.restore_if_all_told()
+        self.restore_if_all_reported()
     }
 
     /// Lets the conversion from Redis Cluster proceed without waiting for `node`.
@@ -39,10 +39,10 @@ impl ClusterState {
             return Err(Rejected::UnknownNode(node));
         }
         self.former.given_up.insert(node);
-        self.restore_if_all_told()
+        self.restore_if_all_reported()
     }
 
-    fn restore_if_all_told(&mut self) -> Outcome {
+    fn restore_if_all_reported(&mut self) -> Outcome {
         let mut changes = vec![ClusterChange::Former];
         if !self.former.awaited.is_empty() {
             return Ok(changes);
@@ -80,8 +80,12 @@ impl ClusterState {
         }
         for (id, former) in &told {
             // Find the node that now acts as primary for `id`: either `id` itself or one of its former replicas.
-            let is_heir =
-                |now: &NodeId| now == id || told.get(now).is_some_and(|heir| heir.primary == Some(*id));
+            let is_heir = |now: &NodeId| {
+                now == id
+                    || told
+                        .get(now)
+                        .is_some_and(|successor| successor.primary == Some(*id))
+            };
             let Some(now) = self
                 .node_group_of(*id)
                 .map(|node_group| node_group.primary)
@@ -116,7 +120,7 @@ impl ClusterState {
         let mut claims = Vec::new();
         for (id, former) in told.iter().filter(|(id, _)| self.is_primary(**id)) {
             let primary = former.primary.unwrap_or(*id);
-            if self.heir(primary) == Some(*id) {
+            if self.successor(primary) == Some(*id) {
                 // Prefer the primary's own report of its slots.
                 let known = told.get(&primary).filter(|known| known.primary.is_none());
                 claims.push((id, known.unwrap_or(former)));
@@ -141,7 +145,7 @@ impl ClusterState {
 
     /// Returns the node that holds a former primary's data. This is normally the primary itself. If the primary is gone
     /// or came back empty, returns whichever of its replicas has the most keys.
-    fn heir(&self, primary: NodeId) -> Option<NodeId> {
+    fn successor(&self, primary: NodeId) -> Option<NodeId> {
         let told = &self.former.told;
         let itself = told.get(&primary);
         if itself.is_some_and(|itself| itself.keys > 0) {
@@ -195,17 +199,17 @@ mod tests {
             applied.map(drop)
         }
 
-        fn tells(
+        fn reports(
             &mut self,
             n: u8,
             epoch: u64,
             slots: &[(u16, u16)],
             primary: Option<u8>,
         ) -> Result<(), Rejected> {
-            self.tells_with(1, n, epoch, slots, primary)
+            self.reports_with(1, n, epoch, slots, primary)
         }
 
-        fn tells_with(
+        fn reports_with(
             &mut self,
             keys: u64,
             n: u8,
@@ -234,48 +238,48 @@ mod tests {
     }
 
     #[test]
-    fn roles_and_slots_are_as_they_were_when_the_last_one_has_told() {
+    fn roles_and_slots_are_restored_after_the_last_report() {
         let mut s = Story::of(4);
-        s.tells(1, 1, &[(0, 8000)], None).unwrap();
-        s.tells(3, 0, &[], Some(1)).unwrap();
-        s.tells(1, 1, &[(0, 8000)], None).unwrap(); // reported twice
-        s.tells(4, 0, &[], Some(2)).unwrap();
+        s.reports(1, 1, &[(0, 8000)], None).unwrap();
+        s.reports(3, 0, &[], Some(1)).unwrap();
+        s.reports(1, 1, &[(0, 8000)], None).unwrap(); // reported twice
+        s.reports(4, 0, &[], Some(2)).unwrap();
         assert_eq!(s.state.assigned(), 0);
         assert_eq!(s.state.former.awaited, [node(2)].into());
-        s.tells(2, 2, &[(8001, 16383)], None).unwrap();
+        s.reports(2, 2, &[(8001, 16383)], None).unwrap();
         assert!(s.state.former.is_empty());
         assert_eq!(s.state.assigned(), 16384);
         assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 8000)]);
         assert_eq!([3, 4].map(|n| s.primary_of(n)), [node(1), node(2)]);
-        assert_eq!(s.tells(4, 9, &[(0, 16383)], None), Err(Rejected::LaidOut));
+        assert_eq!(s.reports(4, 9, &[(0, 16383)], None), Err(Rejected::LaidOut));
     }
 
     #[test]
-    fn who_was_replaced_while_it_was_away_follows_who_has_its_slots() {
+    fn replaced_primary_follows_the_new_slot_owner() {
         // Node 1 and its replica, node 3, were down. In the meantime, node 2 replaced node 1 as primary, and node 4
         // took one of node 1's slots. Node 1 does not know about the failover.
         let mut s = Story::of(4);
-        s.tells(1, 3, &[(0, 100)], None).unwrap();
-        s.tells(3, 0, &[], Some(1)).unwrap();
-        s.tells(4, 4, &[(100, 16383)], None).unwrap();
-        s.tells(2, 7, &[(0, 99)], None).unwrap();
+        s.reports(1, 3, &[(0, 100)], None).unwrap();
+        s.reports(3, 0, &[], Some(1)).unwrap();
+        s.reports(4, 4, &[(100, 16383)], None).unwrap();
+        s.reports(2, 7, &[(0, 99)], None).unwrap();
         assert_eq!(s.state.slots_of(node_group(2)).ranges(), [(0, 99)]);
         assert_eq!(s.state.slots_of(node_group(4)).ranges(), [(100, 16383)]);
         assert_eq!([1, 3].map(|n| s.primary_of(n)), [node(2), node(2)]);
     }
 
     #[test]
-    fn nobody_waits_for_who_is_given_up_and_its_replicas_have_its_slots() {
+    fn abandoned_node_is_not_awaited_and_its_replicas_get_its_slots() {
         let mut s = Story::of(4);
         s.others.push(node(9));
         assert_eq!(
             s.apply(&ClusterEntry::GiveUp { node: node(9) }),
             Err(Rejected::UnknownNode(node(9)))
         );
-        s.tells(1, 1, &[(0, 8000)], None).unwrap();
+        s.reports(1, 1, &[(0, 8000)], None).unwrap();
         s.apply(&ClusterEntry::GiveUp { node: node(9) }).unwrap();
-        s.tells_with(0, 2, 2, &[(8001, 16383)], Some(9)).unwrap();
-        s.tells_with(7, 3, 2, &[(8001, 16383)], Some(9)).unwrap();
+        s.reports_with(0, 2, 2, &[(8001, 16383)], Some(9)).unwrap();
+        s.reports_with(7, 3, 2, &[(8001, 16383)], Some(9)).unwrap();
         assert_eq!(s.state.assigned(), 0);
         // Node 4 joined but never reports its former role.
         s.apply(&ClusterEntry::NodeLeave { node: node(4) }).unwrap();
@@ -286,10 +290,10 @@ mod tests {
     #[test]
     fn a_primary_without_keys_follows_the_replica_that_has_them() {
         let mut s = Story::of(4);
-        s.tells_with(0, 1, 1, &[(0, 8000)], None).unwrap();
-        s.tells_with(0, 2, 2, &[(8001, 16383)], None).unwrap();
-        s.tells_with(0, 3, 1, &[(0, 8000)], Some(1)).unwrap();
-        s.tells_with(5, 4, 1, &[(8000, 16383)], Some(2)).unwrap();
+        s.reports_with(0, 1, 1, &[(0, 8000)], None).unwrap();
+        s.reports_with(0, 2, 2, &[(8001, 16383)], None).unwrap();
+        s.reports_with(0, 3, 1, &[(0, 8000)], Some(1)).unwrap();
+        s.reports_with(5, 4, 1, &[(8000, 16383)], Some(2)).unwrap();
         assert_eq!(
             s.state.slots_of(node_group(1)).ranges(),
             [(0, 8000)],
@@ -300,10 +304,10 @@ mod tests {
     }
 
     #[test]
-    fn slots_that_were_on_their_way_are_so_from_the_first_moment() {
+    fn open_slot_migrations_are_restored_immediately() {
         let mut s = Story::of(3);
         let others = s.others.clone();
-        let tells = |n: u8, former: Former| ClusterEntry::Former {
+        let reports = |n: u8, former: Former| ClusterEntry::Former {
             node: node(n),
             former,
             others: others.clone(),
@@ -326,9 +330,9 @@ mod tests {
             ..Former::default()
         };
         let mut lost = Story::of(3);
-        s.apply(&tells(1, owner.clone())).unwrap();
-        s.apply(&tells(2, newcomer.clone())).unwrap();
-        s.apply(&tells(3, replica)).unwrap();
+        s.apply(&reports(1, owner.clone())).unwrap();
+        s.apply(&reports(2, newcomer.clone())).unwrap();
+        s.apply(&reports(3, replica)).unwrap();
         let open: Vec<_> = s.state.open_slots.iter().collect();
         let both = OpenSlot {
             migrating_to: Some(node_group(2)),
@@ -342,53 +346,53 @@ mod tests {
         );
 
         // Repeat with an owner that has lost its keys, so that its replica gets the slots.
-        let heir = Former {
+        let successor = Former {
             primary: Some(node(1)),
             leaving: BTreeMap::new(),
             ..owner.clone()
         };
-        lost.apply(&tells(1, Former { keys: 0, ..owner })).unwrap();
-        lost.apply(&tells(2, newcomer)).unwrap();
-        lost.apply(&tells(3, heir)).unwrap();
+        lost.apply(&reports(1, Former { keys: 0, ..owner })).unwrap();
+        lost.apply(&reports(2, newcomer)).unwrap();
+        lost.apply(&reports(3, successor)).unwrap();
         assert_eq!(lost.primary_of(1), node(3));
         assert_eq!(lost.state.open_slots.get(&7), Some(&both));
     }
 
     #[test]
-    fn a_successor_that_has_lost_everything_follows_who_has_something() {
+    fn empty_successor_follows_a_node_with_data() {
         // Node 2 replaced node 1 while node 1 was down. Node 2 then restarted without keys.
         let mut s = Story::of(2);
-        s.tells_with(9, 1, 3, &[(0, 16383)], None).unwrap();
-        s.tells_with(0, 2, 7, &[(0, 16383)], None).unwrap();
+        s.reports_with(9, 1, 3, &[(0, 16383)], None).unwrap();
+        s.reports_with(0, 2, 7, &[(0, 16383)], None).unwrap();
         assert_eq!(s.state.slots_of(node_group(1)).len(), 16384);
         assert_eq!(s.primary_of(2), node(1));
     }
 
     #[test]
-    fn nobody_with_slots_comes_in_between() {
+    fn node_with_slots_cannot_interrupt_conversion() {
         let mut s = Story::of(2);
-        s.tells(1, 1, &[(0, 8000)], None).unwrap();
+        s.reports(1, 1, &[(0, 8000)], None).unwrap();
         let join = ClusterEntry::NodeJoin(newcomer(3, &[(9000, 9000)]));
         assert_eq!(s.apply(&join), Err(Rejected::HadSlots));
-        s.tells(2, 1, &[(8001, 16383)], None).unwrap();
+        s.reports(2, 1, &[(8001, 16383)], None).unwrap();
         assert_eq!(s.state.assigned(), 16384);
     }
 
     #[test]
-    fn who_followed_a_replica_of_today_follows_its_primary() {
+    fn replica_of_a_demoted_node_follows_its_primary() {
         let mut s = Story::of(3);
-        s.tells(1, 5, &[(0, 16383)], None).unwrap();
-        s.tells(2, 5, &[(0, 16383)], Some(1)).unwrap();
-        s.tells(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was offline when 1 took over
+        s.reports(1, 5, &[(0, 16383)], None).unwrap();
+        s.reports(2, 5, &[(0, 16383)], Some(1)).unwrap();
+        s.reports(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was offline when 1 took over
         assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 16383)]);
         assert_eq!([2, 3].map(|n| s.primary_of(n)), [node(1), node(1)]);
     }
 
     #[test]
-    fn an_operator_decides_if_nobody_served_anything_or_before_all_have_told() {
+    fn operator_decides_if_no_slots_were_served_or_reports_are_missing() {
         let mut s = Story::of(2);
-        s.tells(1, 1, &[], None).unwrap();
-        s.tells(2, 0, &[], Some(1)).unwrap();
+        s.reports(1, 1, &[], None).unwrap();
+        s.reports(2, 0, &[], Some(1)).unwrap();
         assert_eq!(s.state.former.told.len(), 2);
         let node_groups = vec![(node(1), vec![node(2)])];
         assert_eq!(

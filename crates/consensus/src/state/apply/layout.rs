@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_unknown_named_twice_or_has_replicas_keeps_all_from_changing() {
+    fn layout_rejects_unknown_duplicate_or_replicated_nodes() {
         let mut state = of(4);
         let rejected = |state: &mut ClusterState, entry: &ClusterEntry| {
             let before = state.clone();

@@ -67,7 +67,7 @@ impl ClusterState {
                 return Err(Rejected::HasReplicas(id));
             }
         }
-        self.take_out(id);
+        self.remove_from_node_group(id);
         self.nodes.remove(&id);
         self.rafts.remove(&raft_id);
         self.windows.remove(&raft_id);
@@ -141,7 +141,7 @@ impl ClusterState {
 
     /// Removes a node from its node group. If the node was the primary, also removes the group; the caller must have
     /// checked that the group has no slots or other members.
-    pub(super) fn take_out(&mut self, id: NodeId) {
+    pub(super) fn remove_from_node_group(&mut self, id: NodeId) {
         let Some(node_group_id) = self.nodes.get(&id).map(|node| node.node_group) else {
             return;
         };

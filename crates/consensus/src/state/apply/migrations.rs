@@ -4,7 +4,7 @@
 use super::{ClusterChange, ClusterState, Fence, Outcome, Rejected};
 use crate::ids::MigrationId;
 use crate::slots::SlotSet;
-use crate::state::{MAX_BLOB, MAX_MIGRATIONS, Migration, MigrationPhase, REMEMBERED_MIGRATIONS};
+use crate::state::{MAX_BLOB_BYTES, MAX_MIGRATIONS, Migration, MigrationPhase, REMEMBERED_MIGRATIONS};
 
 impl ClusterState {
     pub(super) fn migration_begin(
@@ -40,7 +40,7 @@ impl ClusterState {
         {
             return Err(Rejected::NotOwner(slot));
         }
-        self.none_travels(slots)?;
+        self.ensure_not_migrating(slots)?;
         if let Some(slot) = self.open_slots.keys().find(|slot| slots.contains(**slot)) {
             return Err(Rejected::SlotMigrating(*slot));
         }
@@ -69,7 +69,7 @@ impl ClusterState {
         if !self.migrations.contains_key(&id) {
             return Err(Rejected::UnknownMigration(id));
         }
-        if reason.len() > MAX_BLOB {
+        if reason.len() > MAX_BLOB_BYTES {
             return Err(Rejected::Limit("bytes of a reason"));
         }
         self.end_migration(id, MigrationPhase::Cancelled(reason.to_owned()));

@@ -39,7 +39,7 @@ impl ClusterState {
             ClusterEntry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
             ClusterEntry::Reshard(batch) => self.reshard(batch),
             ClusterEntry::Layout { node_groups } => self.lay_out(node_groups),
-            ClusterEntry::Former { node, former, others } => self.tell_former(*node, former, others),
+            ClusterEntry::Former { node, former, others } => self.report_former_role(*node, former, others),
             ClusterEntry::GiveUp { node } => self.give_up(*node),
             ClusterEntry::SetReplica { node, primary } => self.set_replica(*node, *primary),
             ClusterEntry::Detach { node, node_group } => self.detach(*node, *node_group),

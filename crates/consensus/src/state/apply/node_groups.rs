@@ -27,7 +27,7 @@ impl ClusterState {
         };
         // Remove the replicas first, because removing the primary deletes the old node group.
         for member in moved.iter().rev() {
-            self.take_out(*member);
+            self.remove_from_node_group(*member);
         }
         for member in &moved {
             if let Some(node_group) = self.node_groups.get_mut(&target) {
@@ -48,7 +48,7 @@ impl ClusterState {
         if self.node_groups.contains_key(&node_group) {
             return Err(Rejected::Taken(node_group.to_string()));
         }
-        self.take_out(node);
+        self.remove_from_node_group(node);
         self.add_node_group(node_group, node);
         if let Some(node) = self.nodes.get_mut(&node) {
             node.node_group = node_group;

@@ -13,14 +13,14 @@ impl ClusterState {
         if let Some(slot) = slots.iter().find(|slot| self.owner(*slot).is_some()) {
             return Err(Rejected::SlotBusy(slot));
         }
-        Ok(self.give_without_keys(slots, Some(node_group)))
+        Ok(self.reassign_without_keys(slots, Some(node_group)))
     }
 
     pub(super) fn take_slots(&mut self, node: NodeId, slots: &SlotSet) -> Outcome {
         let node_group = self.primary_node_group(node)?.id;
         some(slots)?;
-        self.none_travels(slots)?;
-        Ok(self.give_without_keys(slots, Some(node_group)))
+        self.ensure_not_migrating(slots)?;
+        Ok(self.reassign_without_keys(slots, Some(node_group)))
     }
 
     /// Reassigns slots without moving keys.
@@ -28,7 +28,7 @@ impl ClusterState {
     /// A migrating slot has keys in two node groups. The group that does not become the owner keeps its keys and is
     /// marked as importing the slot. `redis-cli --cluster fix` relies on this: it assigns such a slot to one group and
     /// then moves the other group's keys there.
-    fn give_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
+    fn reassign_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
             .filter_map(|(slot, mark)| {
@@ -71,9 +71,9 @@ impl ClusterState {
                 (Some(_), _) => {}
             }
         }
-        self.none_travels(slots)?;
+        self.ensure_not_migrating(slots)?;
         if node.is_none() {
-            return Ok(self.give_without_keys(slots, None));
+            return Ok(self.reassign_without_keys(slots, None));
         }
         let mut changes = Vec::new();
         self.give(slots, None, &mut changes);
@@ -86,7 +86,7 @@ impl ClusterState {
             self.fenced(*fence)?;
         }
         let node_group = self.primary_node_group(to)?.id;
-        self.none_travels(slots)?;
+        self.ensure_not_migrating(slots)?;
         let mut changes = Vec::new();
         self.give(slots, Some(node_group), &mut changes);
         Ok(changes)
@@ -100,7 +100,7 @@ impl ClusterState {
         if to == Some(owner) {
             return Err(Rejected::SameNode);
         }
-        self.none_travels(&SlotSet::from_iter([slot]))?;
+        self.ensure_not_migrating(&SlotSet::from_iter([slot]))?;
         Ok(self.mark(slot, |mark| mark.migrating_to = to))
     }
 
@@ -114,7 +114,7 @@ impl ClusterState {
         if importing.is_some() && self.owner(slot).map(|node_group| node_group.id) == importing {
             return Err(Rejected::SameNode);
         }
-        self.none_travels(&SlotSet::from_iter([slot]))?;
+        self.ensure_not_migrating(&SlotSet::from_iter([slot]))?;
         Ok(self.mark(slot, |mark| mark.importing = importing))
     }
 
@@ -165,7 +165,7 @@ impl ClusterState {
 
     /// Returns an error if any of these slots is being migrated. Reassigning such a slot is unsafe, because the
     /// migration target holds a partial copy of its keys.
-    pub(super) fn none_travels(&self, slots: &SlotSet) -> Result<(), Rejected> {
+    pub(super) fn ensure_not_migrating(&self, slots: &SlotSet) -> Result<(), Rejected> {
         let busy = self
             .migrations
             .values()

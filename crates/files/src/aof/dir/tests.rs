@@ -160,7 +160,7 @@ fn an_old_single_file_becomes_the_base_at_every_point() {
 }
 
 #[test]
-fn a_part_that_is_missing_is_named() {
+fn missing_part_is_reported() {
     let fs = disk();
     campaign(Arc::new(fs.clone()), &mut 0).unwrap();
     let part = Path::new(ROOT).join("appendonlydir/appendonly.aof.3.incr.aof");
@@ -284,7 +284,7 @@ fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
 fn many_starts(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirError> {
     for n in *acknowledged..20 {
         let mut dir = AofDir::open(Arc::clone(fs), Path::new(ROOT), "appendonlydir", "appendonly.aof")?;
-        dir.join_increments()?;
+        dir.merge_increments()?;
         let mut file = dir.begin_increment()?;
         let written = file.write_all(&command(n)).and_then(|()| file.sync());
         written.map_err(at(Path::new("increment")))?;
@@ -324,13 +324,13 @@ fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
 
 /// An incremental file is useless if its base file was never completed, so the next start must remove it.
 #[test]
-fn what_was_begun_without_a_base_is_removed_by_the_next_start() {
+fn files_without_a_base_are_removed_at_next_start() {
     let fs = disk();
     campaign(Arc::new(fs.clone()), &mut 0).unwrap();
     let files = || fs.list(&Path::new(ROOT).join("appendonlydir")).unwrap();
     let before = files();
     let mut aof = open(&fs).unwrap();
-    aof.start_over();
+    aof.mark_obsolete();
     let mut file = aof.begin_increment().unwrap();
     file.write_all(&command(0)).unwrap();
     drop(fs.create(&aof.temporary_base()).unwrap());
@@ -342,7 +342,7 @@ fn what_was_begun_without_a_base_is_removed_by_the_next_start() {
 }
 
 #[test]
-fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
+fn error_preserves_files_and_retry_succeeds() {
     for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {
         for at in 0..12 {
             let fs = disk();
@@ -371,7 +371,7 @@ fn an_error_leaves_what_there_was_and_the_next_attempt_works() {
 
 /// A base file that cannot be installed must be removed, because it is as large as the data set.
 #[test]
-fn a_base_that_cannot_be_named_does_not_stay() {
+fn base_that_cannot_be_installed_is_removed() {
     for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {
         let fs = disk();
         campaign(Arc::new(fs.clone()), &mut 0).unwrap();
@@ -395,7 +395,7 @@ fn a_base_that_cannot_be_named_does_not_stay() {
 }
 
 #[test]
-fn an_increment_without_commands_is_taken_again() {
+fn empty_increment_is_reused() {
     let fs = disk();
     for (text, is_taken) in [
         ("#a note\r\n#TS:5\r\n", true),

@@ -62,11 +62,11 @@ fn campaign(fs: &dyn Fs, synced: &mut u32, written: &mut u32) -> io::Result<()> 
             *synced = n + 1;
         }
     }
-    increment.leave_room()
+    increment.trim_preallocation()
 }
 
 #[test]
-fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
+fn synced_groups_survive_any_crash_intact() {
     let count = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Stop);
     let (mut synced, mut written) = (0, 0);
     campaign(&count, &mut synced, &mut written).unwrap();
@@ -97,7 +97,7 @@ fn what_was_synced_is_found_wherever_the_machine_stops_and_nothing_half() {
 }
 
 /// Creates a file and writes `groups` commands to its preallocated space, one at a time.
-fn with_room(groups: u32) -> (MemoryFs, Increment) {
+fn with_preallocation(groups: u32) -> (MemoryFs, Increment) {
     let fs = MemoryFs::new();
     let mut increment = Increment::new(fs.create(path()).unwrap());
     for n in 0..APPENDED_GROUPS + groups {
@@ -113,17 +113,18 @@ fn put(fs: &MemoryFs, bytes: &[u8]) {
 
 #[test]
 fn any_sectors_of_the_last_group_may_be_missing() {
-    let (fs, mut increment) = with_room(3);
+    let (fs, mut increment) = with_preallocation(3);
     let (before, at) = (fs.content(path()).unwrap(), increment.len());
     increment.write(&[command(9, 3000)], true).unwrap();
     let after = fs.content(path()).unwrap();
-    let first = at / SECTOR;
-    let sectors = increment.len() / SECTOR - first + 1;
+    let first = at / SECTOR_BYTES;
+    let sectors = increment.len() / SECTOR_BYTES - first + 1;
     assert!((5..10).contains(&sectors));
     for missing in 0..1_u64 << sectors {
         let mut bytes = after.clone();
         for sector in (0..sectors).filter(|sector| missing & 1 << sector != 0) {
-            let range = ((first + sector) * SECTOR) as usize..((first + sector + 1) * SECTOR) as usize;
+            let range =
+                ((first + sector) * SECTOR_BYTES) as usize..((first + sector + 1) * SECTOR_BYTES) as usize;
             bytes[range.clone()].copy_from_slice(&before[range]);
         }
         let expected = match bytes {
@@ -137,8 +138,8 @@ fn any_sectors_of_the_last_group_may_be_missing() {
 }
 
 #[test]
-fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
-    let (fs, _) = with_room(3);
+fn corrupt_synced_data_is_not_truncated() {
+    let (fs, _) = with_preallocation(3);
     let good = fs.content(path()).unwrap();
     let second = command(APPENDED_GROUPS + 1, 1500);
     let place = good
@@ -161,7 +162,7 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
         .windows(GROUP.len())
         .rposition(|bytes| bytes == GROUP)
         .unwrap();
-    let hole = from..from.next_multiple_of(SECTOR as usize);
+    let hole = from..from.next_multiple_of(SECTOR_BYTES as usize);
     let empty = room(0, ROOM, 0);
     bytes[hole.clone()].copy_from_slice(&empty[hole]);
     put(&fs, &bytes);
@@ -172,8 +173,8 @@ fn what_had_been_synced_is_not_cut_off_if_it_has_changed() {
 }
 
 #[test]
-fn others_may_change_the_file() {
-    let (fs, _) = with_room(3);
+fn tolerates_external_changes() {
+    let (fs, _) = with_preallocation(3);
     let good = fs.content(path()).unwrap();
     // Redis appends after the padding.
     put(&fs, &[&good[..], &command(5, 10)].concat());
@@ -191,7 +192,7 @@ fn others_may_change_the_file() {
 }
 
 #[test]
-fn at_every_place_the_rest_of_the_room_is_passed_over() {
+fn padding_is_skipped_at_every_offset() {
     for size in 1..70 {
         let fs = MemoryFs::new();
         let mut increment = Increment::new(fs.create(path()).unwrap());
@@ -219,7 +220,7 @@ fn at_every_place_the_rest_of_the_room_is_passed_over() {
             ending(&fs, path()).unwrap(),
             Some(IncrementTail::Room(increment.len()))
         );
-        increment.leave_room().unwrap();
+        increment.trim_preallocation().unwrap();
         assert_eq!(fs.content(path()).unwrap().len() as u64, increment.len());
     }
 }
@@ -227,8 +228,8 @@ fn at_every_place_the_rest_of_the_room_is_passed_over() {
 /// Copies a file from front to back while commands are being written. The copy ends up with a gap: stale padding,
 /// followed by newer commands.
 #[test]
-fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
-    let (fs, mut increment) = with_room(20);
+fn concurrent_copy_ends_at_its_first_hole() {
+    let (fs, mut increment) = with_preallocation(20);
     let (before, at) = (fs.content(path()).unwrap(), increment.len());
     let mut next = APPENDED_GROUPS + 20;
     for more in [10, 1500] {
@@ -238,7 +239,9 @@ fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
             next += 1;
         }
         let after = fs.content(path()).unwrap();
-        for copied in (at.next_multiple_of(SECTOR) as usize..at as usize + 6000).step_by(SECTOR as usize) {
+        for copied in
+            (at.next_multiple_of(SECTOR_BYTES) as usize..at as usize + 6000).step_by(SECTOR_BYTES as usize)
+        {
             put(&fs, &[&before[..copied], &after[copied..]].concat());
             let numbers = found(&fs);
             assert!(
@@ -251,9 +254,9 @@ fn a_copy_that_was_made_meanwhile_ends_where_it_has_a_hole() {
 }
 
 #[test]
-fn a_client_cannot_write_room() {
-    let (fs, mut increment) = with_room(1);
-    increment.leave_room().unwrap();
+fn client_cannot_forge_padding() {
+    let (fs, mut increment) = with_preallocation(1);
+    increment.trim_preallocation().unwrap();
     let own = fs.content(path()).unwrap();
     let len = (own.len() as u64 + 2 * PADDING_LINE_BYTES).next_multiple_of(PADDING_LINE_BYTES);
     for id in [0, 7] {
@@ -267,8 +270,8 @@ fn a_client_cannot_write_room() {
 
 #[test]
 fn zeros_at_the_end_were_never_written() {
-    let (fs, mut increment) = with_room(1);
-    increment.leave_room().unwrap();
+    let (fs, mut increment) = with_preallocation(1);
+    increment.trim_preallocation().unwrap();
     let own = fs.content(path()).unwrap();
     for zeros in [PADDING_LINE_BYTES, ROOM - 1, 2 * ROOM + 5] {
         put(&fs, &[&own[..], &vec![0; zeros as usize]].concat());
@@ -317,7 +320,7 @@ impl WriteFile for Tight {
 }
 
 #[test]
-fn room_follows_on_room_and_a_disk_that_is_nearly_full_has_none() {
+fn preallocation_repeats_unless_the_disk_is_nearly_full() {
     for tight in [false, true] {
         let fs = MemoryFs::new();
         let file = fs.create(path()).unwrap();

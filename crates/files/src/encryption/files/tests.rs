@@ -75,7 +75,7 @@ fn plain_files_are_read_and_the_next_ones_are_encrypted() {
 }
 
 #[test]
-fn keys_are_changed_while_files_are_there() {
+fn keys_rotate_with_existing_files() {
     let (disk, fs) = disk();
     save(&fs, b"text");
     fs.set_keys(ring(&format!("{TWO}{ONE}")));
@@ -120,7 +120,7 @@ fn a_file_that_was_written_here_keeps_its_key_until_it_is_replaced_or_gone() {
 }
 
 #[test]
-fn what_was_synced_can_be_read_after_a_crash() {
+fn synced_data_is_readable_after_a_crash() {
     for by_handle in [false, true] {
         let (disk, fs) = disk();
         let mut file = fs.create(path()).unwrap();
@@ -267,7 +267,7 @@ fn a_file_is_cut_to_any_length() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_that_was_taken() {
+fn full_disk_loses_no_accepted_data() {
     let (disk, _) = disk();
     let failing = FailingFs::new(disk.clone(), 3, InjectedFault::Full);
     let fs = EncryptedFs::new(Arc::new(failing.clone()), ring(ONE));
@@ -332,8 +332,8 @@ fn an_append_only_file_ends_where_its_last_whole_block_does() {
         assert_eq!(commands, ends.iter().filter(|end| **end <= len).count());
         match end {
             None => assert!(len == 0 || len == 46 || ends.contains(&len), "{len}"),
-            Some(AofError::Truncated { good_to }) => {
-                assert_eq!(good_to, (commands * COMMAND.len()) as u64);
+            Some(AofError::Truncated { valid_up_to }) => {
+                assert_eq!(valid_up_to, (commands * COMMAND.len()) as u64);
             }
             Some(other) => panic!("{len}: {other}"),
         }
@@ -384,8 +384,8 @@ fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
             match reader.next_item() {
                 Ok(Some(_)) => {}
                 Ok(None) => break,
-                Err(AofError::Truncated { good_to }) => {
-                    fs.truncate(&path, good_to)?;
+                Err(AofError::Truncated { valid_up_to }) => {
+                    fs.truncate(&path, valid_up_to)?;
                     break;
                 }
                 Err(error) => return Err(io::Error::other(error)),

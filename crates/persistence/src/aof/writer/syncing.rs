@@ -29,7 +29,7 @@ impl Writer {
     }
 
     /// Syncs if a sync is due. Returns how long to sleep.
-    pub(super) fn sync_as_due(&mut self) -> Result<Duration, WriteFailure> {
+    pub(super) fn sync_if_due(&mut self) -> Result<Duration, WriteFailure> {
         match self.policy() {
             Appendfsync::No => {
                 if self.syncing.is_none() {
@@ -79,7 +79,7 @@ impl Writer {
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
         // Sync and trim any preallocated space first, so that its write errors are reported here and not to the
         // background fsync.
-        file.leave_room()?;
+        file.trim_preallocation()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
         self.persistence.aof.note_syncing(true);
@@ -95,7 +95,7 @@ impl Writer {
                 self.persistence.aof.note_late(&self.persistence, false);
             }
         }
-        match self.syncer.take_back(done) {
+        match self.syncer.take_result(done) {
             Some((place, Ok(()))) => {
                 self.is_unsynced = false;
                 self.make_safe(place);
@@ -111,7 +111,7 @@ impl Writer {
         self.file()?.sync()?;
         self.last_sync = Instant::now();
         self.pace.note(self.last_sync - began);
-        self.persistence.aof.commits.set_pace(self.pace);
+        self.persistence.aof.commits.set_sync_time(self.pace);
         self.is_unsynced = false;
         self.make_safe(self.written);
         Ok(())

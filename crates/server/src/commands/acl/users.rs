@@ -100,7 +100,8 @@ fn set_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .set(args.get(2), args.from(3), &defaults(&server.engine.config))
         .map_err(|error| ServerError(format!("ERR {error}")))?;
     let me = call.session.client.id;
-    let ends_me = acl::end_listeners_of(&server.engine, &account, me, call.locked.as_deref_mut());
+    let ends_me =
+        acl::disconnect_denied_subscribers(&server.engine, &account, me, call.locked.as_deref_mut());
     call.w.reply.ok();
     Ok(if ends_me { Flow::Close } else { Flow::Continue })
 }
@@ -124,7 +125,7 @@ fn delete_users(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             .remove(name, &defaults(&server.engine.config))
         {
             count += 1;
-            ends_me |= acl::end_connections_of(&server.engine, &account, me, call.locked.as_deref_mut());
+            ends_me |= acl::disconnect_user(&server.engine, &account, me, call.locked.as_deref_mut());
         }
     }
     call.w.reply.int(count);
@@ -155,8 +156,8 @@ fn get_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     write_selector(call, user.root());
     call.w.reply.bulk(b"selectors");
-    call.w.reply.array(user.more_selectors().len());
-    for selector in user.more_selectors() {
+    call.w.reply.array(user.extra_selectors().len());
+    for selector in user.extra_selectors() {
         call.w.reply.map(fields(selector));
         write_selector(call, selector);
     }

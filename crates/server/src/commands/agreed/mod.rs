@@ -60,7 +60,7 @@ pub(super) fn applies(call: &Call<'_, '_>) -> Result<bool, ServerError> {
 
 /// Returns `true` if this cluster node received the command from its primary. The command is then ignored, because the
 /// same change also arrives through Raft.
-pub(super) fn is_told_otherwise(call: &Call<'_, '_>) -> bool {
+pub(super) fn arrived_by_replication(call: &Call<'_, '_>) -> bool {
     call.server.cluster.get().is_some() && call.w.source == Source::Mirror
 }
 
@@ -147,9 +147,9 @@ pub(super) async fn follow(server: &Server) {
         return;
     };
     if tokio::runtime::Handle::try_current().is_err() {
-        return react::to_view(&cluster);
+        return react::on_view_change(&cluster);
     }
-    let followed = holdfast_threads::blocking(move || react::to_view(&cluster)).await;
+    let followed = holdfast_threads::blocking(move || react::on_view_change(&cluster)).await;
     if let Err(error) = followed {
         tracing::error!("Failed to apply the cluster state: {error}");
     }

@@ -23,7 +23,7 @@ pub(in super::super) fn set(
             propose(&server, ClusterEntry::Setting { name, value }).await?;
         }
         if default_changed {
-            users::default_has_changed(&server).await?;
+            users::propagate_default_user(&server).await?;
         }
         Ok(Answer::Ok)
     })

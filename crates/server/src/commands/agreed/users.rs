@@ -78,7 +78,7 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
 ///
 /// # Errors
 /// Returns the error reply if the proposal fails.
-pub(super) async fn default_has_changed(server: &Arc<Server>) -> Result<(), String> {
+pub(super) async fn propagate_default_user(server: &Arc<Server>) -> Result<(), String> {
     let name = b"default";
     let is_wide = |cluster: &Arc<holdfast_cluster::Cluster>| cluster.view().state.acl.contains_key(&name[..]);
     if !server.cluster.get().is_some_and(is_wide) {

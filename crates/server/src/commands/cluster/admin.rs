@@ -21,7 +21,7 @@ pub(super) type Outcome = Result<ClusterReply, ServerError>;
 /// Proposes the entries one at a time and replies OK once all are committed.
 pub(super) fn propose(ask: &ClusterCall<'_, '_>, entries: Vec<ClusterEntry>) -> ClusterReply {
     let Some(first) = entries.first() else {
-        return later_ok();
+        return deferred_ok();
     };
     let first = ask.cluster.plane().propose(first.clone());
     let cluster = Arc::clone(ask.cluster);
@@ -42,7 +42,7 @@ pub(super) async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<Stri
 }
 
 /// Replies OK without changing the cluster state.
-fn later_ok() -> ClusterReply {
+fn deferred_ok() -> ClusterReply {
     ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
 
@@ -220,7 +220,7 @@ pub fn flush_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         .map(|node_group| ask.view.state.slots_of(node_group.id))
         .unwrap_or_default();
     if mine.is_empty() {
-        return Ok(later_ok());
+        return Ok(deferred_ok());
     }
     let node = Some(ask.view.me);
     Ok(propose(
@@ -291,16 +291,16 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             return Ok(propose(ask, vec![ClusterEntry::GiveUp { node }]));
         }
         if id.is_some_and(|id| former.given_up.contains(&id)) {
-            return Ok(later_ok());
+            return Ok(deferred_ok());
         }
         if id.is_some() && ask.locked.is_none() {
             // Apply the latest cluster state first, so that `has_departed` also knows about a node that has only just
             // left.
-            react::to_view(ask.cluster);
+            react::on_view_change(ask.cluster);
         }
         if id.is_some_and(has_departed) {
             // redis-cli sends FORGET to every node, but the first FORGET has already removed the node cluster-wide.
-            return Ok(later_ok());
+            return Ok(deferred_ok());
         }
         return Err(error(format_args!("Unknown node {}", text(name))));
     };
@@ -346,13 +346,13 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
         )));
     }
     // All replicas are dead too. Promote one anyway, so that its data is served if it ever comes back.
-    if let Some(heir) = node_group.in_sync.first().or(node_group.replicas.first()) {
+    if let Some(successor) = node_group.in_sync.first().or(node_group.replicas.first()) {
         return Ok(Some(ClusterEntry::Failover {
             fence: Fence {
                 node_group: node_group.id,
                 epoch: node_group.epoch,
             },
-            to: *heir,
+            to: *successor,
             kind: FailoverKind::Forced,
             life: 0,
         }));
@@ -402,13 +402,13 @@ pub fn replicate(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// Turns a replica into a primary without slots or keys.
 fn detach(ask: &ClusterCall<'_, '_>) -> ClusterReply {
     if ask.view.is_primary() {
-        return later_ok();
+        return deferred_ok();
     }
     let (node, node_group) = (ask.view.me, NodeGroupId::from_bytes(rand::random()));
     let cluster = Arc::clone(ask.cluster);
     ClusterReply::Later(Box::pin(async move {
         let reply = agree(&cluster, ClusterEntry::Detach { node, node_group }).await?;
-        data_left_behind(&cluster).await?;
+        wait_for_pending_flush(&cluster).await?;
         Ok(reply)
     }))
 }
@@ -476,7 +476,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
         if has_keys {
-            data_left_behind(&cluster).await?;
+            wait_for_pending_flush(&cluster).await?;
             if !cluster.engine.keyspace.is_empty() {
                 return Err(PlaneError::Failed(
                     "CLUSTER RESET can't be called with master nodes containing keys".into(),
@@ -488,18 +488,18 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         cluster.plane().reset(hard).await?;
 
         // Resetting a replica also flushes its data.
-        data_left_behind(&cluster).await?;
+        wait_for_pending_flush(&cluster).await?;
         Ok("OK".to_owned())
     })))
 }
 
 /// Waits for the pending flush, if any. A replica flushes its data after it has left its node group.
-async fn data_left_behind(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
+async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
-    let followed = holdfast_threads::blocking(move || react::to_view(&following)).await;
+    let followed = holdfast_threads::blocking(move || react::on_view_change(&following)).await;
     followed.map_err(|error| PlaneError::Failed(error.to_string()))?;
     let deadline = Instant::now() + FLUSH_TIMEOUT;
-    while cluster.is_emptying() {
+    while cluster.is_flush_pending() {
         if Instant::now() >= deadline {
             return Err(PlaneError::Failed(
                 "the node has left its node group, but still has its data".into(),

@@ -150,7 +150,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         );
         let network = ClientNetwork::of(&call.session.client);
         return call.reply_later(async move {
-            one_of_queue(&server, (entry, Some(handler), &frame), db, network, proto).await
+            run_queued_subcommand(&server, (entry, Some(handler), &frame), db, network, proto).await
         });
     }
     let mut ask = ClusterCall {
@@ -201,7 +201,7 @@ fn at_once(call: &mut Call<'_, '_>, cluster: &Arc<Cluster>, pending: Pending<Vec
         None => Err(ServerError::new("ERR blocking is not allowed in this context")),
         Some(Err(error)) => Err(ServerError::new(error)),
         Some(Ok(bytes)) => {
-            react::to_view(cluster);
+            react::on_view_change(cluster);
             call.w.reply.raw(&bytes);
             Ok(Flow::Continue)
         }
@@ -245,15 +245,15 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
         let mut replies = Reply::new(Vec::new(), proto);
         replies.array(queue.len());
         for (i, (entry, frame)) in queue.iter().enumerate() {
-            if is_taken_next(&queue[i..]) {
+            if starts_with_slot_takeover(&queue[i..]) {
                 replies.ok();
                 continue;
             }
-            let is_taken = i > 0 && is_taken_next(&queue[i - 1..]);
+            let is_taken = i > 0 && starts_with_slot_takeover(&queue[i - 1..]);
             let handler = is_taken
                 .then_some(admin::take_slots as Handler)
                 .or(handler_of(entry));
-            let reply = one_of_queue(&server, (entry, handler, frame), db, network, proto).await;
+            let reply = run_queued_subcommand(&server, (entry, handler, frame), db, network, proto).await;
             replies.raw(&reply);
         }
         replies.into_inner()
@@ -262,7 +262,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
 
 /// Returns `true` if the queue starts with DELSLOTS followed by ADDSLOTS for the same slots. Such a pair is committed
 /// as one change.
-fn is_taken_next(queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
+fn starts_with_slot_takeover(queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     let [(first, these), (second, those), ..] = queue else {
         return false;
     };
@@ -283,7 +283,7 @@ fn is_watch_broken(call: &mut Call<'_, '_>) -> bool {
     call.session.watched_changed(&mut locked, call.w.now_ms)
 }
 
-async fn one_of_queue(
+async fn run_queued_subcommand(
     server: &Arc<Server>,
     (entry, handler, frame): (&'static CommandEntry, Option<Handler>, &OwnedFrame),
     db: u32,

@@ -74,7 +74,10 @@ pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if w.engine.is_read_only() {
             return Err(ServerError::new(READONLY));
         }
-        if routing.coming().is_some_and(|coming| coming.contains(slot)) {
+        if routing
+            .incoming_slots()
+            .is_some_and(|incoming_slots| incoming_slots.contains(slot))
+        {
             return Err(ServerError(format!("ERR Slot {slot} is being imported")));
         }
         if routing.is_sealed() || routing.slot_pause.holds(slot) {

@@ -11,7 +11,7 @@ pub use report::get_slot_migrations;
 
 use std::sync::Arc;
 
-use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here};
+use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_consensus::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
@@ -163,7 +163,11 @@ fn as_primary<'a>(ask: &'a ClusterCall<'_, '_>) -> Result<&'a NodeGroup, ServerE
 }
 
 /// Checks that every slot belongs to `owner` and is not already migrating.
-fn may_travel(ask: &ClusterCall<'_, '_>, slots: &SlotSet, owner: &NodeGroup) -> Result<(), ServerError> {
+fn check_migratable(
+    ask: &ClusterCall<'_, '_>,
+    slots: &SlotSet,
+    owner: &NodeGroup,
+) -> Result<(), ServerError> {
     let state = &ask.view.state;
     let other = slots
         .iter()
@@ -173,10 +177,10 @@ fn may_travel(ask: &ClusterCall<'_, '_>, slots: &SlotSet, owner: &NodeGroup) -> 
             "Slot {slot} is not owned by the source of the migration"
         )));
     }
-    let travels = |slot: &u16| {
+    let in_transit = |slot: &u16| {
         state.open_slots.contains_key(slot) || state.migrations.values().any(|m| m.slots.contains(*slot))
     };
-    match slots.iter().find(travels) {
+    match slots.iter().find(in_transit) {
         Some(slot) => Err(error(format_args!("Slot {slot} is being migrated already"))),
         None => Ok(()),
     }
@@ -216,7 +220,7 @@ pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             return Err(error(format_args!("Slot {slot} specified multiple times")));
         }
         all.extend_from(&slots);
-        may_travel(ask, &slots, from)?;
+        check_migratable(ask, &slots, from)?;
         entries.push(ClusterEntry::MigrationBegin {
             id: new_id(),
             from: from.fence(),
@@ -284,7 +288,7 @@ async fn cancel_all(server: &Arc<Server>, ids: Vec<MigrationId>) -> Result<usize
         };
         let cancel = ClusterEntry::MigrationCancel {
             id,
-            reason: BY_OPERATOR.to_owned(),
+            reason: CANCELLED_BY_OPERATOR.to_owned(),
         };
         match cluster.plane().propose(cancel).await {
             Ok(_) => count += 1,
@@ -300,7 +304,7 @@ pub fn cancel_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     as_primary(ask)?;
     let running = ask.view.state.migrations.values();
     let ids: Vec<_> = running
-        .filter(|m| goes_from_here(&ask.view, m))
+        .filter(|m| is_outgoing(&ask.view, m))
         .map(|m| m.id)
         .collect();
     if ids.is_empty() {
@@ -352,7 +356,7 @@ fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     {
         return Err(ServerError::new("ERR slots belong to different source nodes"));
     }
-    may_travel(ask, &slots, from)?;
+    check_migratable(ask, &slots, from)?;
     let id = new_id();
     let entry = ClusterEntry::MigrationBegin {
         id,
@@ -371,7 +375,7 @@ fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 fn named(ask: &ClusterCall<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     let state = &ask.view.state;
     let all = state.migrations.values().chain(&state.finished_migrations);
-    let here = all.filter(|m| goes_from_here(&ask.view, m) || comes_here(&ask.view, m));
+    let here = all.filter(|m| is_outgoing(&ask.view, m) || is_incoming(&ask.view, m));
     match (ask.args.get(3).to_ascii_uppercase().as_slice(), ask.args.len()) {
         (b"ALL", 4) => Ok(here.cloned().collect()),
         (b"ID", 5) => {

@@ -112,7 +112,7 @@ pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     line("cluster_raft_applied", &state.index);
     line("cluster_raft_last_term", &group.last.0);
     line("cluster_raft_last_index", &group.last.1);
-    let log = if group.log_fails { "err" } else { "ok" };
+    let log = if group.is_log_failing { "err" } else { "ok" };
     line("cluster_raft_last_write_status", &log);
     let voters: Vec<String> = state.voters().map(|node| node.id.to_string()).collect();
     line("cluster_raft_voters", &voters.len());

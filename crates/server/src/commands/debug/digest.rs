@@ -45,7 +45,7 @@ fn dataset(locked: &mut Locked<'_>) -> Digest {
     for db in 0..locked.keyspace().databases() {
         let mut open = false;
         for shard in 0..locked.keyspace().shard_count() as u16 {
-            locked.roam(shard);
+            locked.switch_shard(shard);
             for entry in locked.look(shard).dbs[db as usize].table.iter() {
                 if !open {
                     sum.database(db);

@@ -119,7 +119,7 @@ const ROWS: &[DebugSubcommand] = &[
         (1, 1),
         "<dbid>",
         "Sizes of a database's tables.",
-        tables::of_database,
+        tables::database_stats,
     ),
     row(
         "HTSTATS-KEY",
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_as_far_as_they_go() {
+    fn parses_leading_integers() {
         let cases: [(&[u8], i64); 5] = [(b"1", 1), (b"12x", 12), (b"x", 0), (b"", 0), (b"-3", -3)];
         for (text, value) in cases {
             assert_eq!(leading_int(text), value);

@@ -40,7 +40,7 @@ pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRe
     let on = leading_int(args.get(2)) != 0;
     let server = call.server;
     server.engine.skip_checksum.store(on, Ordering::Relaxed);
-    server.engine.config.renew();
+    server.engine.config.bump_version();
     // Update the worker's cached setting too, so that it applies to the rest of this pipeline.
     call.w.limits.skip_checksum = on;
     call.ok()
@@ -52,7 +52,7 @@ pub(super) fn replicate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult
     let mut command = Vec::new();
     encode_command(&mut command, &words);
     let server = call.server;
-    if server.replication.append_aside(&command).is_some() {
+    if server.replication.append_control(&command).is_some() {
         server.engine.log.notify();
     }
     call.ok()

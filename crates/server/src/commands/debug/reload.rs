@@ -89,7 +89,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         server
             .persistence
             .aof
-            .load_again(&server.persistence, (locked, &mut w.effects))
+            .reload_aof(&server.persistence, (locked, &mut w.effects))
     });
     server.engine.set_loading(false);
     drop(claim);

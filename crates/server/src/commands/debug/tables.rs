@@ -47,7 +47,7 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
 
 /// Replies with a database's bucket and entry counts, summed over all shards. No table size is reported for the expires
 /// table, because this server stores expiry times in the key entries instead.
-pub(super) fn of_database(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
     if !(0..i64::from(call.server.engine.keyspace.databases())).contains(&db) {
         return Err(ServerError::new("ERR Out of range database"));

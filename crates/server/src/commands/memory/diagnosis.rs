@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_speaks_for_itself() {
+    fn each_rule_triggers_independently() {
         let none = "No problem";
         assert!(report(&healthy()).starts_with(none));
         type Case = (fn(&mut MemoryState), &'static str);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn small_differences_are_no_matter() {
+    fn small_differences_are_ignored() {
         let state = MemoryState {
             used: 6 * MB,
             peak: 6 * MB,

@@ -34,7 +34,7 @@ pub fn open() -> i64 {
     KEPT.lock().idle.len() as i64
 }
 
-fn with_kept<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
+fn with_cached_connections<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
     f(&mut KEPT.lock())
 }
 
@@ -43,7 +43,7 @@ fn with_kept<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
 /// # Errors
 /// Returns the same errors as [`MigrateTarget::open`].
 pub async fn connect(address: &Address) -> Result<MigrateTarget, TargetError> {
-    let open = with_kept(|kept| {
+    let open = with_cached_connections(|kept| {
         let same = |(other, ..): &(Address, MigrateTarget, Instant)| other.is_same(address);
         kept.idle.iter().position(same).map(|at| kept.idle.remove(at).1)
     });
@@ -58,7 +58,7 @@ pub fn keep(address: &Address, target: MigrateTarget) {
     let Some(target) = target.again(address.time_limit) else {
         return;
     };
-    let watched = with_kept(|kept| {
+    let watched = with_cached_connections(|kept| {
         if kept.idle.len() >= MAX_CACHED_CONNECTIONS {
             kept.idle.remove(0);
         }
@@ -73,7 +73,7 @@ pub fn keep(address: &Address, target: MigrateTarget) {
 async fn close_idle() {
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
-        let ended = with_kept(|kept| {
+        let ended = with_cached_connections(|kept| {
             kept.idle.retain(|(.., since)| since.elapsed() < IDLE_TIMEOUT);
             kept.watched = !kept.idle.is_empty();
             !kept.watched

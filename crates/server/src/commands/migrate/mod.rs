@@ -223,7 +223,7 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let plan = MigrateRequest::parse(args, call.session.db, &call.w.limits, tls)?;
     // Run synchronously inside EXEC and scripts, and when there is no runtime for a background job.
     if call.locked.is_some() || tokio::runtime::Handle::try_current().is_err() {
-        return call.with_all(|locked, w| standing_still(&plan, locked, w));
+        return call.with_all(|locked, w| migrate_blocking(&plan, locked, w));
     }
     let transfer = BackgroundMigrate::begin(Arc::clone(&server), plan, call.w).map_err(ServerError::new)?;
     if transfer.dumps.is_empty() {
@@ -252,7 +252,7 @@ fn no_key(reply: &mut Reply) -> ServerResult {
 }
 
 /// Checks that the keys may be migrated and serializes those that exist. Their shards must be locked.
-fn pack_first(
+fn check_and_serialize(
     plan: &MigrateRequest,
     locked: &mut Locked<'_>,
     w: &mut Worker,
@@ -261,7 +261,12 @@ fn pack_first(
     let shard = |key| locked.look(shard_of(locked.keyspace(), key));
     // Refuse to move a key that another MIGRATE is sending. That MIGRATE would find the key gone, assume that a client
     // had deleted it, and delete it on the target too.
-    if !plan.copy && plan.keys.iter().any(|key| shard(key).travels(plan.from_db, key)) {
+    if !plan.copy
+        && plan
+            .keys
+            .iter()
+            .any(|key| shard(key).in_transit(plan.from_db, key))
+    {
         return Err(MigrateError::Travels);
     }
     let mut dumps = pack(plan, &plan.keys, locked, w);
@@ -327,12 +332,12 @@ async fn send(target: &mut MigrateTarget, dumps: &[DumpedKey], replace: bool) ->
     }
 }
 
-fn standing_still(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
-    let dumps = pack_first(plan, locked, w).map_err(ServerError::new)?;
+fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker) -> ServerResult {
+    let dumps = check_and_serialize(plan, locked, w).map_err(ServerError::new)?;
     if dumps.is_empty() {
         return no_key(&mut w.reply);
     }
-    let sent = send_standing_still(plan, &dumps)?;
+    let sent = send_blocking(plan, &dumps)?;
     let keys: Vec<&[u8]> = sent.arrived.iter().map(|&i| &*dumps[i].key).collect();
     execute::delete_keys(w, plan.from_db, if plan.copy { &[] } else { &keys }, locked);
     match sent.refused.or(sent.ended.err()) {
@@ -346,7 +351,7 @@ fn standing_still(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Worker
 
 /// Sends the serialized keys. The calling thread blocks and keeps all its locks. The I/O runs on a helper thread,
 /// because the calling thread is already inside an event loop and cannot run a second one.
-fn send_standing_still(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
+fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
         let thread = holdfast_threads::spawn_scoped(scope, "migrate", || {
@@ -389,18 +394,18 @@ impl BackgroundMigrate {
             .keyspace
             .lock(&transfer.plan.shards(&server.engine.keyspace));
         w.collect_changed_keys();
-        let dumps = pack_first(&transfer.plan, &mut locked, w)?;
-        transfer.depart(dumps, &mut locked);
+        let dumps = check_and_serialize(&transfer.plan, &mut locked, w)?;
+        transfer.begin_transfer(dumps, &mut locked);
         drop(locked);
         execute::react(w);
         Ok(transfer)
     }
 
-    fn depart(&mut self, dumps: Vec<DumpedKey>, locked: &mut Locked<'_>) {
+    fn begin_transfer(&mut self, dumps: Vec<DumpedKey>, locked: &mut Locked<'_>) {
         self.dumps = dumps;
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
             let shard = shard_of(&self.server.engine.keyspace, &dump.key);
-            locked.shard(shard).depart(self.plan.from_db, &dump.key);
+            locked.shard(shard).begin_transfer(self.plan.from_db, &dump.key);
         }
     }
 
@@ -408,19 +413,19 @@ impl BackgroundMigrate {
         let mut target = kept::connect(&self.plan.address).await?;
         if i64::from(self.plan.from_db) == self.plan.address.db
             && target
-                .address_here()
+                .local_target_address()
                 .is_some_and(|address| bind::is_own(&self.server.engine.config, address))
         {
             return Err(MigrateError::Here);
         }
-        self.travel(&mut target).await?;
+        self.transfer_keys(&mut target).await?;
         // Cache the connection only on success. If the target refused a key, the connection may lead to the wrong
         // server, so the next MIGRATE should reconnect.
         kept::keep(&self.plan.address, target);
         Ok(())
     }
 
-    async fn travel(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
+    async fn transfer_keys(&mut self, target: &mut MigrateTarget) -> Result<(), MigrateError> {
         let (mut replace, mut refused) = (self.plan.replace, None);
         for round in 0..MAX_SEND_ROUNDS {
             let began = Instant::now();
@@ -458,13 +463,13 @@ impl BackgroundMigrate {
         }
         Worker::with(|w, _| {
             w.begin_batch();
-            let settled = self.settle_in(arrived, w);
+            let settled = self.finish_transfer(arrived, w);
             w.end_batch();
             settled
         })
     }
 
-    fn settle_in(&mut self, arrived: &[usize], w: &mut Worker) -> Result<(), MigrateError> {
+    fn finish_transfer(&mut self, arrived: &[usize], w: &mut Worker) -> Result<(), MigrateError> {
         let (server, db) = (Arc::clone(&self.server), self.plan.from_db);
         let mut locked = server
             .engine
@@ -475,7 +480,7 @@ impl BackgroundMigrate {
             .iter()
             .map(|dump| {
                 let shard = shard_of(&server.engine.keyspace, &dump.key);
-                locked.shard(shard).arrive(db, &dump.key)
+                locked.shard(shard).end_transfer(db, &dump.key)
             })
             .collect();
         self.plan.permit(&server.engine)?;
@@ -485,7 +490,7 @@ impl BackgroundMigrate {
         execute::delete_keys(w, db, &done, &mut locked);
         let again: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
         let dumps = pack(&self.plan, &again, &mut locked, w);
-        self.depart(dumps, &mut locked);
+        self.begin_transfer(dumps, &mut locked);
         drop(locked);
         execute::react(w);
         Ok(())
@@ -498,7 +503,7 @@ impl Drop for BackgroundMigrate {
         for dump in self.dumps.iter().filter(|_| !self.plan.copy) {
             let shard = shard_of(&self.server.engine.keyspace, &dump.key);
             let mut locked = self.server.engine.keyspace.lock_one(shard);
-            locked.shard(shard).arrive(self.plan.from_db, &dump.key);
+            locked.shard(shard).end_transfer(self.plan.from_db, &dump.key);
         }
     }
 }

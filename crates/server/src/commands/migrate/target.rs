@@ -20,7 +20,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 /// Maximum length of a reply line from the target, in bytes.
-const MAX_LINE: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// The desired state of one key on the target.
 #[derive(Debug)]
@@ -165,7 +165,7 @@ impl MigrateTarget {
     }
 
     /// Returns the target's address if it is on this machine.
-    pub fn address_here(&self) -> Option<SocketAddr> {
+    pub fn local_target_address(&self) -> Option<SocketAddr> {
         let stream = self.tcp();
         let (theirs, mine) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
         (theirs.ip() == mine.ip()).then_some(theirs)
@@ -274,7 +274,7 @@ impl MigrateTarget {
                 self.taken += end + 1;
                 return Ok(line);
             }
-            if input.len() > MAX_LINE {
+            if input.len() > MAX_LINE_BYTES {
                 return Err(io::ErrorKind::InvalidData.into());
             }
             self.input.drain(..self.taken);

@@ -11,7 +11,7 @@ use holdfast_engine::scripting::local::{CompiledScript, Local};
 use holdfast_engine::scripting::run::{self, ScriptJob};
 use holdfast_scripting::ScriptFlags;
 
-use super::{ANY_READ, ANY_USE, number_of_keys};
+use super::{READ_ONLY_KEYS_NOTE, READ_WRITE_KEYS_NOTE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
 
@@ -25,7 +25,7 @@ const EVAL: ServerCommand = ServerCommand {
         flags: flags!(Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
-            notes: ANY_USE,
+            notes: READ_WRITE_KEYS_NOTE,
             flags: flags!(KeyFlags: RW, ACCESS, UPDATE),
             begin: BeginSearch::Index(2),
             find: Find::KeyNum {
@@ -56,7 +56,7 @@ const EVAL_RO: ServerCommand = ServerCommand {
         flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
-            notes: ANY_READ,
+            notes: READ_ONLY_KEYS_NOTE,
             flags: flags!(KeyFlags: RO, ACCESS),
             begin: BeginSearch::Index(2),
             find: Find::KeyNum {

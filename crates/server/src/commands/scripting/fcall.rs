@@ -10,7 +10,7 @@ use holdfast_engine::scripting::local::Local;
 use holdfast_engine::scripting::run::{self, ScriptJob};
 use holdfast_scripting::{ScriptError, ScriptFlags};
 
-use super::{ANY_READ, ANY_USE, number_of_keys};
+use super::{READ_ONLY_KEYS_NOTE, READ_WRITE_KEYS_NOTE, number_of_keys};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 
 /// The commands declared in this module.
@@ -26,7 +26,7 @@ const FCALL: ServerCommand = ServerCommand {
         flags: flags!(Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
-            notes: ANY_USE,
+            notes: READ_WRITE_KEYS_NOTE,
             flags: flags!(KeyFlags: RW, ACCESS, UPDATE),
             begin: BeginSearch::Index(2),
             find: Find::KeyNum {
@@ -57,7 +57,7 @@ const FCALL_RO: ServerCommand = ServerCommand {
         flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
-            notes: ANY_READ,
+            notes: READ_ONLY_KEYS_NOTE,
             flags: flags!(KeyFlags: RO, ACCESS),
             begin: BeginSearch::Index(2),
             find: Find::KeyNum {

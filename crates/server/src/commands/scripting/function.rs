@@ -164,7 +164,7 @@ const STATS: ServerCommand = ServerCommand {
 };
 
 fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if agreed::is_told_otherwise(call) {
+    if agreed::arrived_by_replication(call) {
         return call.ok();
     }
     if agreed::applies(call)? {
@@ -189,7 +189,7 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR FUNCTION FLUSH only supports SYNC|ASYNC option",
         ));
     }
-    if agreed::is_told_otherwise(call) {
+    if agreed::arrived_by_replication(call) {
         return call.ok();
     }
     if agreed::applies(call)? {
@@ -292,7 +292,7 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         replace = true;
     }
-    if agreed::is_told_otherwise(call) {
+    if agreed::arrived_by_replication(call) {
         return call.ok();
     }
     let code = args.get(last);

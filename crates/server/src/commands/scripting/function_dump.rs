@@ -105,7 +105,7 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             ));
         }
     };
-    if agreed::is_told_otherwise(call) {
+    if agreed::arrived_by_replication(call) {
         return call.ok();
     }
     let (mut body, _) =

@@ -12,9 +12,11 @@ use holdfast_commands::args::Args;
 use super::ServerError;
 
 /// The key spec note for scripts that may read and write their keys.
-const ANY_USE: &str = "a script may do anything with its keys, so reading and writing are assumed";
+const READ_WRITE_KEYS_NOTE: &str =
+    "a script may do anything with its keys, so reading and writing are assumed";
 /// The key spec note for read-only scripts.
-const ANY_READ: &str = "a script may do anything with its keys, so every kind of reading is assumed";
+const READ_ONLY_KEYS_NOTE: &str =
+    "a script may do anything with its keys, so every kind of reading is assumed";
 
 /// Parses the number of keys in argument 2. `not_a_number` is the error message for a non-numeric value.
 fn number_of_keys(args: &Args<'_>, not_a_number: &str) -> Result<usize, ServerError> {

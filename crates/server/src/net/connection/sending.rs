@@ -19,10 +19,10 @@ use crate::server::Server;
 /// A connection stops executing commands while its unsent output exceeds this many bytes. The limit is normally 64 MiB,
 /// and drops to 1 MiB when many connections have unsent output. Until the client reads its replies, further input is
 /// buffered up to `client-query-buffer-limit`.
-const OUTPUT_HIGH: usize = 64 << 20;
-const OUTPUT_HIGH_CROWDED: usize = 1 << 20;
+const OUTPUT_HIGH_BYTES: usize = 64 << 20;
+const OUTPUT_HIGH_CONGESTED_BYTES: usize = 1 << 20;
 /// Maximum pending output for a client that has yet to authenticate, in bytes. Excludes the kernel's socket buffer.
-const UNAUTHENTICATED_OUTPUT: usize = 4 << 10;
+const MAX_UNAUTHENTICATED_OUTPUT_BYTES: usize = 4 << 10;
 
 /// Maximum size of one socket write. After a write of this size, the connection yields to other connections.
 const MAX_WRITE_BYTES: usize = 1 << 20;
@@ -45,7 +45,7 @@ impl Awaits {
     /// Determines when a reply that depends on log offset `offset` may be sent. `open` holds the offsets that the AOF
     /// and the replicas have confirmed so far.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
-        match open.lets_through(offset, wrote) {
+        match open.allows_reply(offset, wrote) {
             true => Self::Nothing,
             false if open.is_over => Self::Void,
             false => Self::Offset { offset, wrote },
@@ -56,11 +56,11 @@ impl Awaits {
 impl Connection {
     /// Sends the worker's reply buffer and keeps any bytes that the socket does not accept.
     pub(super) fn send_reply(&mut self, w: &mut Worker, cx: &mut Context<'_>) {
-        let saw = w.take_saw();
+        let saw = w.take_read_dependency();
         if let Some(tells_of_writes) = self.session.early_mail.take() {
             self.note_mail(tells_of_writes);
         }
-        if w.reply.take_cut() {
+        if w.reply.take_truncated() {
             self.note_overflow(w.reply.len());
             self.session.client.kill();
             drop(w.reply.take());
@@ -69,14 +69,14 @@ impl Connection {
         if w.reply.is_empty() {
             return;
         }
-        let awaits = self.awaits(w, saw);
-        if awaits == Awaits::Void {
-            self.end_void();
+        let reply_dependency = self.reply_dependency(w, saw);
+        if reply_dependency == Awaits::Void {
+            self.close_without_reply();
             w.reply.clear();
             return;
         }
         let mut done = 0;
-        if self.pending() == 0 && awaits == Awaits::Nothing {
+        if self.pending() == 0 && reply_dependency == Awaits::Nothing {
             let end = w.reply.len().min(MAX_WRITE_BYTES);
             while done < end {
                 match self.stream.poll_write(cx, &w.reply.as_bytes()[done..end]) {
@@ -100,7 +100,7 @@ impl Connection {
             } else {
                 self.out.buffer().extend_from_slice(&w.reply.as_bytes()[done..]);
             }
-            self.mark(awaits, w.era);
+            self.mark(reply_dependency, w.era);
         }
         if w.reply.len() > MAX_KEPT_BUFFER_BYTES {
             drop(w.reply.take());
@@ -116,16 +116,16 @@ impl Connection {
     /// Determines when the replies in the worker's buffer may be sent. The AOF and the replicas must first confirm
     /// every write that this client made or read. `saw` is the log offset of the last such write (see [`Worker::saw`]).
     #[inline]
-    fn awaits(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
+    fn reply_dependency(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
         let mail = self.mail.take();
         let engine = &self.session.engine;
-        if engine.gate.is_wide_open(w.era) {
+        if engine.gate.is_fully_open(w.era) {
             return Awaits::Nothing;
         }
         let offset = match saw {
             // Wait for the latest write in the log, because the exact offset is unknown. A message from another thread
             // may depend on any write, and a replica does not record write offsets per shard.
-            _ if mail.is_some() || engine.role.is_replica() => engine.log.changed_to(),
+            _ if mail.is_some() || engine.role.is_replica() => engine.log.last_change_offset(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
         };
@@ -134,8 +134,8 @@ impl Connection {
     }
 
     /// Records the condition for sending the most recently appended output.
-    fn mark(&mut self, awaits: Awaits, era: u64) {
-        match awaits {
+    fn mark(&mut self, reply_dependency: Awaits, era: u64) {
+        match reply_dependency {
             Awaits::Nothing => self.out.settle(),
             Awaits::Offset { offset, wrote } => {
                 if !self.out.is_held() {
@@ -143,13 +143,13 @@ impl Connection {
                 }
                 self.out.mark(offset, wrote);
             }
-            Awaits::Void => self.end_void(),
+            Awaits::Void => self.close_without_reply(),
         }
     }
 
     /// Closes the connection instead of replying, because the reply depends on writes that may have been lost.
-    fn end_void(&self) {
-        self.session.client.set_flag(flag::MAIL_IS_VOID, true);
+    fn close_without_reply(&self) {
+        self.session.client.set_flag(flag::MAILBOX_INVALID, true);
         self.session.client.kill();
     }
 
@@ -168,12 +168,12 @@ impl Connection {
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
-        if engine.gate.is_wide_open(era) {
+        if engine.gate.is_fully_open(era) {
             return;
         }
         let open = engine.gate.open_for(&self.session.client, era);
-        let awaits = Awaits::new(open, engine.log.changed_to(), tells_of_writes);
-        self.mark(awaits, era);
+        let reply_dependency = Awaits::new(open, engine.log.last_change_offset(), tells_of_writes);
+        self.mark(reply_dependency, era);
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -216,7 +216,7 @@ impl Connection {
             if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
                 // The gate has woken this client and removed it from its wait list. Output is still waiting, so
                 // register again.
-                self.out.ask_again();
+                self.out.reset_awaited_offset();
             }
             match self.out.take_offset_to_await() {
                 // Register first and check for a role change (`era`) second, because a role change wakes only
@@ -235,19 +235,19 @@ impl Connection {
         let engine = &self.session.engine;
         let lane = usize::from(self.lane);
         let waits = engine.gate.wait(lane, offset, &self.session.client);
-        if engine.gate.times_asked(lane) >= COMMIT_THRESHOLD_CLIENTS {
+        if engine.gate.request_count(lane) >= COMMIT_THRESHOLD_CLIENTS {
             // Commit the AOF now, because many clients are waiting for it. Normally the commit happens when this thread
             // goes idle, but a busy thread may not go idle soon.
-            commit_asked(&self.server, lane);
+            commit_requested(&self.server, lane);
         }
         waits
     }
 
     pub(super) fn output_high(&self) -> usize {
-        if self.session.engine.is_output_crowded() {
-            OUTPUT_HIGH_CROWDED
+        if self.session.engine.is_total_output_high() {
+            OUTPUT_HIGH_CONGESTED_BYTES
         } else {
-            OUTPUT_HIGH
+            OUTPUT_HIGH_BYTES
         }
     }
 
@@ -256,7 +256,7 @@ impl Connection {
         if pending == 0 {
             return false;
         }
-        if self.session.must_log_in() && pending > UNAUTHENTICATED_OUTPUT {
+        if self.session.needs_auth() && pending > MAX_UNAUTHENTICATED_OUTPUT_BYTES {
             // Log at debug level, so that unauthenticated clients cannot flood the log.
             tracing::debug!(
                 client = self.session.client.id,
@@ -296,20 +296,19 @@ impl Connection {
 /// the commits. Called when the worker is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
     // Delay the AOF commit by up to the duration of two fsyncs, so that it can include the writes of more clients.
-    if server
-        .engine
-        .gate
-        .lingers(lane, 2 * server.persistence.aof.usual_sync(&server.persistence))
-    {
+    if server.engine.gate.should_delay_commit(
+        lane,
+        2 * server.persistence.aof.average_sync_time(&server.persistence),
+    ) {
         // Yield the CPU, because clients on this machine may need it to send their next writes.
         std::thread::yield_now();
     } else {
-        commit_asked(server, lane);
+        commit_requested(server, lane);
     }
 }
 
-fn commit_asked(server: &Server, lane: usize) {
-    if let Some(offset) = server.engine.gate.take_asked(lane) {
+fn commit_requested(server: &Server, lane: usize) {
+    if let Some(offset) = server.engine.gate.take_requested_offset(lane) {
         server.persistence.aof.commit(&server.persistence, offset);
     }
 }

@@ -86,7 +86,9 @@ impl Connection {
                 false
             }
             Waiting::Pause { timer, held, .. } => {
-                if (!*held || self.session.engine.is_holding()) && timer.as_mut().poll(cx).is_pending() {
+                if (!*held || self.session.engine.is_paused_or_throttled())
+                    && timer.as_mut().poll(cx).is_pending()
+                {
                     return false;
                 }
                 self.session.released_at_ms = self.session.engine.steady_ms();

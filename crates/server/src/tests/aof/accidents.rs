@@ -30,7 +30,7 @@ impl Run {
 }
 
 #[test]
-fn parts_that_somebody_has_removed_are_replaced_by_a_rewrite() {
+fn rewrite_replaces_deleted_parts() {
     let disk = MemoryFs::new();
     let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
     for which in [0, 1] {
@@ -48,7 +48,7 @@ fn parts_that_somebody_has_removed_are_replaced_by_a_rewrite() {
 }
 
 #[test]
-fn what_a_killed_server_did_not_sync_is_synced_before_more_is_written_behind_it() {
+fn unsynced_data_of_a_killed_server_is_synced_before_new_writes() {
     let disk = MemoryFs::new();
     let mut run = Run::start(Arc::new(disk.clone()), WRITTEN_ONLY).expect("it starts");
     run.write(3);
@@ -60,7 +60,7 @@ fn what_a_killed_server_did_not_sync_is_synced_before_more_is_written_behind_it(
 }
 
 #[test]
-fn a_server_whose_disk_fails_at_the_start_serves_what_it_has_and_writes_when_it_can() {
+fn disk_failure_at_startup_allows_reads_and_later_recovers() {
     let disk = MemoryFs::new();
     assert!(
         Run::start(Arc::new(disk.clone()), ALWAYS)
@@ -100,7 +100,7 @@ fn a_server_whose_disk_fails_at_the_start_serves_what_it_has_and_writes_when_it_
 }
 
 #[test]
-fn what_was_only_written_is_synced_when_that_is_wanted_again() {
+fn unsynced_data_is_synced_when_fsync_is_reenabled() {
     let disk = MemoryFs::new();
     let words = [ALWAYS, &["--no-appendfsync-on-rewrite", "yes"]].concat();
     let mut run = Run::start(Arc::new(disk.clone()), &words).expect("it starts");
@@ -124,7 +124,7 @@ fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() 
     let set = |value: &[u8]| {
         let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", value)];
         let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-            let applied = server.persistence.aof.apply_wanted(&server.persistence, true);
+            let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
             applied.map_err(|error| (Param::Appendonly, error))
         });
         assert!(changed.is_ok());

@@ -94,7 +94,7 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
             let mut s = node.desk.session();
             node.lease.store(looks, Ordering::SeqCst);
             let reply = node.desk.run(&mut s, lines);
-            node.lease.store(EVER, Ordering::SeqCst);
+            node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
             let mut other = node.desk.session();
             let there = node.desk.run(&mut other, "EXISTS a {a}x {a}y");
             assert!(
@@ -108,7 +108,7 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
 }
 
 #[test]
-fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
+fn slot_handoff_waits_for_a_running_script() {
     // The script continues once a client subscribes to `go`.
     const SCRIPT: &str = "redis.call('set', KEYS[1], 1) redis.call('publish', 'begun', '') \
                           repeat until redis.call('pubsub', 'numsub', 'go')[2] > 0 \
@@ -144,7 +144,7 @@ fn slots_are_handed_over_once_a_script_has_come_to_its_end() {
 }
 
 #[test]
-fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
+fn blocked_client_is_not_served_during_slot_handoff() {
     let mut node = Node::new();
     let (mut waits, mut s) = (node.desk.session(), node.desk.session());
     node.check(&mut waits, &[("BLPOP a 0", "")]);
@@ -184,7 +184,7 @@ fn who_waits_for_a_key_takes_nothing_of_a_slot_that_is_handed_over() {
 }
 
 #[test]
-fn who_reads_from_a_replica_waits_there() {
+fn readonly_client_blocks_on_the_replica() {
     let mut node = Node::new();
     node.follow();
     let mut s = node.desk.session();
@@ -210,7 +210,7 @@ fn who_reads_from_a_replica_waits_there() {
 }
 
 #[test]
-fn a_slot_that_comes_back_key_by_key_finds_nothing_of_before() {
+fn reimported_slot_has_no_stale_keys() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
@@ -224,7 +224,7 @@ fn a_slot_that_comes_back_key_by_key_finds_nothing_of_before() {
 }
 
 #[test]
-fn a_replica_that_is_promoted_removes_what_its_primary_has_not() {
+fn promoted_replica_removes_leftover_keys() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
@@ -261,7 +261,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
 
 /// Only in-sync replicas can be promoted, so acknowledgements from other replicas must not count.
 #[test]
-fn only_replicas_in_sync_are_asked_what_they_have() {
+fn only_in_sync_replica_offsets_are_checked() {
     let mut node = Node::new();
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
     node.agree(Change::SetReplica {
@@ -298,7 +298,7 @@ fn only_replicas_in_sync_are_asked_what_they_have() {
 }
 
 #[test]
-fn who_subscribes_while_the_slot_leaves_is_sent_away_as_well() {
+fn client_subscribing_during_slot_move_is_unsubscribed() {
     let mut node = Node::new();
     let mut s = node.desk.session();
     // The admission check passes, and then the slot moves away.
@@ -311,7 +311,7 @@ fn who_subscribes_while_the_slot_leaves_is_sent_away_as_well() {
     let frame = OwnedFrame::from_args([&b"SSUBSCRIBE"[..], b"a"]);
     let args = Args::new(frame.frame().expect("a whole one"));
     s.run_server(entry, handler, args, &mut node.desk.w, None);
-    assert!(s.client.has_flag(flag::LEAVES_SHARDS));
+    assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
     let told = String::from_utf8(s.leave_foreign_channels()).expect("text");
     assert_eq!(told.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");
 }

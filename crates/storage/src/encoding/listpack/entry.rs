@@ -126,21 +126,21 @@ impl<'a> Encoded<'a> {
     /// Encodes `value`. A canonical integer string gets an integer encoding.
     pub(super) fn of(value: &'a [u8]) -> Self {
         match parse_i64(value) {
-            Some(int) => Self::of_int(int),
-            None => Self::of_string(value),
+            Some(int) => Self::from_int(int),
+            None => Self::from_string(value),
         }
     }
 
     /// Encodes an item. Integer strings are encoded as integers.
-    pub(super) fn of_item(item: Item<'a>) -> Self {
+    pub(super) fn from_item(item: Item<'a>) -> Self {
         match item {
-            Item::Int(int) => Self::of_int(int),
+            Item::Int(int) => Self::from_int(int),
             Item::Bytes(bytes) => Self::of(bytes),
         }
     }
 
     /// Encodes an integer.
-    pub(super) fn of_int(int: i64) -> Self {
+    pub(super) fn from_int(int: i64) -> Self {
         let le = int.to_le_bytes();
         match int {
             0..=0x7F => Self::from_head(&[le[0]]),
@@ -152,7 +152,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    fn of_string(body: &'a [u8]) -> Self {
+    fn from_string(body: &'a [u8]) -> Self {
         let len = u32::try_from(body.len()).expect("callers keep a listpack below MAX_BYTES");
         let le = len.to_le_bytes();
         let head = match len {
@@ -346,7 +346,7 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
     if entry[span - backlen_len..] != backlen[..backlen_len] {
         return None;
     }
-    let canonical = Encoded::of_item(item_at(buf, pos));
+    let canonical = Encoded::from_item(item_at(buf, pos));
     Some((span, canonical.span() == span && canonical.first() == first))
 }
 

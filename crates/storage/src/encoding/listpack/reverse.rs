@@ -44,7 +44,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn reversing_is_what_it_says(values in prop::collection::vec(prop_oneof![
+        fn reverses_entry_order(values in prop::collection::vec(prop_oneof![
             prop::collection::vec(any::<u8>(), 0..200),
             any::<i64>().prop_map(|int| int.to_string().into_bytes()),
         ], 0..20)) {

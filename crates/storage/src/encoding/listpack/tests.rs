@@ -29,7 +29,7 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[test]
-fn bytes_are_those_of_redis() {
+fn bytes_match_redis() {
     // Each case is a value and its encoded entry, taken from DUMP after `HSET h f <value>` on redis-server 7.0.15.
     for (value, entry) in [
         ("0", &b"\x00\x01"[..]),
@@ -63,7 +63,7 @@ fn bytes_are_those_of_redis() {
 }
 
 #[test]
-fn back_lengths_are_those_of_redis() {
+fn backlens_match_redis() {
     // Each case is the combined length of head and body, and the backlen that redis-server 7.0.15 writes for it.
     for (data_len, backlen) in [
         (127, &[0x7f][..]),
@@ -286,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn bytes_of_any_origin_never_panic(
+    fn arbitrary_bytes_never_panic(
         values in prop::collection::vec(value(), 0..12),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         size_right in any::<bool>(),

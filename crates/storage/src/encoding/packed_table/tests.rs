@@ -125,7 +125,7 @@ proptest! {
     /// Checks the SCAN guarantee: an entry that exists for the whole scan is visited, even if other entries change
     /// between calls.
     #[test]
-    fn scan_sees_all_that_stays(
+    fn scan_returns_all_stable_entries(
         stay in 0..300u16,
         churn in prop::collection::vec((any::<bool>(), 1..400u16), 1..60),
         any_cursor in any::<u64>(),

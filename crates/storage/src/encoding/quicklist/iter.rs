@@ -27,7 +27,7 @@ pub struct QuicklistIter<'a> {
 impl<'a> QuicklistIter<'a> {
     /// Creates an iterator over a single listpack. `left` is the number of values to yield, and `end` selects whether
     /// to start at the front or the back.
-    pub(crate) fn of_pack(pack: listpack::ListpackIter<'a>, left: usize, end: ListEnd) -> Self {
+    pub(crate) fn from_pack(pack: listpack::ListpackIter<'a>, left: usize, end: ListEnd) -> Self {
         Self {
             nodes: vec_deque::Iter::default(),
             current: ListNodeIter::Packed(pack),

@@ -136,7 +136,7 @@ impl ListNode {
 
     /// Creates a head node with one element. A packed node uses reverse order, so that further pushes to the front are
     /// cheap.
-    pub(super) fn of_first(value: &[u8], limits: ListLimits) -> Self {
+    pub(super) fn new_head(value: &[u8], limits: ListLimits) -> Self {
         let mut node = Self::of_value(value, limits);
         if let ListNodeStorage::Packed(pack) = &mut node.inner {
             node.inner = ListNodeStorage::Reversed(std::mem::take(pack));
@@ -156,7 +156,7 @@ impl ListNode {
     }
 
     /// Converts a reversed node to normal order, for example when it stops being the head.
-    pub(super) fn straighten(&mut self) {
+    pub(super) fn restore_order(&mut self) {
         if let ListNodeStorage::Reversed(_) = self.inner {
             self.inner.own();
         }
@@ -164,7 +164,7 @@ impl ListNode {
 
     /// Returns a copy of the node that shares its content copy-on-write.
     pub(super) fn fork(&mut self) -> Self {
-        self.straighten();
+        self.restore_order();
         match std::mem::replace(&mut self.inner, ListNodeStorage::Plain(Box::default())) {
             ListNodeStorage::Packed(pack) => self.inner = ListNodeStorage::SharedPacked(Arc::new(pack)),
             ListNodeStorage::Plain(element) => self.inner = ListNodeStorage::SharedPlain(Arc::new(element)),

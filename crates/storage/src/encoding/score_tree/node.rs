@@ -389,14 +389,14 @@ impl InnerNode {
         }
         self.refresh_first(at);
         if self.child(at).is_underfull() && self.len() > 1 {
-            self.even_out(at.saturating_sub(1), totals);
+            self.rebalance(at.saturating_sub(1), totals);
         }
         removed
     }
 
     /// Merges the child at index `at` with its right sibling. If their entries do not fit in one node, divides the
     /// entries evenly between the two instead.
-    fn even_out(&mut self, at: usize, totals: &mut NodeCounts) {
+    fn rebalance(&mut self, at: usize, totals: &mut NodeCounts) {
         let (left, right) = self.children.split_at_mut(at + 1);
         let merged = match (&mut left[at], &mut right[0]) {
             (Some(TreeNode::Leaf(left)), Some(TreeNode::Leaf(right))) => {

@@ -14,7 +14,7 @@ use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
 /// Maximum listpack overhead per field/value pair, in bytes.
-const LISTPACK_PAIR_OVERHEAD: usize = 28;
+const LISTPACK_PAIR_OVERHEAD_BYTES: usize = 28;
 
 use super::{HashLimits, Pair};
 
@@ -60,7 +60,7 @@ impl HashFields {
         Some(if packed {
             HashFields::of_listpack(pack)
         } else {
-            HashFields::of_table(table)
+            HashFields::from_table(table)
         })
     }
 
@@ -68,7 +68,7 @@ impl HashFields {
     /// listpack limit. As in Redis 7.2, this happens even if some fields turn out to be duplicates.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         if additions > limits.max_listpack_entries {
-            self.become_table();
+            self.convert_to_table();
         }
     }
 
@@ -98,7 +98,7 @@ impl HashFields {
         match self.0.as_mut() {
             OneOf2::A(pack)
                 if field.len().max(value.len()) <= limits.max_listpack_value
-                    && pack.has_room(field.len() + value.len() + LISTPACK_PAIR_OVERHEAD) =>
+                    && pack.has_room(field.len() + value.len() + LISTPACK_PAIR_OVERHEAD_BYTES) =>
             {
                 if let Some(position) = value_position(pack, field) {
                     pack.replace(position, value);
@@ -106,11 +106,11 @@ impl HashFields {
                 }
                 pack.push_back_pair(field, value);
                 if pack.len() / 2 > limits.max_listpack_entries {
-                    self.become_table();
+                    self.convert_to_table();
                 }
                 true
             }
-            OneOf2::A(_) => self.become_table().insert(field, value),
+            OneOf2::A(_) => self.convert_to_table().insert(field, value),
             OneOf2::B(table) => table.insert(field, value),
         }
     }
@@ -253,18 +253,18 @@ impl HashFields {
         HashFields(Tagged2::from_a(pack))
     }
 
-    fn of_table(table: HashTable) -> Self {
+    fn from_table(table: HashTable) -> Self {
         HashFields(Tagged2::from_b(Box::new(table)))
     }
 
     /// Converts to the table encoding if necessary and returns the table.
-    fn become_table(&mut self) -> &mut HashTable {
+    fn convert_to_table(&mut self) -> &mut HashTable {
         if let OneOf2::A(pack) = self.0.as_ref() {
             let mut table = HashTable::new();
             for (field, value) in Pairs(pack.iter()) {
                 field.with_bytes(|field| value.with_bytes(|value| table.insert(field, value)));
             }
-            *self = HashFields::of_table(table);
+            *self = HashFields::from_table(table);
         }
         match self.0.as_mut() {
             OneOf2::B(table) => table,

@@ -119,7 +119,7 @@ fn expected_size_chooses_the_encoding() {
 }
 
 #[test]
-fn loads_what_rdb_holds() {
+fn loads_rdb_encodings() {
     let mut pack = Listpack::new();
     pack.push_back_pair(b"a", b"1");
     pack.push_back_pair(b"b", b"a");

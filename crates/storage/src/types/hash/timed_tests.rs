@@ -140,7 +140,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 200 } else { 2_000 }))]
 
     #[test]
-    fn a_timed_hash_of_a_model(
+    fn hash_with_expiry_matches_model(
         steps in prop::collection::vec(step(), 1..120),
         entries in prop::sample::select(vec![0usize, 8, 512]),
         now in 0i64..1_000,
@@ -158,7 +158,7 @@ proptest! {
 }
 
 #[test]
-fn a_hash_without_times_costs_nothing_for_them() {
+fn hash_without_expiry_has_no_overhead() {
     let limits = HashLimits::default();
     let mut hash = Hash::new();
     hash.set(b"a", b"1", &limits);
@@ -175,7 +175,7 @@ fn a_hash_without_times_costs_nothing_for_them() {
 }
 
 #[test]
-fn a_hidden_field_can_be_set_anew_and_not_removed() {
+fn hidden_field_can_be_overwritten_but_not_removed() {
     let limits = HashLimits::default();
     let mut hash = Hash::new();
     for field in [b"a", b"b", b"c"] {

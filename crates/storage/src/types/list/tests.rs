@@ -132,7 +132,7 @@ fn nodes_build_the_same_list_again() {
 }
 
 #[test]
-fn ranges_are_those_of_lrange() {
+fn ranges_match_lrange() {
     let list = list_of(["a", "b", "c"], &DEFAULT);
     for (start, stop, range) in [
         (0, -1, 0..3),

@@ -46,7 +46,7 @@ fn integers_stay_an_intset_up_to_the_limit() {
 }
 
 #[test]
-fn a_word_makes_an_intset_a_listpack_or_a_table() {
+fn non_integer_converts_intset_to_listpack_or_table() {
     let mut set = set_of(["3", "1", "2"], &DEFAULT);
     set.insert(b"word", &DEFAULT);
     assert_eq!(
@@ -156,7 +156,7 @@ fn expected_size_chooses_the_encoding() {
 }
 
 #[test]
-fn loads_what_rdb_holds() {
+fn loads_rdb_encodings() {
     let mut ints = Intset::new();
     for number in 0..600 {
         ints.insert(number);

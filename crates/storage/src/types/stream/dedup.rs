@@ -30,7 +30,7 @@ impl DedupLimits {
         max_size: 100,
     };
     /// Valid range of `duration_s`.
-    pub const DURATION_S: std::ops::RangeInclusive<u32> = 1..=86_400;
+    pub const DURATION_RANGE_S: std::ops::RangeInclusive<u32> = 1..=86_400;
     /// Valid range of `max_size`.
     pub const MAX_SIZE: std::ops::RangeInclusive<u32> = 1..=10_000;
 }
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn by_number_and_by_age() {
+    fn evicts_by_count_and_age() {
         let limits = DedupLimits {
             duration_s: 10,
             max_size: 2,

@@ -39,7 +39,7 @@ impl Stream {
 
     /// Returns `true` if an entry at or after `from` was explicitly deleted. Deletions before the stream's current
     /// first entry do not count.
-    pub fn has_holes_from(&self, from: StreamId) -> bool {
+    pub fn has_tombstones_from(&self, from: StreamId) -> bool {
         let inner = &*self.0;
         let is_inside = inner.first_id <= inner.max_deleted_id;
         inner.len > 0 && is_inside && from <= inner.max_deleted_id
@@ -57,7 +57,7 @@ impl Stream {
             return Some(self.0.len as i64);
         }
         let read = match group.entries_read {
-            Some(read) if !self.has_holes_from(group.last_id) => read,
+            Some(read) if !self.has_tombstones_from(group.last_id) => read,
             Some(_) | None => self.entries_read_at(group.last_id)?,
         };
         Some(added.wrapping_sub(read) as i64)
@@ -70,7 +70,9 @@ impl Stream {
         match read {
             // Increment only if nothing was deleted or trimmed after `last_id`. Otherwise the counter could miss an entry
             // between `last_id` and `id`.
-            Some(read) if read < added && last_id >= self.0.first_id && !self.has_holes_from(last_id) => {
+            Some(read)
+                if read < added && last_id >= self.0.first_id && !self.has_tombstones_from(last_id) =>
+            {
                 Some(read + 1)
             }
             Some(_) | None if added > 0 => self.entries_read_at(id),

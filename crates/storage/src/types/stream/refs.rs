@@ -40,7 +40,7 @@ impl Stream {
     ) -> Deleted {
         match references {
             References::Keep => {}
-            References::Delete => self.forget_everywhere(id, forgot),
+            References::Delete => self.remove_from_all_pending(id, forgot),
             References::Acknowledged => {
                 if !self.is_acknowledged(id) {
                     return Deleted::Referenced;
@@ -75,7 +75,7 @@ impl Stream {
 
     /// Removes the entry from the pending list of every group. The `forgot` callback receives the name of each affected
     /// group.
-    pub fn forget_everywhere(&mut self, id: StreamId, mut forgot: impl FnMut(&[u8])) {
+    pub fn remove_from_all_pending(&mut self, id: StreamId, mut forgot: impl FnMut(&[u8])) {
         for (name, group) in &mut self.0.groups {
             if group.acknowledge(id) {
                 forgot(name);

@@ -28,7 +28,7 @@ pub enum Damaged {
 }
 
 /// A stream's stored metadata. The first entry's id is omitted because it is derived from the nodes. RDB files before
-/// version 10 lack `max_deleted_id` and `entries_added`; see [`Stream::restore_old`].
+/// version 10 lack `max_deleted_id` and `entries_added`; see [`Stream::restore_legacy_metadata`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restore {
     /// Number of entries.
@@ -50,7 +50,7 @@ impl Stream {
         let pack = Listpack::from_bytes(bytes)?;
         let (counts, last) = node::check(first, &pack).map_err(|_| Damaged::Node)?;
         let inner = &mut *self.0;
-        // Until `restore_numbers` sets the real value, `last_id` holds the last id of the previously restored node.
+        // Until `restore_metadata` sets the real value, `last_id` holds the last id of the previously restored node.
         if !inner.nodes.is_empty() && first <= inner.last_id {
             return Err(Damaged::Order);
         }
@@ -64,7 +64,7 @@ impl Stream {
     ///
     /// # Errors
     /// Returns an error if the metadata does not match the nodes.
-    pub fn restore_numbers(&mut self, numbers: &Restore) -> Result<(), Damaged> {
+    pub fn restore_metadata(&mut self, numbers: &Restore) -> Result<(), Damaged> {
         if numbers.len != self.0.len || (self.0.len > 0 && numbers.last_id < self.last_entry_id()) {
             return Err(Damaged::Numbers);
         }
@@ -76,13 +76,13 @@ impl Stream {
         Ok(())
     }
 
-    /// Sets the metadata like [`Stream::restore_numbers`], for files that store only the length and last id. The
+    /// Sets the metadata like [`Stream::restore_metadata`], for files that store only the length and last id. The
     /// entries-added counter is set to the length.
     ///
     /// # Errors
     /// Returns an error if the metadata does not match the nodes.
-    pub fn restore_old(&mut self, len: u64, last_id: StreamId) -> Result<(), Damaged> {
-        self.restore_numbers(&Restore {
+    pub fn restore_legacy_metadata(&mut self, len: u64, last_id: StreamId) -> Result<(), Damaged> {
+        self.restore_metadata(&Restore {
             len,
             last_id,
             max_deleted_id: StreamId::ZERO,

@@ -60,7 +60,7 @@ fn trim(bound: Bound, approximate: bool, limit: Option<u64>, references: Referen
 }
 
 #[test]
-fn the_layout_is_that_of_redis() {
+fn layout_matches_redis() {
     // The expected bytes come from DUMP on redis-server 7.0.15 after these commands: XADD s 5-1 f 1 g x; XADD s 5-2 f 2
     // g y; XADD s 7-0 h z; XDEL s 5-1.
     let wanted: &[u8] = &[
@@ -82,7 +82,7 @@ fn the_layout_is_that_of_redis() {
     assert_eq!(stream.first_id(), id(5, 2));
     let mut copy = Stream::new();
     copy.restore_node(first, pack.as_bytes()).unwrap();
-    copy.restore_numbers(&Restore {
+    copy.restore_metadata(&Restore {
         len: 2,
         last_id: id(7, 0),
         max_deleted_id: id(5, 1),
@@ -161,7 +161,7 @@ fn approximate_trimming_takes_whole_nodes() {
 }
 
 #[test]
-fn exact_trimming_takes_what_is_asked() {
+fn exact_trimming_removes_the_requested_entries() {
     for max in 0..=11 {
         let mut stream = numbered(10);
         stream.trim(&trim(Bound::MaxLen(max), false, None, References::Keep));
@@ -185,7 +185,7 @@ fn read_by_a_group() -> Stream {
 }
 
 #[test]
-fn what_is_pending_is_kept_forgotten_or_respected() {
+fn pending_entries_follow_the_reference_policy() {
     let pending = |stream: &Stream| stream.group(b"g").unwrap().pending_len();
     let mut stream = read_by_a_group();
     stream.trim(&trim(Bound::MaxLen(1), false, None, References::Keep));
@@ -224,7 +224,7 @@ fn what_is_pending_is_kept_forgotten_or_respected() {
 }
 
 #[test]
-fn consumers_come_and_go() {
+fn consumers_are_created_and_removed() {
     let mut group = ConsumerGroup::new(StreamId::ZERO, Some(0));
     let a = group.create_consumer(b"a", 1).unwrap();
     let b = group.create_consumer(b"b", 2).unwrap();
@@ -314,7 +314,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn as_a_map_does(steps in prop::collection::vec(step(), 1..120)) {
+    fn behaves_as_a_map(steps in prop::collection::vec(step(), 1..120)) {
         let mut stream = Stream::new();
         let mut model: BTreeMap<StreamId, Pairs> = BTreeMap::new();
         let (mut last, mut deleted, mut added) = (StreamId::ZERO, StreamId::ZERO, 0);
@@ -378,7 +378,7 @@ proptest! {
         for (first, pack) in stream.nodes() {
             copy.restore_node(first, pack.as_bytes()).unwrap();
         }
-        copy.restore_numbers(&Restore {
+        copy.restore_metadata(&Restore {
             len: stream.len(),
             last_id: last,
             max_deleted_id: deleted,
@@ -412,7 +412,7 @@ proptest! {
     }
 
     #[test]
-    fn any_listpack_may_be_offered(items in prop::collection::vec(-2..8_i64, 0..24)) {
+    fn arbitrary_listpacks_never_panic(items in prop::collection::vec(-2..8_i64, 0..24)) {
         let mut pack = Listpack::new();
         items.iter().for_each(|item| pack.push_back_int(*item));
         let mut stream = Stream::new();
@@ -445,7 +445,7 @@ fn stored_numbers_must_agree() {
         max_deleted_id: StreamId::ZERO,
         entries_added: 5,
     };
-    let check = |numbers: Restore| build(&[0, 1]).unwrap().restore_numbers(&numbers);
+    let check = |numbers: Restore| build(&[0, 1]).unwrap().restore_metadata(&numbers);
     assert_eq!(check(right), Ok(()));
     for wrong in [
         Restore { len: 4, ..right },
@@ -457,7 +457,7 @@ fn stored_numbers_must_agree() {
         assert_eq!(check(wrong), Err(Damaged::Numbers));
     }
     let mut old = build(&[0, 1]).unwrap();
-    old.restore_old(5, id(9, 0)).unwrap();
+    old.restore_legacy_metadata(5, id(9, 0)).unwrap();
     assert_eq!((old.entries_added(), old.first_id()), (5, id(1, 0)));
     let mut group = ConsumerGroup::new(id(3, 0), None);
     let consumer = group.create_consumer(b"c", 0).unwrap();

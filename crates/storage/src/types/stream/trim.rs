@@ -41,7 +41,7 @@ impl Stream {
                 let mut gone = Vec::new();
                 let removed = self.trim_nodes(trim, |id| gone.push(id));
                 for id in gone {
-                    self.forget_everywhere(id, |_| {});
+                    self.remove_from_all_pending(id, |_| {});
                 }
                 removed
             }

@@ -44,12 +44,12 @@ pub(super) fn insert(pack: &mut Listpack, member: &[u8], score: f64) {
     let text = buffer.format(score);
     // Members that arrive in order are appended without a scan.
     let last = pack.last().and_then(|text| pair_at(pack, pack.prev(text)?));
-    if last.is_none_or(|pair| stands_before(&pair, score, member)) {
+    if last.is_none_or(|pair| sorts_before(&pair, score, member)) {
         pack.push_back_pair(member, text);
         return;
     }
     let behind = pairs(pack)
-        .find(|pair| !stands_before(pair, score, member))
+        .find(|pair| !sorts_before(pair, score, member))
         .map(|pair| pair.at);
     match behind {
         Some(at) => {
@@ -66,8 +66,8 @@ pub(super) fn update(pack: &mut Listpack, at: Position, member: &[u8], score: f6
         pair_at(pack, member)
     });
     let next = pack.next(at).and_then(|text| pair_at(pack, pack.next(text)?));
-    let stays = previous.is_none_or(|pair| stands_before(&pair, score, member))
-        && next.is_none_or(|pair| !stands_before(&pair, score, member));
+    let stays = previous.is_none_or(|pair| sorts_before(&pair, score, member))
+        && next.is_none_or(|pair| !sorts_before(&pair, score, member));
     if stays {
         if let Some(text) = pack.next(at) {
             pack.replace(text, ScoreText::new().format(score));
@@ -93,7 +93,7 @@ fn pair_at(pack: &Listpack, at: Position) -> Option<ScoredPair<'_>> {
 }
 
 /// Returns `true` if `pair` sorts before (`score`, `member`), comparing scores and then bytes.
-pub(super) fn stands_before(pair: &ScoredPair<'_>, score: f64, member: &[u8]) -> bool {
+pub(super) fn sorts_before(pair: &ScoredPair<'_>, score: f64, member: &[u8]) -> bool {
     pair.score < score || (pair.score == score && pair.member.with_bytes(|bytes| bytes < member))
 }
 

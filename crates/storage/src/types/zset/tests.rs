@@ -153,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn ranges_by_score_are_those_of_a_filter(
+    fn score_ranges_match_a_filter(
         steps in prop::collection::vec(step(), 0..200), which in 0usize..3,
         min in score(), max in score(), min_excl: bool, max_excl: bool,
     ) {
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn ranges_by_member_are_those_of_a_filter(
+    fn lex_ranges_match_a_filter(
         members in prop::collection::btree_set(member(), 0..200), which in 0usize..3,
         min in member(), max in member(), min_excl: bool, max_excl: bool, open in 0u8..8,
     ) {
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_sees_all_that_stays(stay in 0u32..800, moves in prop::collection::vec((any::<bool>(), 1u32..300), 0..40)) {
+    fn scan_returns_all_stable_entries(stay in 0u32..800, moves in prop::collection::vec((any::<bool>(), 1u32..300), 0..40)) {
         let limits = ZsetLimits::default();
         let name = |number: u32| format!("member:{number}").into_bytes();
         let mut zset = Zset::from_unsorted((0..stay).map(|number| (name(number), f64::from(number))), &limits);
@@ -354,7 +354,7 @@ fn listpacks_of_files_are_checked() {
 }
 
 #[test]
-fn what_it_says_of_its_memory_follows_its_size() {
+fn reported_memory_scales_with_size() {
     let limits = ZsetLimits::default();
     let mut zset = Zset::new();
     for number in 0..20_000 {

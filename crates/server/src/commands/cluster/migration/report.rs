@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::migration::{BY_OPERATOR, comes_here, goes_from_here, table};
+use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing, table};
 use holdfast_consensus::SlotSet;
 use holdfast_consensus::state::MigrationPhase;
 use holdfast_resp::Reply;
@@ -28,7 +28,7 @@ pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let reply = &mut *ask.reply;
     reply.array(rows.len());
     for (m, told, from, to) in rows {
-        let operation = if goes_from_here(&view, m) {
+        let operation = if is_outgoing(&view, m) {
             "migrate"
         } else {
             "import"
@@ -36,7 +36,7 @@ pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         let (state, why) = match &m.phase {
             MigrationPhase::Running => ("in_progress", told.last_error.as_str()),
             MigrationPhase::Committed => ("completed", ""),
-            MigrationPhase::Cancelled(why) if why == BY_OPERATOR => ("canceled", why.as_str()),
+            MigrationPhase::Cancelled(why) if why == CANCELLED_BY_OPERATOR => ("canceled", why.as_str()),
             MigrationPhase::Cancelled(why) => ("failed", why.as_str()),
         };
         reply.map(12);
@@ -66,7 +66,7 @@ pub fn get_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         .rev()
         .chain(state.finished_migrations.iter().rev());
     let rows: Vec<_> = all
-        .filter(|m| goes_from_here(&ask.view, m) || comes_here(&ask.view, m))
+        .filter(|m| is_outgoing(&ask.view, m) || is_incoming(&ask.view, m))
         .map(|m| {
             (
                 m,
@@ -79,7 +79,7 @@ pub fn get_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let reply = &mut *ask.reply;
     reply.array(rows.len());
     for (m, told, from, to) in rows {
-        let operation = if goes_from_here(&ask.view, m) {
+        let operation = if is_outgoing(&ask.view, m) {
             "EXPORT"
         } else {
             "IMPORT"

@@ -58,7 +58,7 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         b"ACK" => {
             let mark = args.int(3)?;
             let importing = call.session.importing.as_ref();
-            let importing = importing.ok_or_else(brings_none)?;
+            let importing = importing.ok_or_else(not_importing_error)?;
             import::confirm(importing, &cluster.migrations, call.w.now_ms).map_err(ServerError)?;
             call.w.reply.int(mark);
             Ok(Flow::Continue)
@@ -71,7 +71,7 @@ fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
 }
 
-fn brings_none() -> ServerError {
+fn not_importing_error() -> ServerError {
     error("this connection is not importing slots")
 }
 
@@ -80,13 +80,13 @@ fn brings_none() -> ServerError {
 /// cannot be promoted.
 fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration) -> ServerResult {
     if call.session.importing.is_none() {
-        return Err(brings_none());
+        return Err(not_importing_error());
     }
     let offset = call.session.seen_to.min(server.engine.log.end_offset());
     server
         .replication
         .primary
-        .ask_for_acks(&server.replication, offset);
+        .request_acks(&server.replication, offset);
     let server = Arc::clone(server);
     call.reply_later(async move {
         let began = Instant::now();
@@ -111,7 +111,7 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
     // Switch to an account with full write access, because the source node has already authorized the incoming writes.
     // Any user that may run this command can therefore write any key.
-    if !call.session.log_in(Acl::own_account(&server.engine.config)) {
+    if !call.session.log_in(Acl::internal_account(&server.engine.config)) {
         return Err(error("no account for a migration"));
     }
     let (slots, over) = (Arc::clone(importing.slots()), Arc::clone(importing.over()));

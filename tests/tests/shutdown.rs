@@ -33,7 +33,7 @@ fn pair(role: Role) -> Result<(Server, Server)> {
     Ok((primary, replica))
 }
 
-fn wait_for_the_end(client: &mut Client, waits: bool) -> Result<()> {
+fn wait_for_shutdown_state(client: &mut Client, waits: bool) -> Result<()> {
     wait_until("it waits for its replicas, or no more", || {
         let left = info(client, "server", "shutdown_in_milliseconds")?;
         Ok(left.parse::<u64>().is_ok_and(|ms| ms > 0 && ms <= 3_600_000) == waits)
@@ -43,7 +43,7 @@ fn wait_for_the_end(client: &mut Client, waits: bool) -> Result<()> {
 /// This test does not run against Redis 7.0.15. Redis crashed once, for an unknown reason, when two clients had
 /// requested a shutdown and it was then aborted.
 #[test]
-fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
+fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
     let mut client = primary.connect()?;
     let none = "-ERR No shutdown in progress.";
@@ -52,7 +52,7 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
     assert_eq!(syntax, "-ERR syntax error");
     let mut asks = [primary.connect()?, primary.connect()?];
     asks[0].send(&["SHUTDOWN"])?;
-    wait_for_the_end(&mut client, true)?;
+    wait_for_shutdown_state(&mut client, true)?;
     // Only one shutdown runs at a time.
     asks[1].send(&["SHUTDOWN", "NOW"])?;
     let mut writes = primary.connect()?;
@@ -77,7 +77,7 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
         let pong = ask.command("PING").with_context(|| primary.log())?;
         assert_eq!(pong, Reply::Simple(b"PONG".to_vec()));
     }
-    wait_for_the_end(&mut client, false)?;
+    wait_for_shutdown_state(&mut client, false)?;
     assert_eq!(client.command("SHUTDOWN ABORT")?.lines().join(" "), none);
     wait_until("the log says so", || {
         Ok(primary.log().contains("Shutdown manually aborted."))
@@ -85,13 +85,13 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
 
     // A shutdown triggered by a signal can be aborted too.
     primary.signal(Signal::SIGTERM)?;
-    wait_for_the_end(&mut client, true)?;
+    wait_for_shutdown_state(&mut client, true)?;
     assert_eq!(client.command("SHUTDOWN ABORT")?, Reply::ok());
     assert_eq!(client.command("SET fourth 4")?, Reply::ok());
 
     // The shutdown completes once the replica has caught up.
     asks[0].send(&["SHUTDOWN", "NOSAVE"])?;
-    wait_for_the_end(&mut client, true)?;
+    wait_for_shutdown_state(&mut client, true)?;
     replica.signal(Signal::SIGCONT)?;
     drop((client, writes, asks));
     primary.wait_for_end()?;
@@ -103,14 +103,14 @@ fn an_end_that_waits_for_replicas_is_called_off() -> Result<()> {
 }
 
 #[test]
-fn a_pause_of_a_client_outlives_an_end_that_is_called_off() -> Result<()> {
+fn client_pause_survives_an_aborted_shutdown() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, _replica) = pair(role)?;
         let mut client = primary.connect()?;
         assert_eq!(client.command("CLIENT PAUSE 3600000 WRITE")?, Reply::ok());
         let mut asks = primary.connect()?;
         asks.send(&["SHUTDOWN"])?;
-        wait_for_the_end(&mut client, true)?;
+        wait_for_shutdown_state(&mut client, true)?;
         assert_eq!(client.command("SHUTDOWN ABORT")?, Reply::ok());
         assert_eq!(asks.receive()?.lines().join(" "), ERRORS);
         let again = client.command("SHUTDOWN ABORT")?.lines().join(" ");
@@ -125,7 +125,7 @@ fn a_pause_of_a_client_outlives_an_end_that_is_called_off() -> Result<()> {
 }
 
 #[test]
-fn who_lags_at_the_end_is_named() -> Result<()> {
+fn lagging_replicas_are_logged_at_shutdown() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = pair(role)?;
         let mut client = primary.connect()?;
@@ -150,7 +150,7 @@ fn who_lags_at_the_end_is_named() -> Result<()> {
 /// While a replica saves at shutdown, it stops applying the primary's stream. The file therefore corresponds to exactly
 /// one replication offset, and the replica can resume from there.
 #[test]
-fn a_replica_saves_once_at_its_end_while_its_primary_is_written_to() -> Result<()> {
+fn replica_saves_once_at_shutdown_under_write_load() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let options = || Options::new().directive("repl-diskless-sync-delay", "0");
     let primary = Server::start(Role::Subject, &options())?;
