@@ -7,6 +7,7 @@ use holdfast_storage::value::Kind;
 use proptest::prelude::*;
 
 use super::*;
+use crate::Dialect;
 use crate::payload::{self, PayloadError};
 use crate::skim::{Chain, Tee, skim};
 
@@ -25,6 +26,7 @@ fn seen(value: ValueRef<'_>) -> Seen {
             .iter()
             .map(|(m, s)| [m.to_vec(), s.to_bits().to_string().into_bytes()].join(&b'='))
             .collect(),
+        ValueRef::Extension(_) => unreachable!("these tests define no extension type"),
         ValueRef::Stream(stream) => stream.iter().map(|e| e.id.to_string().into_bytes()).collect(),
     };
     (value.kind(), value.encoding(), elements)

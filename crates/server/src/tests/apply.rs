@@ -1,5 +1,5 @@
-use holdfast_engine::APPLIER_ROW;
 use holdfast_engine::apply::*;
+use holdfast_engine::rows::RowOwner;
 use holdfast_resp::{OwnedFrame, encode_command};
 
 use crate::tests::Desk;
@@ -23,7 +23,7 @@ fn applier(desk: &Desk, source: Source) -> Applier {
     Applier::new(
         &desk.server.engine,
         &desk.server.persistence.commands,
-        desk.server.engine.threads + APPLIER_ROW,
+        desk.server.engine.rows.of(RowOwner::Applier),
         source,
     )
 }
