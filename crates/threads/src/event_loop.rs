@@ -5,7 +5,7 @@
 //!
 //! Must not know: what the tasks do, which thread takes over.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,6 +23,17 @@ const MAX_TASKS_PER_ROUND: usize = 128;
 
 thread_local! {
     static IN_TASK: Cell<bool> = const { Cell::new(false) };
+    static CURRENT: RefCell<Option<Arc<EventLoop>>> = const { RefCell::new(None) };
+}
+
+/// Starts a task on this thread's event loop, or on its tokio runtime if it has no event loop.
+///
+/// Use this instead of `tokio::spawn` for a task that may wait for a lock. A blocked tokio task prevents a takeover.
+pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
+    match CURRENT.with_borrow(Clone::clone) {
+        Some(event_loop) => event_loop.spawn(future),
+        None => drop(tokio::spawn(future)),
+    }
 }
 
 /// Returns `true` if this thread is running a task. A panic then ends only that task.
@@ -95,7 +106,8 @@ impl EventLoop {
     }
 
     /// Runs the tasks until `stop` is set. Calls `on_task` as each task starts.
-    pub(crate) fn run(&self, stop: &AtomicBool, on_task: impl Fn()) -> Result<(), TakenOver> {
+    pub(crate) fn run(self: &Arc<Self>, stop: &AtomicBool, on_task: impl Fn()) -> Result<(), TakenOver> {
+        CURRENT.set(Some(Arc::clone(self)));
         let _context = self.runtime.enter();
         while !stop.load(SeqCst) {
             let ready = self.runtime.block_on(self.ready_tasks());

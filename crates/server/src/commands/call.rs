@@ -71,7 +71,7 @@ impl<'k> Call<'_, 'k> {
     pub fn reply_later(&self, job: impl Future<Output = Vec<u8>> + Send + 'static) -> ServerResult {
         let (waiter, blocked) = self.wait_for_job();
         let engine = Arc::clone(&self.server.engine);
-        tokio::spawn(async move {
+        holdfast_threads::event_loop::spawn(async move {
             let reply = job.await;
             blocking::unblock(&engine, None, &waiter, &reply);
         });

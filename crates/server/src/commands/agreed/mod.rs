@@ -77,7 +77,7 @@ where
         return at_once(call, in_turn);
     }
     let (job, blocked) = call.wait_for_job();
-    tokio::spawn(async move {
+    holdfast_threads::event_loop::spawn(async move {
         let (outcome, ends) = in_turn.await;
         let mut reply = Reply::new(Vec::new(), job.proto);
         write(&mut reply, outcome);

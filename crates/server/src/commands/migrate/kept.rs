@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, Id as RuntimeId};
 
 use super::target::{Address, MigrateTarget, TargetError};
 
@@ -19,7 +20,7 @@ const MAX_CACHED_CONNECTIONS: usize = 64;
 #[derive(Debug)]
 struct Kept {
     /// Idle connections, most recently used last.
-    idle: Vec<(Address, MigrateTarget, Instant)>,
+    idle: Vec<(Address, MigrateTarget, RuntimeId, Instant)>,
     /// True while the task for closing idle connections is running.
     watched: bool,
 }
@@ -44,7 +45,11 @@ fn with_cached_connections<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
 /// Returns the same errors as [`MigrateTarget::open`].
 pub async fn connect(address: &Address) -> Result<MigrateTarget, TargetError> {
     let open = with_cached_connections(|kept| {
-        let same = |(other, ..): &(Address, MigrateTarget, Instant)| other.is_same(address);
+        // Use only this event loop's sockets, because another loop may be too busy to poll its own.
+        let here = Handle::current().id();
+        let same = |(other, _, runtime, _): &(Address, MigrateTarget, RuntimeId, Instant)| {
+            *runtime == here && other.is_same(address)
+        };
         kept.idle.iter().position(same).map(|at| kept.idle.remove(at).1)
     });
     match open.and_then(|target| target.again(address.time_limit)) {
@@ -62,7 +67,8 @@ pub fn keep(address: &Address, target: MigrateTarget) {
         if kept.idle.len() >= MAX_CACHED_CONNECTIONS {
             kept.idle.remove(0);
         }
-        kept.idle.push((address.clone(), target, Instant::now()));
+        kept.idle
+            .push((address.clone(), target, Handle::current().id(), Instant::now()));
         std::mem::replace(&mut kept.watched, true)
     });
     if !watched {
