@@ -49,14 +49,14 @@ fn timeout_ms(word: &[u8]) -> Result<u64, ServerError> {
 /// Limits how long the client waits for the commit, unless `timeout_ms` is 0. The commit itself is not cancelled.
 fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
     match (reply, tokio::runtime::Handle::try_current()) {
-        (ClusterReply::Later(commit), Ok(runtime)) if timeout_ms > 0 => {
-            ClusterReply::Later(Box::pin(async move {
-                match tokio::time::timeout(Duration::from_millis(timeout_ms), runtime.spawn(commit)).await {
-                    Ok(Ok(result)) => result,
-                    Ok(Err(_)) | Err(_) => Err(PlaneError::Unknown("the timeout has expired".to_owned())),
-                }
-            }))
-        }
+        (ClusterReply::Later(commit), Ok(_)) if timeout_ms > 0 => ClusterReply::Later(Box::pin(async move {
+            let (sender, result) = tokio::sync::oneshot::channel();
+            holdfast_threads::event_loop::spawn(async move { drop(sender.send(commit.await)) });
+            match tokio::time::timeout(Duration::from_millis(timeout_ms), result).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(_)) | Err(_) => Err(PlaneError::Unknown("the timeout has expired".to_owned())),
+            }
+        })),
         (reply, _) => reply,
     }
 }
