@@ -1,6 +1,7 @@
 //! Failures during a reshard with batched commits (ADR 0037), and the cluster operations of Valkey.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::client::Client;
@@ -178,6 +179,121 @@ fn later_commands_see_the_new_owner_and_no_reserved_mark() -> Result<()> {
         &mut source,
         &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {next} {next} NODE {target}"),
     )
+}
+
+fn mark(nodes: &Nodes, node: usize, slot: usize, action: &str) -> Result<()> {
+    let partner = match action {
+        "IMPORTING" => &nodes.nodes[SOURCE].id,
+        "MIGRATING" => &nodes.nodes[TARGET].id,
+        _ => "",
+    };
+    ok(
+        &mut nodes.nodes[node].connect()?,
+        format!("CLUSTER SETSLOT {slot} {action} {partner}").trim_end(),
+    )
+}
+
+fn asking(client: &mut Client, line: &str) -> Result<Reply> {
+    ok(client, "ASKING")?;
+    client.command(line)
+}
+
+fn migrate(nodes: &Nodes, key: &str) -> Result<Reply> {
+    let port = nodes.nodes[TARGET].address.port();
+    nodes.nodes[SOURCE]
+        .connect()?
+        .command(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"))
+}
+
+/// Returns three slots that the target has reserved, and whose MIGRATING marks the source does not release.
+fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
+    let mut target = nodes.nodes[TARGET].connect()?;
+    for first in (0..2000).step_by(20) {
+        let slots = [first + 3, first + 5, first + 7];
+        (first..first + 3).try_for_each(|slot| mark(nodes, TARGET, slot, "IMPORTING"))?;
+        slots
+            .iter()
+            .try_for_each(|slot| mark(nodes, SOURCE, *slot, "MIGRATING"))?;
+        // This commit brings the target's view up to date.
+        mark(nodes, TARGET, first, "IMPORTING")?;
+        if !asking(&mut target, &format!("GET {}", key(slots[2], "")))?.is_error() {
+            return Ok(slots);
+        }
+    }
+    bail!("the target always released its marks first")
+}
+
+#[test]
+fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
+    let nodes = Nodes::start(2, &[])?;
+    let slots @ [written, requested, unused] = unreleased_slots(&nodes)?;
+    let mut target = nodes.nodes[TARGET].connect()?;
+    // A reserved mark admits redirected clients, but not MIGRATE.
+    ensure!(asking(&mut target, &format!("SET {} 1", key(written, "")))? == Reply::ok());
+    let restored = target.command(&format!("RESTORE-ASKING {} 0 x", key(unused, "")))?;
+    let mut is_open = |slot: usize| {
+        anyhow::Ok(
+            target
+                .text(&["CLUSTER", "NODES"])?
+                .contains(&format!("[{slot}-<")),
+        )
+    };
+    ensure!(format!("{restored:?}").contains("MOVED") || is_open(unused)?);
+    wait_until("the marks are overdue", || is_open(unused))?;
+    mark(&nodes, TARGET, requested, "IMPORTING")?;
+    slots
+        .iter()
+        .try_for_each(|slot| mark(&nodes, SOURCE, *slot, "STABLE"))?;
+    // An atomic migration is refused while its slot has a mark, even a hidden one.
+    let line = format!(
+        "CLUSTER MIGRATESLOTS SLOTSRANGE {unused} {unused} NODE {}",
+        nodes.nodes[TARGET].id
+    );
+    let mut source = nodes.nodes[SOURCE].connect()?;
+    wait_until("the unused mark is released", || {
+        Ok(!is_open(unused)? && source.command(&line)? == Reply::ok())
+    })?;
+    ensure!(is_open(written)? && is_open(requested)?);
+    Ok(())
+}
+
+#[test]
+fn migrate_does_not_move_a_key_of_a_reserved_slot() -> Result<()> {
+    let nodes = start()?;
+    let (slot, mut keys) = move_until_batched(&nodes)?;
+    ensure!(migrate(&nodes, &key(slot + 1, "early"))?.is_error());
+    // Now only the target reserves marks.
+    let key = key(5003, "");
+    ok(&mut nodes.nodes[SOURCE].connect()?, &format!("SET {key} 1"))?;
+    (5000..5003).try_for_each(|slot| mark(&nodes, TARGET, slot, "IMPORTING"))?;
+    ensure!(migrate(&nodes, &key)?.is_error());
+    ensure!(asking(&mut nodes.nodes[TARGET].connect()?, &format!("SET {key} 2"))?.is_error());
+    keys.push(key);
+    ensure_readable(&nodes, &keys)
+}
+
+#[test]
+fn a_second_target_waits_until_the_source_releases_its_mark() -> Result<()> {
+    const SECOND_TARGET: usize = 2;
+    let nodes = Nodes::start(3, &[])?;
+    mark(&nodes, TARGET, 1, "IMPORTING")?;
+    mark(&nodes, SOURCE, 1, "MIGRATING")?;
+    // This commit brings the second target's view up to date.
+    mark(&nodes, SECOND_TARGET, 9, "IMPORTING")?;
+    let mut second = nodes.nodes[SECOND_TARGET].connect()?;
+    second.send(&[
+        "CLUSTER",
+        "SETSLOT",
+        "1",
+        "IMPORTING",
+        &nodes.nodes[SOURCE].id,
+        "TIMEOUT",
+        "60000",
+    ])?;
+    ensure!(second.receive_within(Duration::from_millis(200))?.is_none());
+    mark(&nodes, SOURCE, 1, "STABLE")?;
+    ensure!(second.receive()? == Reply::ok());
+    Ok(())
 }
 
 #[test]

@@ -10,8 +10,8 @@ use holdfast_consensus::state::{ClusterEntry, Fence, Rejected, ReshardBatch, Res
 use holdfast_engine::routing::plane::PlaneError;
 
 use super::run::ReshardRun;
-use super::{is_current, wait};
-use crate::Cluster;
+use super::{is_current, overdue, wait};
+use crate::{Cluster, slots};
 
 /// Interval at which the background task checks for due batches during a run.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -23,7 +23,7 @@ const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Commits deferred changes of owners, and releases the marks that a run has not used. Never returns.
 pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
     loop {
-        while !has_work(&cluster) && !must_confirm(&cluster, &cluster.view()) {
+        while !has_work(&cluster) && !must_react(&cluster, &cluster.view()) {
             cluster.reshard.has_work.notified().await;
         }
         let delay = match commit_due(&cluster).await {
@@ -49,8 +49,13 @@ pub(super) fn has_work(cluster: &Cluster) -> bool {
     })
 }
 
+/// Returns `true` if the view gives the background task something to do.
+pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
+    must_confirm(cluster, view) || !overdue::releasable(cluster, view).is_empty()
+}
+
 /// Returns `true` if this node must commit an entry before it may send ASK redirections.
-pub(super) fn must_confirm(cluster: &Cluster, view: &View) -> bool {
+fn must_confirm(cluster: &Cluster, view: &View) -> bool {
     let mut open = view.state.open_slots.iter();
     cluster.routing.reserved.is_unconfirmed()
         && view.is_primary()
@@ -64,6 +69,7 @@ async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         cluster.routing.reserved.set_unconfirmed(false);
     }
+    overdue::reclaim(cluster);
     let is_stopped = wait::is_stopped(cluster);
     commit_run(cluster, |run| is_stopped || run.is_idle()).await
 }
@@ -80,10 +86,25 @@ async fn commit_run(cluster: &Cluster, must_end: impl Fn(&ReshardRun) -> bool) -
         }
         due_batch(cluster, run)
     });
-    match batch {
-        Some(batch) => commit(cluster, &batch).await,
-        None => Ok(()),
+    let Some(mut batch) = batch else { return Ok(()) };
+    // A slot that has received keys stays open, so that `redis-cli --cluster fix` finds them.
+    let used: SlotSet = batch
+        .release
+        .iter()
+        .filter(|slot| has_imported_keys(cluster, *slot))
+        .collect();
+    for slot in used.iter() {
+        batch.release.remove(slot);
+        end_reservation(cluster, batch.pair.own, slot);
     }
+    commit(cluster, &batch).await
+}
+
+/// Returns `true` if this node has keys in a slot that it does not own.
+fn has_imported_keys(cluster: &Cluster, slot: u16) -> bool {
+    let keyspace = &cluster.engine.keyspace;
+    !cluster.view().group_owns(slot)
+        && slots::count(keyspace, &keyspace.lock_one(keyspace.shard_of(slot)), slot) > 0
 }
 
 /// Returns the changes of a run that should be proposed now.
@@ -103,6 +124,12 @@ fn due_batch(cluster: &Cluster, run: &mut ReshardRun) -> Option<ReshardBatch> {
         if !is_current(&view, pair) {
             *reserved = SlotSet::new();
         } else if run.active_at.elapsed() >= SOURCE_RELEASE_TIMEOUT {
+            let overdue = reserved.iter().filter(|slot| !is_releasable(slot));
+            cluster
+                .reshard
+                .overdue
+                .lock()
+                .extend(overdue.map(|slot| (slot, pair.own)));
             *reserved = reserved.iter().filter(is_releasable).collect();
         }
         reserved
@@ -144,6 +171,11 @@ pub(super) async fn reserve(
         reserved.extend_from(&ready);
         ready
     });
+    cluster
+        .reshard
+        .overdue
+        .lock()
+        .retain(|slot, _| !ready.contains(*slot));
     cluster.reshard.has_work.notify_one();
     let reserve = ready.iter().chain([slot]).collect();
     commit(
@@ -207,6 +239,7 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
 
 /// Stops ignoring the slot's mark. Waits for any command that is using the slot.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
+    cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;
     let _shard = keyspace.lock_one(keyspace.shard_of(slot));
     cluster

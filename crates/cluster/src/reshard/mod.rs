@@ -7,13 +7,15 @@
 //! ```text
 //! mod       the SETSLOT actions        run       the state of a run
 //! commit    proposes the batches       wait      delays commands that depend on a batch
+//! overdue   marks released late
 //! ```
 //!
-//! The lock order is: `committing`, a shard, `run`, the reserved marks.
+//! The lock order is: `committing`, a shard, `run`, the reserved marks, `overdue`.
 //!
 //! Must not know: how keys are moved.
 
 mod commit;
+mod overdue;
 mod run;
 mod wait;
 
@@ -21,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_consensus::state::{ClusterEntry, NodeGroup, ReshardPair, View};
+use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, ReshardPair, View};
 use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
 use parking_lot::Mutex;
@@ -43,6 +45,8 @@ pub(crate) struct Resharding {
     committing: tokio::sync::Mutex<()>,
     /// The slots whose SETSLOT NODE was answered before its commit, with the new owner and the time of the reply.
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
+    /// The slots whose source is late with its release, and the epoch in which they were reserved.
+    overdue: Mutex<BTreeMap<u16, Fence>>,
     /// When a caller last asked to stop batching.
     stopped_at: Mutex<Option<Instant>>,
     /// Wakes the background task.
@@ -112,6 +116,9 @@ pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
 /// # Errors
 /// Fails if the cluster rejects the mark or cannot commit it.
 pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> Result<(), PlaneError> {
+    if matches!(mark, SlotMark::Importing) {
+        wait::for_previous_target(cluster, slot).await;
+    }
     let _committing = cluster.reshard.committing.lock().await;
     let view = cluster.view();
     if matches!(mark, SlotMark::Importing) {
@@ -204,7 +211,7 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
 
 /// Reacts to a new view.
 pub(crate) fn note_view(cluster: &Cluster, view: &View) {
-    if commit::must_confirm(cluster, view) {
+    if commit::must_react(cluster, view) {
         cluster.reshard.has_work.notify_one();
     }
 }

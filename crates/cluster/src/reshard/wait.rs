@@ -76,6 +76,24 @@ impl ReshardWait {
     }
 }
 
+/// Waits until the slot is no longer moving to another node group, or until a timeout.
+///
+/// The marks may be reserved ones from the source's previous run. If only the IMPORTING mark were replaced, the
+/// source's successor would send clients to a node that refuses them.
+pub(super) async fn for_previous_target(cluster: &Cluster, slot: u16) {
+    let is_moving_elsewhere = || {
+        let view = cluster.view();
+        let own = view.my_node_group().map(|node_group| node_group.id);
+        let target = view.state.marks(slot).migrating_to;
+        target != own && target.is_some_and(|target| view.state.is_moving_to(target, slot))
+    };
+    let is_catching_up = || cluster.plane().is_behind() && cluster.plane().is_lease_valid();
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while (is_catching_up() || is_moving_elsewhere()) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Returns the slots whose new owner was recently acknowledged but is not in the view yet.
 fn expected(cluster: &Cluster) -> SlotSet {
     let view = cluster.view();

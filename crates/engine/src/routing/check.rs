@@ -299,6 +299,7 @@ fn decide<'f>(
             routing.add(key, hash.slot, || is_reserved() || look.exists(key, hash))?;
         }
     }
+    routing.note_reservation(|slot| cluster.reserved.contains(&view, slot));
     *open = routing.depends_on_keys();
     let mut rules = cluster.rules(&engine.config, &view);
     rules.down &= !goes_on;

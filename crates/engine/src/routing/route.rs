@@ -123,6 +123,8 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
+    /// True if this node's mark on the slot is only reserved.
+    is_reserved: bool,
 }
 
 impl<'v, 'k> Routing<'v, 'k> {
@@ -140,6 +142,7 @@ impl<'v, 'k> Routing<'v, 'k> {
             migrate: false,
             pubsub: false,
             cursor: false,
+            is_reserved: false,
         }
     }
 
@@ -193,6 +196,25 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.is_some_and(|(_, route)| is_open(route)) && !self.pubsub && !self.cursor
     }
 
+    /// Records whether this node's mark is only reserved. `is_reserved` is called only for an open slot.
+    pub fn note_reservation(&mut self, is_reserved: impl FnOnce(u16) -> bool) {
+        self.is_reserved = self
+            .slot
+            .is_some_and(|(slot, route)| is_open(route) && is_reserved(slot));
+    }
+
+    /// Returns `true` if the slot's IMPORTING mark admits the command.
+    ///
+    /// A reserved mark admits only clients that the source may have redirected after a failover or restart. It never
+    /// admits RESTORE-ASKING, because the view may still show a MIGRATING mark that the source has released.
+    fn may_import(&self, slot: u16, asker: ClientMode) -> bool {
+        if !self.is_reserved {
+            return asker.asking || self.implies_asking;
+        }
+        let marks = self.view.state.marks(slot);
+        asker.asking && !self.implies_asking && marks.migrating_to == marks.importing
+    }
+
     /// Decides whether the command may run on this node.
     ///
     /// # Errors
@@ -228,7 +250,7 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 return Err(Redirect::Ask(slot, address(target)));
             }
-            Route::Elsewhere { importing: true, .. } if asker.asking || self.implies_asking => {
+            Route::Elsewhere { importing: true, .. } if self.may_import(slot, asker) => {
                 return if self.several && self.missing {
                     Err(Redirect::Unstable)
                 } else {

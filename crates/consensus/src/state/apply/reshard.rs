@@ -138,6 +138,19 @@ mod tests {
     }
 
     #[test]
+    fn a_release_keeps_the_mark_of_another_target() {
+        let (mut state, _, target) = cluster();
+        state.apply(3, &ClusterEntry::NodeJoin(newcomer(3, &[]))).unwrap();
+        state.apply(4, &batch(target, &[1], &[], &[])).unwrap();
+        let importer = Some(node(3));
+        state
+            .apply(5, &ClusterEntry::MarkImporting { slot: 1, importer })
+            .unwrap();
+        state.apply(6, &batch(target, &[], &[1], &[])).unwrap();
+        assert_eq!(state.marks(1).importing, Some(node_group(3)));
+    }
+
+    #[test]
     fn a_delayed_release_is_rejected() {
         let (mut state, mut source, _) = cluster();
         let origin = state.nodes[&node(2)].raft_id;

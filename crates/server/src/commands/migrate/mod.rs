@@ -271,7 +271,22 @@ fn check_and_serialize(
     }
     let mut dumps = pack(plan, &plan.keys, locked, w);
     dumps.retain(|dump| dump.payload.is_some());
+    if !plan.copy
+        && dumps
+            .first()
+            .is_some_and(|dump| is_reserved(&w.engine, &dump.key))
+    {
+        return Err(MigrateError::Reserved);
+    }
     Ok(dumps)
+}
+
+/// Returns `true` if the key's slot has only a reserved MIGRATING mark. No client would be redirected to the moved key.
+fn is_reserved(engine: &Engine, key: &[u8]) -> bool {
+    engine.routing.get().is_some_and(|cluster| {
+        let (view, slot) = (cluster.view(), engine.keyspace.hash(key).slot);
+        view.group_owns(slot) && cluster.reserved.contains(&view, slot)
+    })
 }
 
 /// Serializes the current values of the keys. Their shards must be locked.
@@ -523,4 +538,6 @@ enum MigrateError {
     Here,
     #[error("ERR the slot of the keys now belongs to another node")]
     Elsewhere,
+    #[error("TRYAGAIN The slot is reserved by a reshard and is not migrating yet")]
+    Reserved,
 }
