@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::{ClusterEntry, Fence, Rejected, ReshardBatch, ReshardPair, View};
+use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, Rejected, ReshardBatch, ReshardPair, View};
 use holdfast_engine::routing::plane::PlaneError;
 
 use super::run::ReshardRun;
-use super::{is_current, overdue, wait};
+use super::{is_current, wait};
 use crate::{Cluster, slots};
 
 /// Interval at which the background task checks for due batches during a run.
@@ -51,7 +51,7 @@ pub(super) fn has_work(cluster: &Cluster) -> bool {
 
 /// Returns `true` if the view gives the background task something to do.
 pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
-    must_confirm(cluster, view) || !overdue::releasable(cluster, view).is_empty()
+    must_confirm(cluster, view) || !releasable_overdue(cluster, view).is_empty()
 }
 
 /// Returns `true` if this node must commit an entry before it may send ASK redirections.
@@ -69,7 +69,7 @@ async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         cluster.routing.reserved.set_unconfirmed(false);
     }
-    overdue::reclaim(cluster);
+    reclaim_overdue(cluster);
     let is_stopped = wait::is_stopped(cluster);
     commit_run(cluster, |run| is_stopped || run.is_idle()).await
 }
@@ -246,4 +246,33 @@ pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
         .routing
         .reserved
         .update(own, |reserved| reserved.remove(slot));
+}
+
+/// Returns the overdue slots that no longer have both marks.
+fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
+    let overdue = cluster.reshard.overdue.lock();
+    overdue
+        .iter()
+        .filter(|(slot, own)| !view.state.is_moving_to(own.node_group, **slot))
+        .map(|(slot, _)| *slot)
+        .collect()
+}
+
+/// Reserves releasable overdue marks again, so that the next batch releases them. `committing` must be locked.
+fn reclaim_overdue(cluster: &Cluster) {
+    let (view, keyspace) = (cluster.view(), &cluster.engine.keyspace);
+    for slot in releasable_overdue(cluster, &view) {
+        let own = cluster.reshard.overdue.lock().remove(&slot);
+        if let Some(own) = own
+            && view.my_node_group().map(NodeGroup::fence) == Some(own)
+            && view.state.marks(slot).importing == Some(own.node_group)
+        {
+            // Lock the shard, because the routing of a slot must not change while a script uses it.
+            let _shard = keyspace.lock_one(keyspace.shard_of(slot));
+            cluster
+                .routing
+                .reserved
+                .update(own, |reserved| reserved.insert(slot));
+        }
+    }
 }

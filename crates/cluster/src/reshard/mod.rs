@@ -7,7 +7,6 @@
 //! ```text
 //! mod       the SETSLOT actions        run       the state of a run
 //! commit    proposes the batches       wait      delays commands that depend on a batch
-//! overdue   marks released late
 //! ```
 //!
 //! The lock order is: `committing`, a shard, `run`, the reserved marks, `overdue`.
@@ -15,7 +14,6 @@
 //! Must not know: how keys are moved.
 
 mod commit;
-mod overdue;
 mod run;
 mod wait;
 
