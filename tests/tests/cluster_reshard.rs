@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{redis_cli, run_redis_cli, tags};
-use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Binary, Role};
+use holdfast_tests::replication::{FakePrimary, follow, small_rdb};
+use holdfast_tests::reply::{Reply, encode_command};
+use holdfast_tests::server::{Binary, Options, Role, Server};
 use holdfast_tests::slots::{Nodes, reshard};
 use holdfast_tests::wait::wait_until;
 
@@ -228,6 +229,11 @@ fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
     let nodes = Nodes::start(2, &[])?;
     let slots @ [written, requested, unused] = unreleased_slots(&nodes)?;
     let mut target = nodes.nodes[TARGET].connect()?;
+    ensure!(
+        target
+            .command(&format!("TRIMSLOTS RANGES 1 {written} {written}"))?
+            .is_error()
+    );
     // A reserved mark admits redirected clients, but not MIGRATE.
     ensure!(asking(&mut target, &format!("SET {} 1", key(written, "")))? == Reply::ok());
     let restored = target.command(&format!("RESTORE-ASKING {} 0 x", key(unused, "")))?;
@@ -378,4 +384,45 @@ fn setslot_times_out_without_a_majority() -> Result<()> {
     let reply = format!("{:?}", nodes.nodes[SOURCE].connect()?.command(&line)?);
     ensure!(reply.contains("the timeout has expired"), "{reply}");
     Ok(())
+}
+
+#[test]
+fn the_migration_commands_of_redis_and_valkey_are_applied_from_a_log() -> Result<()> {
+    let mut log = Vec::new();
+    for line in [
+        "FLUSHALL",
+        "CLUSTER SYNCSLOTS ESTABLISH SOURCE x NAME y SLOTSRANGE 0 1",
+        "MSET a 1 b 1 c 1",
+        "TRIMSLOTS RANGES 2 0 9 15495 15495",
+        "MULTI",
+        "TRIMSLOTS RANGES 1 3300 3300",
+        "CLUSTER SYNCSLOTS FINISH STATE SUCCESS NAME y",
+        "SET end 1",
+        "EXEC",
+    ] {
+        encode_command(&line.split(' ').collect::<Vec<_>>(), &mut log);
+    }
+    let check = |server: &Server| {
+        let mut client = server.connect()?;
+        wait_until("the log is applied", || {
+            Ok(client.command("EXISTS c end")?.integer() == Some(2))
+        })?;
+        ensure!(client.command("DBSIZE")?.integer() == Some(2));
+        Ok(())
+    };
+    let dir = tempfile::tempdir()?;
+    std::fs::write(dir.path().join("appendonly.aof"), &log)?;
+    let options = Options::new().dir(dir.path()).directive("appendonly", "yes");
+    check(&Server::start(Role::Subject, &options)?)?;
+
+    let primary = FakePrimary::start(move |_, link, _| {
+        if link.perform_handshake().is_some() {
+            link.full_sync(&"0".repeat(40), 0, &small_rdb(2));
+            link.send(&log);
+            link.wait_for_close();
+        }
+    })?;
+    let replica = Server::subject()?;
+    follow(&replica, primary.address())?;
+    check(&replica)
 }

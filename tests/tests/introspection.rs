@@ -13,18 +13,11 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
 /// The command, field and reason of each intentional difference in COMMAND INFO.
-const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[
-    (
-        "cluster|syncslots",
-        "arity",
-        "each server has its own migration protocol",
-    ),
-    (
-        "cluster|syncslots",
-        "flags",
-        "each server has its own migration protocol",
-    ),
-];
+const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[(
+    "cluster|syncslots",
+    "flags",
+    "each server has its own migration protocol",
+)];
 
 /// The name of the recording that holds the replies for `KEYS`.
 const KEYS_FILE: &str = "getkeys.txt";

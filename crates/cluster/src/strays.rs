@@ -3,6 +3,7 @@
 //!
 //! Must not know: why the keys are unwanted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -128,12 +129,24 @@ pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() 
     }
 }
 
-/// Removes all keys of a slot from every database (CLUSTER FLUSHSLOT). The slot's shard must be locked.
-pub fn flush_slot(w: &mut Worker, locked: &mut Locked<'_>, slot: u16) {
-    let shard = locked.keyspace().shard_of(slot);
+/// Removes all keys of these slots from every database. Their shards must be locked.
+pub fn flush_slots(w: &mut Worker, locked: &mut Locked<'_>, slots: &SlotSet) {
+    let shards: BTreeSet<u16> = slots
+        .iter()
+        .map(|slot| locked.keyspace().shard_of(slot))
+        .collect();
+    for shard in shards {
+        flush_slots_of_shard(w, locked, shard, slots);
+    }
+}
+
+fn flush_slots_of_shard(w: &mut Worker, locked: &mut Locked<'_>, shard: u16, slots: &SlotSet) {
     for db in 0..locked.look(shard).dbs.len() {
         let all = locked.look(shard).dbs[db].table.iter().map(|entry| entry.key());
-        let keys: Vec<Box<[u8]>> = all.filter(|key| key_slot(key) == slot).map(Box::from).collect();
+        let keys: Vec<Box<[u8]>> = all
+            .filter(|key| slots.contains(key_slot(key)))
+            .map(Box::from)
+            .collect();
         for batch in keys.chunks(BATCH_KEYS) {
             let batch: Vec<&[u8]> = batch.iter().map(|key| &**key).collect();
             w.collect_changed_keys();

@@ -130,6 +130,11 @@ fn in_ranges(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, 
             "wrong number of arguments for '{name}' command"
         )));
     }
+    named(ask, expand_ranges(&words)?.into_iter().map(Ok), taken)
+}
+
+/// Lists the slots of ranges that are given by their first and last slots.
+pub(super) fn expand_ranges(words: &[&[u8]]) -> Result<Vec<u16>, ServerError> {
     let mut all = Vec::new();
     for pair in words.chunks_exact(2) {
         let (first, last) = (slot(pair[0])?, slot(pair[1])?);
@@ -139,13 +144,13 @@ fn in_ranges(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, 
             )));
         }
         // Stop expanding ranges once the list has more entries than there are slots. It must then contain a duplicate,
-        // which is rejected below.
+        // which the caller rejects.
         if all.len() > usize::from(SLOTS) {
             break;
         }
         all.extend(first..=last);
     }
-    named(ask, all.into_iter().map(Ok), taken)
+    Ok(all)
 }
 
 fn assign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> ClusterReply {

@@ -84,7 +84,7 @@ pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
             return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
         }
-        strays::flush_slot(w, locked, slot);
+        strays::flush_slots(w, locked, &[slot].into_iter().collect());
         w.reply.ok();
         Ok(Flow::Continue)
     })

@@ -5,6 +5,7 @@
 //! nodes, slots   declarations                 show    cluster inspection
 //! job            how subcommands run          admin   cluster changes        keys   key lookups and statistics
 //! migration      atomic slot migration        setslot key-by-key slot migration
+//! trim           TRIMSLOTS
 //! ```
 
 mod admin;
@@ -15,6 +16,7 @@ pub mod nodes;
 mod setslot;
 mod show;
 pub mod slots;
+mod trim;
 
 pub use job::{run_queue, takes};
 

@@ -21,6 +21,7 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_SHARDS,
     &CLUSTER_SLOTS,
     &CLUSTER_SLOT_STATS,
+    &super::trim::TRIMSLOTS,
 ];
 
 const CLUSTER_ADDSLOTS: ServerCommand = ServerCommand {

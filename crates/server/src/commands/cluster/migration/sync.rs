@@ -26,7 +26,8 @@ const ACK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|syncslots",
-        arity: 4,
+        // Valkey logs longer forms. They change no keys, and are skipped when its log is applied.
+        arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
         group: CommandGroup::Cluster,
         since: "9.0.0",
@@ -49,6 +50,9 @@ pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
 fn sync_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let cluster = server.cluster.get().ok_or_else(off)?;
+    if args.len() != 4 {
+        return Err(error("syntax error"));
+    }
     match args.get(2).to_ascii_uppercase().as_slice() {
         b"BEGIN" => {
             let name = String::from_utf8_lossy(args.get(3)).into_owned();

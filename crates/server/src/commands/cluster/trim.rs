@@ -1,0 +1,99 @@
+//! TRIMSLOTS, which deletes the keys of slots that this node does not serve. Redis 8 logs it after a slot migration.
+//!
+//! Must not know: why the keys are here.
+
+use holdfast_cluster::strays;
+use holdfast_commands::args::Args;
+use holdfast_commands::flags;
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::Route;
+use holdfast_engine::READONLY;
+use holdfast_engine::apply::Source;
+use holdfast_engine::routing::route::Redirect;
+use holdfast_engine::session::Flow;
+
+use super::admin::{error, expand_ranges};
+use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
+
+pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "trimslots",
+        arity: -5,
+        flags: flags!(Flags: WRITE, ALL_SHARDS, LOGGED),
+        acl: flags!(Acl: KEYSPACE, DANGEROUS),
+        group: CommandGroup::Server,
+        since: "8.4.0",
+        summary: "Deletes the keys of hash slots that this node does not serve.",
+        complexity: "O(N) in the number of keys of the slots' keyspace shards",
+        args: &[Arg::block(
+            "ranges",
+            &[
+                Arg::integer("numranges"),
+                Arg::block("slots", &[Arg::integer("startslot"), Arg::integer("endslot")]).multi(),
+            ],
+        )
+        .token("RANGES")],
+        ..Spec::DEFAULT
+    },
+    run: Action::Server(trim_slots),
+};
+
+/// TRIMSLOTS RANGES numranges first last...
+fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    // A logged command was checked when it first ran. The slots may have another owner by now.
+    let cluster = match call.w.source {
+        Source::Clients => Some(call.server.cluster.get().cloned().ok_or_else(super::off)?),
+        Source::Replay | Source::Mirror => None,
+    };
+    let (slots, may_wait) = (parse(args)?, call.locked.is_none());
+    call.with_all(|locked, w| {
+        if let Some(cluster) = &cluster {
+            if w.engine.is_read_only() {
+                return Err(ServerError::new(READONLY));
+            }
+            ensure_unserved(cluster, &slots)?;
+            if cluster.routing.is_sealed() {
+                let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
+                return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
+            }
+        }
+        strays::flush_slots(w, locked, &slots);
+        w.reply.ok();
+        Ok(Flow::Continue)
+    })
+}
+
+fn parse(args: Args<'_>) -> Result<SlotSet, ServerError> {
+    if !args.get(1).eq_ignore_ascii_case(b"ranges") {
+        return Err(error("missing ranges argument"));
+    }
+    let words: Vec<&[u8]> = args.from(3).collect();
+    if usize::try_from(args.int(2)?.saturating_mul(2)) != Ok(words.len()) {
+        return Err(error("invalid number of ranges"));
+    }
+    let mut slots = SlotSet::new();
+    for slot in expand_ranges(&words)? {
+        if slots.contains(slot) {
+            return Err(error(format_args!("Slot {slot} specified multiple times")));
+        }
+        slots.insert(slot);
+    }
+    Ok(slots)
+}
+
+/// Fails if this node owns or imports one of the slots.
+fn ensure_unserved(cluster: &holdfast_cluster::Cluster, slots: &SlotSet) -> Result<(), ServerError> {
+    // Read the view last, so that a migration that finishes in between is not missed.
+    let incoming = cluster.routing.incoming_slots().unwrap_or_default();
+    let view = cluster.view();
+    slots.iter().try_for_each(|slot| match view.route(slot) {
+        Route::Mine { .. } => Err(error(format_args!("the slot {slot} is served by this node"))),
+        Route::Elsewhere { importing, .. } | Route::Unassigned { importing }
+            if importing || incoming.contains(slot) =>
+        {
+            Err(error(format_args!("Slot {slot} is being imported")))
+        }
+        Route::Elsewhere { .. } | Route::Unassigned { .. } => Ok(()),
+    })
+}
