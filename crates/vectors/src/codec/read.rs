@@ -149,8 +149,6 @@ impl ModuleFields<'_> {
 
 /// Extracts the links of each layer. Returns `None` if `fields` does not match the version and level in `header`.
 fn split_layers(header: u64, mut fields: &[u64]) -> Option<StoredLayers> {
-    /// The most links that Redis 8.8 accepts for a node in one layer.
-    const MAX_LINKS: u64 = 16_384;
     let (version, level) = (header >> 24, (header & 0xff_ffff) as usize);
     if version > 1 || level > MAX_LEVEL {
         return None;
@@ -158,7 +156,8 @@ fn split_layers(header: u64, mut fields: &[u64]) -> Option<StoredLayers> {
     let mut layers = Vec::with_capacity(level + 1);
     for _ in 0..=level {
         let (&[count, capacity], rest) = fields.split_first_chunk()?;
-        if count > capacity.min(MAX_LINKS) {
+        // There is no fixed limit, because VREM can add links to any node, and every saved set must load again.
+        if count > capacity {
             return None;
         }
         let (links, rest) = rest.split_at_checked(count as usize)?;
