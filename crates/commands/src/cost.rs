@@ -24,6 +24,9 @@ pub enum Traversal {
     Limited,
 }
 
+/// The slow commands of value types that are defined in higher crates.
+const EXTENSION_COMMANDS: &str = "argetrange argrep arop arscan vsim";
+
 const TRAVERSALS: &[(Traversal, &str)] = &[
     (
         Traversal::Whole,
@@ -41,6 +44,7 @@ const TRAVERSALS: &[(Traversal, &str)] = &[
         Traversal::Whole,
         "zremrangebylex zremrangebyscore geosearch geosearchstore",
     ),
+    (Traversal::Whole, EXTENSION_COMMANDS),
     (Traversal::IndexRange, "lrange zrange zrevrange zremrangebyrank"),
     (
         Traversal::Limited,
@@ -100,7 +104,11 @@ mod tests {
 
     #[test]
     fn the_table_lists_existing_commands() {
-        for name in TRAVERSALS.iter().flat_map(|(_, names)| names.split(' ')) {
+        for name in TRAVERSALS
+            .iter()
+            .filter(|(_, names)| *names != EXTENSION_COMMANDS)
+            .flat_map(|(_, names)| names.split(' '))
+        {
             assert!(crate::all().any(|command| command.spec.name == name), "{name}");
         }
     }
