@@ -403,7 +403,7 @@ impl<'a> ReplicaLink<'a> {
         match start.payload {
             Payload::Stream(_) => {
                 tracing::info!(
-                    "Streamed replica with replica {name} (socket). Waiting for REPLCONF ACK from replica to enable streaming"
+                    "Streamed RDB transfer with replica {name} succeeded (socket). Waiting for REPLCONF ACK from replica to enable streaming"
                 );
                 self.phase = TransferPhase::Ack(start.reader);
             }
