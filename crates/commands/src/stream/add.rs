@@ -219,6 +219,7 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             return Err(error);
         }
     };
+    stream.discard_unused_state(now_ms);
     if let Some((producer, message)) = &message {
         stream
             .dedup_mut()

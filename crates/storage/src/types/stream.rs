@@ -97,8 +97,8 @@ struct StreamData {
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
-    /// True if an entry was ever released. While it is false, writes need not check each group for released entries.
-    has_ever_released: bool,
+    /// False if no group has an entry that XNACK released. Writes then need not check each group.
+    may_have_released: bool,
 }
 
 impl Default for Stream {

@@ -164,6 +164,16 @@ impl Dedup {
         (at_ms >= self.oldest_ms(now_ms)).then_some(id)
     }
 
+    /// Removes producers in name order, until it finds one with an unexpired id.
+    pub(super) fn remove_expired_producers(&mut self, now_ms: i64) {
+        let before_ms = self.oldest_ms(now_ms);
+        while let Some(first) = self.producers.first_entry()
+            && first.get().order.back().is_none_or(|(at, _)| *at < before_ms)
+        {
+            first.remove();
+        }
+    }
+
     /// Increments the duplicate counter.
     pub fn count_duplicate(&mut self) {
         self.duplicates = self.duplicates.saturating_add(1);

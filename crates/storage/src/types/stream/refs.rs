@@ -58,13 +58,21 @@ impl Stream {
     pub fn release(&mut self, group: &[u8], id: StreamId, deliveries: u64) {
         if let Some(group) = self.0.groups.get_mut(group) {
             group.release(id, deliveries);
-            self.0.has_ever_released = true;
+            self.0.may_have_released = true;
+        }
+    }
+
+    /// Discards IDMP and XNACK state that is no longer in use. Expired IDMP state would force a newer RDB version.
+    pub fn discard_unused_state(&mut self, now_ms: i64) {
+        self.0.may_have_released = self.has_released_entries();
+        if let Some(dedup) = &mut self.0.dedup {
+            dedup.remove_expired_producers(now_ms);
         }
     }
 
     /// Returns `true` if any group has a pending entry without an owner.
     pub fn has_released_entries(&self) -> bool {
-        self.0.has_ever_released && self.groups().any(|(_, group)| group.unowned_len() > 0)
+        self.0.may_have_released && self.groups().any(|(_, group)| group.unowned_len() > 0)
     }
 
     /// Returns `true` if every group has read and acknowledged the entry.
