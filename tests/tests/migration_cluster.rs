@@ -36,6 +36,26 @@ fn fill(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Loads a different function on each primary, and returns the names.
+fn load_a_library_on_each_primary(cluster: &Cluster) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for node in 0..cluster.count() {
+        let name = format!("node{node}");
+        let code = format!(
+            "#!lua name={name}\nredis.register_function{{function_name='{name}', callback=function() end, flags={{'no-writes'}}}}"
+        );
+        if !cluster
+            .connect(node)?
+            .call(&["FUNCTION", "LOAD", &code])?
+            .is_error()
+        {
+            names.push(name);
+        }
+    }
+    ensure!(names.len() > 1, "the primaries accept libraries");
+    Ok(names)
+}
+
 /// Returns each node's ID, address, primary and slots, as reported by node 0. First waits until node 0 knows all
 /// replicas, because Redis nodes learn of a new replica after a delay.
 fn layout(cluster: &Cluster) -> Result<Vec<String>> {
@@ -93,6 +113,7 @@ fn convert_and_return(role: Role) -> Result<()> {
     let folder = |node| cluster.server(node).map(|server| server.dir().to_owned());
     let dirs = (0..cluster.count()).map(folder).collect::<Result<Vec<_>>>()?;
     fill(&cluster)?;
+    let functions = load_a_library_on_each_primary(&cluster)?;
     cluster.wait_until_healthy()?;
     let (before, data) = (layout(&cluster)?, digests(&cluster)?);
     let mut page = Page::new(PAGE);
@@ -122,6 +143,11 @@ fn convert_and_return(role: Role) -> Result<()> {
     cluster.wait_until_healthy()?;
     assert_eq!(layout(&cluster)?, before);
     assert_eq!(digests(&cluster)?, data);
+    for name in &functions {
+        wait_until("the libraries are merged", || {
+            Ok(!cluster.connect(0)?.call(&["FCALL_RO", name, "0"])?.is_error())
+        })?;
+    }
     let set = client(&cluster).call(slot_of(b"here"), &["SET", "here", "1"])?;
     ensure!(!set.is_error(), "{set:?}");
     cluster.wait_until_healthy()?;

@@ -22,6 +22,7 @@ use holdfast_consensus::NodeId;
 use holdfast_consensus::engine::{BusAddress, Seeds};
 use holdfast_consensus::state::{ClusterEntry, Former, View};
 use holdfast_engine::routing::endpoint;
+use holdfast_engine::routing::plane::PlaneError;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 
@@ -325,19 +326,30 @@ pub fn look(cluster: &Arc<Cluster>) {
             .keys()
             .copied()
             .filter(|id| !gone.contains(id));
-        let told = cluster.plane().propose(ClusterEntry::Former {
+        let report = ClusterEntry::Former {
             node: view.me,
             former: conversion.former(slots::total(&cluster.engine.keyspace)),
             others: others.collect(),
-        });
+        };
         let cluster = Arc::clone(cluster);
         tokio::spawn(async move {
-            if let Err(error) = told.await {
+            if let Err(error) = send_report(&cluster, report).await {
                 tracing::debug!("Failed to report this node's former Redis Cluster role: {error}");
             }
             cluster.forming.store(false, Ordering::Release);
         });
     }
+}
+
+/// Commits this node's function libraries, and then its former role.
+async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
+    let cluster_id = cluster.view().state.cluster;
+    crate::wide::merge_libraries(cluster).await?;
+    // If the node has joined another cluster meanwhile, the next attempt sends both to that cluster.
+    if cluster.view().state.cluster == cluster_id {
+        cluster.plane().propose(report).await?;
+    }
+    Ok(())
 }
 
 /// Returns `true` if this node has reported its former role and the report is still accurate. The report says whether

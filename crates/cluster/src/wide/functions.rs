@@ -138,6 +138,12 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     }
     let mut log = Vec::new();
     for name in &gone {
+        if seen.is_none_or(|(_, index, _)| index == 0) {
+            tracing::warn!(
+                "Discarding this node's version of the function library {}: the cluster has another version or none",
+                name.escape_ascii()
+            );
+        }
         change.set.remove(name);
     }
     let mut loaded = Vec::new();
@@ -200,7 +206,16 @@ pub(super) fn libraries_to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, By
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();
     }
+    local_only(engine, view)
+}
+
+/// Returns the name and code of each local library whose name the cluster does not know.
+pub(super) fn local_only(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     let libraries = engine.scripts.libraries.get();
     let pair = |library: &Arc<Library>| (library.name.clone().into(), library.code.clone().into());
-    libraries.iter().map(pair).collect()
+    libraries
+        .iter()
+        .filter(|library| !view.state.functions.contains_key(&library.name[..]))
+        .map(pair)
+        .collect()
 }

@@ -17,6 +17,7 @@ mod users;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+pub(crate) use sync::merge_libraries;
 pub use sync::{adopt, announce, on_view_change};
 
 /// A node's local bookkeeping for cluster-wide state.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_consensus::state::{ClusterEntry, View};
 use holdfast_engine::routing::plane::PlaneError;
 
@@ -21,7 +22,10 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
         let acl = before.map(|view| &view.state.acl);
         users::follow(&cluster.engine, &cluster.wide, acl, &now.state.acl);
     }
-    functions::follow(&cluster.engine, &cluster.wide.functions, now);
+    // A node from a Redis Cluster keeps its libraries until it has added them to the cluster's.
+    if !cluster.is_converting() {
+        functions::follow(&cluster.engine, &cluster.wide.functions, now);
+    }
 }
 
 /// Proposes local libraries that the cluster does not know yet. Called once a second.
@@ -46,7 +50,20 @@ pub fn announce(cluster: &Arc<Cluster>) {
 /// # Errors
 /// Returns an error if a proposal fails.
 pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
-    for (library, code) in functions::libraries_to_adopt(&cluster.engine, &cluster.view()) {
+    propose(
+        cluster,
+        functions::libraries_to_adopt(&cluster.engine, &cluster.view()),
+    )
+    .await
+}
+
+/// Proposes each local library whose name the cluster does not know. In Redis Cluster, each primary has its own.
+pub(crate) async fn merge_libraries(cluster: &Cluster) -> Result<(), PlaneError> {
+    propose(cluster, functions::local_only(&cluster.engine, &cluster.view())).await
+}
+
+async fn propose(cluster: &Cluster, libraries: Vec<(Bytes, Bytes)>) -> Result<(), PlaneError> {
+    for (library, code) in libraries {
         let code = Some(code);
         cluster
             .plane()
