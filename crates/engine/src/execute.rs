@@ -427,7 +427,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     // Free the value on this thread unless lazy eviction is enabled. The `reclaim` thread would free it only later, and
     // more keys than necessary would be evicted in the meantime.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
-    let engine = std::sync::Arc::clone(&w.engine);
+    let engine = w.engine_handle();
     remove_one(w, db, key, free_now, |data, key| {
         // Check the role again under the shard lock, where it cannot change. The server may have just become a replica,
         // and a replica would not log the eviction.
@@ -458,7 +458,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
 
 /// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. The caller must hold no locks.
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
-    let engine = std::sync::Arc::clone(&w.engine);
+    let engine = w.engine_handle();
     let mut locked = engine.keyspace.lock_one(shard);
     // Check this under the shard lock, so that the server cannot become a replica meanwhile. A role change needs all
     // shard locks.
@@ -543,7 +543,7 @@ fn remove_one(
     free_now: bool,
     how: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> bool,
 ) -> bool {
-    let engine = std::sync::Arc::clone(&w.engine);
+    let engine = w.engine_handle();
     let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
     let mut locked = engine.keyspace.lock_one(shard);
     w.collect_changed_keys();

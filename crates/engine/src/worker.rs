@@ -42,6 +42,7 @@ pub enum Source {
 pub struct Worker {
     /// The shared server state.
     pub engine: Arc<Engine>,
+    local_engine: Arc<LocalEngine>,
     /// This thread's index in the per-thread statistics.
     pub id: usize,
     /// Where the commands come from.
@@ -140,6 +141,21 @@ pub struct Transaction {
 /// Buffers larger than this (in bytes) are freed after a batch.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
+/// One thread's reference to the engine. Commands clone this instead of the `Arc<Engine>`, because all threads would
+/// contend for that reference count.
+#[repr(align(128))]
+#[derive(Debug)]
+pub struct LocalEngine(Arc<Engine>);
+
+impl std::ops::Deref for LocalEngine {
+    type Target = Engine;
+
+    #[inline]
+    fn deref(&self) -> &Engine {
+        &self.0
+    }
+}
+
 thread_local! {
     static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
     static READ: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BUFFER]);
@@ -150,6 +166,7 @@ impl Worker {
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = Router::of(&engine);
         let mut w = Self {
+            local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),
             engine,
             id,
             source: Source::Clients,
@@ -210,6 +227,12 @@ impl Worker {
         WORKER.with_borrow_mut(|w| {
             READ.with_borrow_mut(|r| f(w.as_mut().expect("connections run on threads with a worker"), r))
         })
+    }
+
+    /// Returns a handle to the engine that does not borrow the worker.
+    #[inline]
+    pub fn engine_handle(&self) -> Arc<LocalEngine> {
+        Arc::clone(&self.local_engine)
     }
 
     /// Reads the clocks.

@@ -88,7 +88,7 @@ pub fn run(
     job: &ScriptJob<'_>,
     invoke: impl Fn(&Vm, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>,
 ) -> ServerResult {
-    let engine = Arc::clone(&call.session.engine);
+    let engine = call.w.engine_handle();
     let mut state = ScriptState {
         flags: job.flags,
         may_write: !job.read_only && !job.flags.has(ScriptFlags::NO_WRITES),

@@ -2,7 +2,6 @@
 //!
 //! Must not know: sockets.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
@@ -195,7 +194,7 @@ impl Session {
                 if self.tracks && w.maxmemory > 0 {
                     self.deliver_mail_early(w);
                 }
-                let engine = Arc::clone(&self.engine);
+                let engine = w.engine_handle();
                 let mut caller = Caller {
                     db: self.db,
                     may_block: true,
