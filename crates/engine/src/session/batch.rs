@@ -3,6 +3,7 @@
 //! Must not know: which commands are allowed to run.
 
 use holdfast_resp::{DecodeScratch, Frame};
+use holdfast_storage::keyspace::KeyHash;
 use smallvec::SmallVec;
 
 use super::{Flow, Plan, Session};
@@ -27,9 +28,7 @@ impl Session {
         let whole = *input;
         let keyspace = &self.engine.keyspace;
         let mut plans: SmallVec<[Plan; LOOKAHEAD_COMMANDS]> = SmallVec::new();
-        // `asked` is the last key prefetched, so that a repeated key is prefetched only once. A lone command gains
-        // nothing from prefetching.
-        let mut asked = None;
+        let mut prefetched: SmallVec<[KeyHash; LOOKAHEAD_COMMANDS]> = SmallVec::new();
         for i in 0..count {
             let frame = scratch.frame(whole, i).0;
             let found = Registry::get().resolve(&frame);
@@ -40,19 +39,18 @@ impl Session {
                 }) => frame.get(*at as usize).map(|key| keyspace.hash(key)),
                 Ok(_) | Err(_) => None,
             };
-            if let Some(hash) = hash
-                && count > 1
-                && asked.replace(hash) != Some(hash)
+            // For other commands, such as EVAL and DEL, prefetch the first key.
+            let first_key = || frame.get(found.as_ref().ok()?.first_key()?);
+            if let Some(hash) = hash.or_else(|| first_key().map(|key| keyspace.hash(key)))
+                && prefetched.last() != Some(&hash)
             {
                 keyspace.prefetch_bucket(self.db, hash);
+                prefetched.push(hash);
             }
             plans.push(Plan { found, hash });
         }
-        asked = None;
-        for hash in plans.iter().filter_map(|p| p.hash) {
-            if count > 1 && asked.replace(hash) != Some(hash) {
-                keyspace.prefetch_entry(self.db, hash);
-            }
+        for &hash in &prefetched {
+            keyspace.prefetch_entry(self.db, hash);
         }
         self.prefetch_elements(&plans, |i| scratch.frame(whole, i).0);
         w.meter.skip();
