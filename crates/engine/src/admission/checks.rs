@@ -1,7 +1,5 @@
 //! The individual admission checks, in the order in which [`super::admit`] lists them.
 
-use std::sync::Arc;
-
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
@@ -184,7 +182,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
         && match script.in_exec {
             // Inside EXEC, only check the limit. Eviction is impossible, because EXEC holds shard locks.
             true => w.engine.is_over(w.maxmemory),
-            false => !Arc::clone(&w.engine).make_room(w),
+            false => !w.engine_handle().make_room(w),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
     if declares_writes(script) {
