@@ -69,6 +69,13 @@ impl Traversal {
         };
         match self {
             Self::Whole => false,
+            Self::IndexRange
+                if args.from(4).any(|option| {
+                    !option.eq_ignore_ascii_case(b"WITHSCORES") && !option.eq_ignore_ascii_case(b"REV")
+                }) =>
+            {
+                Self::Limited.is_short(args)
+            }
             Self::IndexRange => {
                 matches!((args.int(2), args.int(3)), (Ok(start), Ok(stop)) if (start < 0) == (stop < 0) && is_few(stop - start))
             }
@@ -120,6 +127,7 @@ mod tests {
             (Traversal::IndexRange, "lrange k -10 -1", true),
             (Traversal::IndexRange, "lrange k 0 -1", false),
             (Traversal::IndexRange, "lrange k -9223372036854775808 -1", false),
+            (Traversal::IndexRange, "zrange k 0 9 BYSCORE", false),
             (Traversal::Limited, "xrange k - + COUNT 10", true),
             (Traversal::Limited, "zrangebyscore k 0 9 LIMIT 0 -1", false),
             (Traversal::Limited, "zrangebyscore k 0 9", false),
