@@ -18,9 +18,9 @@ pub const RECORD_AGAIN: &str = "run tests/oracles/record";
 /// A real server whose replies are recorded.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordedServer {
-    /// The role that starts the server.
+    /// The `Role` to pass to `Server::start` for this server.
     pub role: Role,
-    /// The product and its release series.
+    /// The product name and version, such as "Redis 8.8".
     pub title: &'static str,
     directory: &'static str,
 }

@@ -57,8 +57,8 @@ impl Embeddings {
         Ok(replies)
     }
 
-    /// Returns recall@10 at the default effort: the share of results that score at least as high as the tenth result
-    /// of an exact search. Scores are compared instead of names, because binary vectors often tie.
+    /// Returns recall@10 at the default EF: the fraction of results that score at least as high as the tenth result of
+    /// an exact search. Scores are compared instead of names, because binary vectors often tie.
     ///
     /// # Errors
     /// Fails if `key` does not hold at least ten vectors.

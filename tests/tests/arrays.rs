@@ -97,7 +97,7 @@ fn memory_usage_depends_on_values_and_not_on_indexes() -> Result<()> {
 
 fn populated(role: Role, options: &Options) -> Result<Server> {
     let server = Server::start(role, options)?;
-    // Redis stores about a quarter of these as doubles.
+    // Redis stores about a quarter of these square roots as doubles.
     let decimals: Vec<String> = (1..1000).map(|n| f64::from(n).sqrt().to_string()).collect();
     run(
         &server,
@@ -138,7 +138,7 @@ fn run(server: &Server, lines: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Compares the digests, and also the cursors, which the digest does not cover.
+/// Checks that both servers hold the same arrays. Also compares ARNEXT, because DEBUG DIGEST omits the insert position.
 fn assert_same_arrays(left: &Server, right: &Server) -> Result<()> {
     let (mut left, mut right) = (left.connect()?, right.connect()?);
     for key in KEYS {

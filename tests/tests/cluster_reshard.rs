@@ -1,4 +1,4 @@
-//! Failures during a reshard with batched commits (ADR 0037), and the cluster operations of Valkey.
+//! Tests failures during a reshard that batches its Raft commits (ADR 0037). Also tests Valkey's cluster commands.
 
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SOURCE: usize = 0;
 const TARGET: usize = 1;
 const REPLICA: usize = 2;
 
-/// Starts a source, a target, and a replica of the source.
+/// Starts three nodes: the source of a slot migration, its target, and a replica of the source.
 fn start() -> Result<Nodes> {
     let directives = [
         ("appendonly", "yes"),
@@ -43,7 +43,7 @@ fn key(slot: usize, name: &str) -> String {
     format!("{{{}}}{name}", tags()[slot])
 }
 
-/// Runs a command. Returns `true` if the node answered it without a commit.
+/// Runs a command. Returns `true` if the node answered it without a Raft commit.
 fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
     let index = |client: &mut Client| {
         let info = client.text(&["CLUSTER", "INFO"])?;
@@ -55,13 +55,13 @@ fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
     Ok(index(client)? == before)
 }
 
-/// Moves slots like redis-cli until one needs no commit at all. Returns that slot and the keys that were written.
+/// Moves slots as redis-cli does, until one moves without waiting for Raft. Returns that slot and all keys written.
 fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let mut keys = Vec::new();
     for slot in 0..2000 {
-        // This slot and the next one may be reserved. They must still accept new keys.
+        // Batching may have marked these two slots as migrating in advance. The source must still accept new keys.
         keys.extend([key(slot, "late"), key(slot + 1, "early")]);
         for key in &keys[keys.len() - 2..] {
             ok(&mut source, &format!("SET {key} 1"))?;
@@ -119,7 +119,8 @@ fn ensure_readable(nodes: &Nodes, keys: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Interrupts a reshard, writes to a finished and to a reserved slot, and repairs the cluster.
+/// Interrupts a reshard with `fault`, then writes to the last moved slot and the next one. Checks that no key is lost,
+/// before and after `redis-cli --cluster fix`.
 fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
     let mut nodes = start()?;
     let (slot, mut keys) = move_until_batched(&nodes)?;

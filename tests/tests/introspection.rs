@@ -19,10 +19,10 @@ const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[(
     "each server has its own migration protocol",
 )];
 
-/// The name of the recording that holds the replies for `KEYS`.
+/// The file that stores a server's COMMAND GETKEYS replies for the command lines in the constant `KEYS`.
 const KEYS_FILE: &str = "getkeys.txt";
 
-/// Command lines whose extracted keys are compared.
+/// The command lines to pass to COMMAND GETKEYS on each server.
 const KEYS: &[&str] = &[
     "get k",
     "get",
@@ -239,7 +239,7 @@ fn command_info_matches_a_reference_server() -> Result<()> {
             let explained = KNOWN_DIFFERENCES
                 .iter()
                 .any(|entry| entry.0 == name && entry.1 == field);
-            // Redis gives module commands no ACL categories and declares every key as written (docs/vector-sets.md).
+            // Ignore ACL categories and key specs of module commands, which differ on purpose (docs/vector-sets.md).
             let is_module_acl = command.group == "module" && matches!(field, "categories" | "key specs");
             if differs && !explained && !is_module_acl {
                 problems.push(format!("{name}, {field}: {ours:?} is not in {theirs:?}"));
@@ -291,14 +291,14 @@ fn the_compatibility_table_is_current() -> Result<()> {
     Ok(())
 }
 
-/// Argument names are documentation, so they follow Redis 7.0, whose licence allows that.
+/// The argument names in COMMAND DOCS come from Redis 7.0, because its licence allows reusing its documentation.
 #[test]
 fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::oracle()?);
     let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
     let (new, mut unchanged) = (commands::query(&subject)?, commands::query(&oracle)?);
     unchanged.retain(|name, old| new.get(name).is_some_and(|new| new.options == old.options));
-    // Redis 7.2 deprecated QUIT.
+    // Skip QUIT, because its documentation changed when Redis 7.2 deprecated it.
     unchanged.remove("quit");
     assert!(
         unchanged.len() > 300,

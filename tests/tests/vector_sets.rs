@@ -12,7 +12,7 @@ use holdfast_tests::slots::Nodes;
 use holdfast_tests::vectors::Embeddings;
 use holdfast_tests::wait::wait_until;
 
-/// Not a multiple of any block size, so that the tails of the vectors are tested too.
+/// Not a multiple of any SIMD block size, so that each vector ends with a partial block.
 const DIMENSIONS: usize = 70;
 
 /// The keys, each with its arguments for VADD.
@@ -35,7 +35,7 @@ fn write(client: &mut Client, numbers: Range<u64>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the DUMP payloads. Unlike a digest, they include the graph.
+/// Returns the DUMP payload of each set. Unlike DEBUG DIGEST, a payload covers the HNSW graph.
 fn payloads(client: &mut Client) -> Result<Vec<Vec<u8>>> {
     SETS.iter()
         .map(|(key, _)| {

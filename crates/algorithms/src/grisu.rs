@@ -82,7 +82,7 @@ fn to_decimal(value: f64) -> (u64, i32) {
 fn scaling(exponent: i32) -> (u64, i32, u32) {
     /// log2(10), multiplied by 2^16.
     const LOG2_10: i32 = 217_706;
-    // Two powers may qualify. This estimate leads to the one that Redis picks.
+    // Two powers of ten may be suitable. Starting the search at this estimate finds the same one as Redis.
     let estimate = (f64::from(-exponent - 87) * std::f64::consts::LOG10_2) as i32;
     let mut index = (estimate - FIRST_POWER) / POWER_STEP;
     loop {
@@ -99,7 +99,7 @@ fn scaling(exponent: i32) -> (u64, i32, u32) {
 /// All three are fixed-point numbers with `point` fraction bits.
 fn shortest_between(lower: u128, target: u128, upper: u128, point: u32) -> (u64, i32) {
     let (mut width, mut distance) = (upper - lower, upper - target);
-    // `unit` is the value of the last digit, and `rest` is the part of `upper` that the digits omit.
+    // `unit` is the place value of the last digit. `rest` is `upper - digits * unit`.
     let mut unit = 1 << point;
     let (mut digits, mut rest, mut exponent) = ((upper >> point) as u64, upper & (unit - 1), 0);
     if rest <= width {

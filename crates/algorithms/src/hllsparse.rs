@@ -19,7 +19,8 @@ const MAX_VALUE: u8 = 32;
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Number of runs checked for merging after a register changes, starting one run before the change.
+/// After a register changes, adjacent runs with the same value are merged. This many runs are checked, starting with
+/// the run before the changed one.
 const MERGE_SCAN_RUNS: usize = 5;
 
 /// Consecutive registers with the same value.

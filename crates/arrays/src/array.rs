@@ -16,7 +16,7 @@ pub(crate) const MAX_INDEX: u64 = u64::MAX - 1;
 
 /// An ordered map from indexes to strings. A clone shares each chunk with the original until one of them changes it.
 ///
-/// No two adjacent chunks fit into one. This keeps the array compact after any sequence of changes.
+/// Adjacent chunks are merged whenever their elements fit into one chunk, so the array stays compact.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SparseArray {
     /// The chunks, keyed by their first index.
@@ -123,8 +123,8 @@ impl SparseArray {
         removed
     }
 
-    /// Iterates backward over the slots before `end`. After index 0, it continues at the highest index. The iterator
-    /// is infinite unless the array is empty.
+    /// Iterates backward from index `end - 1`, yielding `None` for empty slots. Wraps around from index 0 to the
+    /// highest index, so it never ends unless the array is empty.
     pub(crate) fn slots_before(&self, end: u64) -> impl Iterator<Item = Option<&[u8]>> {
         (0..end)
             .rev()
@@ -134,8 +134,8 @@ impl SparseArray {
 
     /// Prepares the array for use as a ring buffer with `size` slots.
     ///
-    /// The array is rebuilt if the ring shrinks, or if it grows after it has wrapped around. The newest elements are
-    /// kept, back to the first empty slot. They move to the start of the array, oldest first.
+    /// The array is rebuilt if the ring shrinks, or if it grows after wrapping around. The rebuild keeps up to `size`
+    /// consecutive elements just before the cursor, and renumbers them from 0, oldest first.
     pub(crate) fn resize_ring(&mut self, size: u64) {
         let len = self.len();
         let has_wrapped = (1..len).contains(&self.cursor);
@@ -173,8 +173,8 @@ impl SparseArray {
 
     /// Merges adjacent chunks near `index` where they fit into one.
     fn merge_around(&mut self, index: u64) {
-        // A change affects at most the chunk at `index` and one chunk on each side. These form four adjacent pairs
-        // with each other and with their neighbours.
+        // Up to three chunks have changed: the one at `index` and one on each side. Each may now merge with a neighbor,
+        // so check five chunks, which form four pairs.
         let Some(mut key) = self
             .chunks
             .range(..=index)

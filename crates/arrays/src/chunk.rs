@@ -72,7 +72,7 @@ impl ArrayChunk {
         &self.bytes[self.start(position)..self.start(position + 1)]
     }
 
-    /// Returns the position of `index`. If the index is absent, the error is the position where it belongs.
+    /// Returns `Ok(position)` if `index` is present, or `Err(insertion position)` if not, like `binary_search`.
     pub(crate) fn find(&self, index: u64) -> Result<usize, usize> {
         if !self.is_dense() {
             return self.indexes.binary_search(&index);

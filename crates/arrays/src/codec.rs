@@ -123,7 +123,7 @@ fn write_value(out: &mut RdbWriter<&mut dyn Write>, value: &[u8]) -> io::Result<
 mod tests {
     use super::*;
 
-    /// An array with every tag, and the cursor at 2.
+    /// An encoded array with one element of each `TAG_*` type. Its cursor is 2.
     const SAMPLE: &[u8] = b"\x04\x01\x01\
         \x00\x03\x01a\
         \x01\x01\x0c\0\0\0\0\0\0\0\

@@ -166,7 +166,8 @@ impl<'a> RegexTranslator<'a> {
         if matches!(self.rest, [b'*' | b'+', ..]) {
             return Err(RegexError::Syntax("Invalid use of repetition operators"));
         }
-        // Laziness does not affect whether a value matches. Making every operator lazy keeps a later `?` an operator.
+        // Always emit the lazy form, such as `*?`, which matches the same values. Otherwise, `regex-lite` could mistake
+        // a following `?` operator for the lazy suffix.
         self.accept(b"?");
         self.out.push('?');
         Ok(())

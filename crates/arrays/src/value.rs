@@ -13,8 +13,8 @@ use crate::array::SparseArray;
 const ROOT_BYTES: usize = 192;
 /// Approximate size of a chunk's reference counts and B-tree entry.
 const CHUNK_OVERHEAD_BYTES: usize = 48;
-/// Maximum number of empty slots for which the digest equals that of Redis. Redis hashes every empty slot, so it never
-/// finishes if an index is very high.
+/// DEBUG DIGEST matches Redis only for arrays with at most this many empty slots. Redis hashes every empty slot, which
+/// takes too long for a very sparse array.
 const MAX_DIGESTED_EMPTY_SLOTS: u64 = 1 << 20;
 
 impl ExtensionCollection for SparseArray {

@@ -1,5 +1,5 @@
-//! Predicts which data commands will be slow, so that the engine can narrow their locks (ADR 0038). A wrong prediction
-//! affects only latency.
+//! Predicts which data commands will be slow, so that the engine can lock only their keys instead of whole shards (ADR
+//! 0038). A wrong prediction affects only latency.
 //!
 //! Must not know: sessions, threads.
 
@@ -13,7 +13,7 @@ pub const MIN_SLOW_ELEMENTS: usize = 4096;
 /// Number of bytes of a string that count as one element.
 const STRING_BYTES_PER_ELEMENT: usize = 256;
 
-/// How much of its values a command may visit.
+/// Which elements of a value a command may visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traversal {
     /// All elements.
@@ -24,7 +24,7 @@ pub enum Traversal {
     Limited,
 }
 
-/// The slow commands of value types that are defined in higher crates.
+/// The potentially slow commands on arrays and vector sets.
 const EXTENSION_COMMANDS: &str = "argetrange argrep arop arscan vsim";
 
 const TRAVERSALS: &[(Traversal, &str)] = &[
@@ -53,7 +53,7 @@ const TRAVERSALS: &[(Traversal, &str)] = &[
 ];
 
 impl Traversal {
-    /// Returns `None` for a command that is fast even on a large value.
+    /// Returns which elements the command may visit, or `None` if it is fast even on a large value.
     pub fn of(spec: &Spec) -> Option<Self> {
         let row = TRAVERSALS
             .iter()

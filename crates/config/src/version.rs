@@ -7,7 +7,7 @@ pub const REDIS_VERSION: &str = "7.4.0";
 /// The Valkey version that `valkey-server --version` prints.
 const VALKEY_VERSION: &str = "9.1.0";
 
-/// Returns the `--version` line. If `program` is named like Redis or Valkey, the line starts like that server's.
+/// Returns the `--version` line. Imitates Redis or Valkey if `program` is `redis-server` or `valkey-server`.
 pub fn version_line(program: &Path) -> String {
     let own = env!("CARGO_PKG_VERSION");
     let build = format!(

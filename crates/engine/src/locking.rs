@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::{Engine, execute};
 
-/// Maximum number of attempts to lock only a command's keys. The command then waits for its whole shards.
+/// Maximum number of attempts to lock individual keys. After that, the command waits for the locks of their shards.
 const MAX_KEY_LOCK_ATTEMPTS: usize = 16;
 
 /// The reason why a command did not get its locks.
@@ -25,13 +25,13 @@ pub(crate) enum LockFailure {
     KeyInUse,
 }
 
-/// Identifies a slow command by one of its shards and that shard's `Keyspace::narrowing` number.
+/// Identifies a running slow command: a shard that it has locked, and the result of `Keyspace::narrowing` for it.
 pub(crate) type SlowCommandId = (u16, u32);
 
 /// Locks the keys of a command.
 ///
-/// `awaited` records the slow command that this command is waiting for. If another slow command gets the key first,
-/// this call blocks instead of failing again. Otherwise a series of slow commands could starve the client.
+/// If a slow command is using a key, returns `KeyInUse` and records that command in `awaited`. If a retry finds a
+/// different slow command using the key, it blocks, so that a series of slow commands cannot starve the client.
 pub(crate) fn lock<'k>(
     engine: &'k Engine,
     entry: &CommandEntry,
@@ -64,7 +64,7 @@ pub(crate) fn lock<'k>(
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
 }
 
-/// Narrows the locks to the command's keys if the command is likely to be slow.
+/// If the command is likely to be slow, makes the other keys of its shards available to other clients.
 pub(crate) fn narrow_if_slow(
     locked: &mut Locked<'_>,
     traversal: Traversal,
@@ -91,7 +91,7 @@ fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4
         return frame.get(index.into()).into_iter().collect();
     }
     let mut keys = KeyRefs::new();
-    // The handler reports malformed arguments. It accesses only the keys that precede them.
+    // Ignore malformed arguments: the handler will report them, and accesses only the keys found before them.
     let _misfit = find_keys(entry.spec, frame, &mut keys);
     keys.iter().map(|key| frame.arg(key.index as usize)).collect()
 }

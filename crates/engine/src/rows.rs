@@ -1,14 +1,14 @@
-//! Assigns each thread its row in the per-thread tables, such as the statistics.
+//! Assigns each thread an index (its *row*) in the arrays that hold per-thread data, such as statistics.
 //!
 //! Must not know: the tables.
 
 /// Maximum number of extra worker threads, which take over the connections of a busy worker.
 pub const STANDBY_THREADS: usize = 8;
 
-/// A thread that has a row in the per-thread tables.
+/// Identifies a non-worker thread in the arrays of per-thread data.
 #[derive(Clone, Copy, Debug)]
 pub enum RowOwner {
-    /// All threads without their own row.
+    /// All other threads, which share one entry.
     Shared,
     /// The thread that runs periodic jobs.
     Cron,
@@ -35,17 +35,17 @@ impl ThreadRows {
         }
     }
 
-    /// Returns the rows of the worker threads.
+    /// Returns the workers' indexes in the per-thread tables.
     pub fn workers(self) -> std::ops::Range<usize> {
         0..self.event_loops + STANDBY_THREADS
     }
 
-    /// Returns the row of a thread that is not a worker.
+    /// Returns a non-worker thread's index in the per-thread tables.
     pub fn of(self, owner: RowOwner) -> usize {
         self.workers().end + owner as usize
     }
 
-    /// Returns the number of rows.
+    /// Returns the number of entries in each per-thread table.
     pub fn count(self) -> usize {
         self.of(RowOwner::Applier) + 1
     }

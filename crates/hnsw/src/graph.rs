@@ -23,10 +23,10 @@ use crate::rows::SharedRows;
 /// The highest layer that a node can be in.
 pub const MAX_LEVEL: usize = 16;
 
-/// The largest effective value of `m`. The cost of an insertion grows at least with its square.
+/// Upper limit of `m`, the number of links per node. Insertion time grows at least quadratically with `m`.
 const MAX_M: usize = 128;
 
-/// Chunks of nodes are small, because one insertion changes dozens of them.
+/// Size of a copy-on-write chunk of nodes. It is small, because one insertion may copy dozens of chunks.
 const CHUNK_BYTES: usize = 4 << 10;
 
 /// Returns the distance between two nodes. It must be symmetric and never NaN.
@@ -84,7 +84,7 @@ impl Graph {
         }
     }
 
-    /// Returns the number of links above which a node in `layer` is pruned.
+    /// Returns the soft limit on the number of links per node in `layer`.
     pub fn capacity(&self, layer: usize) -> usize {
         if layer == 0 { 2 * self.m } else { self.m }
     }
@@ -145,7 +145,7 @@ impl Graph {
         sorted
     }
 
-    /// Chooses the entry point among the current one and `candidates`.
+    /// Moves the search entry point to a candidate with a higher level, if any. On a tie, the lowest ID wins.
     fn update_entry(&mut self, candidates: impl IntoIterator<Item = u32>) {
         self.entry = candidates
             .into_iter()

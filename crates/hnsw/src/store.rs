@@ -7,10 +7,10 @@ use crate::vector::{EncodedVector, VectorFormat};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Size of the norm and the range, which precede the components in each row.
+/// Size of the `norm` and `range` fields, which are stored before each vector's components.
 const HEADER_BYTES: usize = 8;
 
-/// Vectors of one format, numbered like the nodes of a graph.
+/// Vectors of one format, indexed by graph node ID.
 #[derive(Clone, Debug)]
 pub struct VectorStore {
     format: VectorFormat,

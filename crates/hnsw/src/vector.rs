@@ -37,7 +37,7 @@ pub struct EncodedVector<'a> {
     pub bytes: Cow<'a, [u8]>,
     /// The Euclidean length of the original vector, or 1 for a zero vector.
     pub norm: f32,
-    /// The value that 127 represents in [`Quantization::Int8`], otherwise 0.
+    /// For [`Quantization::Int8`], the component value that is encoded as 127. For other formats, 0.
     pub range: f32,
 }
 

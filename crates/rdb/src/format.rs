@@ -23,8 +23,8 @@ pub struct RdbFormat {
 }
 
 impl RdbFormat {
-    /// Returns the format for data that uses `features`. If Valkey lacks one of them, the format is that of Redis,
-    /// whichever dialect is preferred.
+    /// Returns the format for data that uses `features`. Uses the `preferred` dialect if Valkey supports all the
+    /// features, and the Redis dialect otherwise.
     pub fn new(features: DataFeatures, preferred: Dialect) -> Self {
         let dialect = if features.iter().all(is_in_valkey) {
             preferred
@@ -39,7 +39,7 @@ impl RdbFormat {
         Self::new(DataFeatures::of(value), preferred)
     }
 
-    /// Returns the dialect that is written.
+    /// Returns whether the output uses Redis's or Valkey's variant of RDB.
     pub fn dialect(self) -> Dialect {
         self.dialect
     }
@@ -74,7 +74,7 @@ impl RdbFormat {
             .then_some(self.dialect)
     }
 
-    /// Returns the newest stream type of this version.
+    /// Returns the newest stream encoding that this RDB version supports.
     pub(crate) fn stream_type(self) -> Type {
         match self.version() {
             REDIS_7_0 => Type::StreamListpacks2,
@@ -85,7 +85,7 @@ impl RdbFormat {
     }
 }
 
-/// Names the version, the data that requires it, and what Valkey needs to read it.
+/// Shows the RDB version, the features that require it, and a hint on Redis or Valkey compatibility.
 impl fmt::Display for RdbFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RDB version {}", self.version())?;

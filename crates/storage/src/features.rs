@@ -10,7 +10,7 @@ use crate::value::{ExtensionKind, ValueRef};
 pub enum DataFeature {
     /// A hash with expiring fields.
     FieldExpiry,
-    /// A stream with idempotent IDs, or with custom limits for them.
+    /// A stream that has IDMP (idempotent XADD) IDs or custom IDMP limits.
     IdempotentIds,
     /// A stream with pending entries that XNACK has released.
     ReleasedEntries,
@@ -108,7 +108,7 @@ impl FeatureCounts {
         }
     }
 
-    /// Returns `features` plus every feature that a counted key uses.
+    /// Returns `features` plus every feature whose key count is nonzero.
     pub(crate) fn add_to(&self, features: DataFeatures) -> DataFeatures {
         DataFeature::ALL.into_iter().fold(features, |features, feature| {
             features.with(feature, self.0[feature.index()] > 0)

@@ -28,7 +28,8 @@ thread_local! {
 
 /// Starts a task on this thread's event loop, or on its tokio runtime if it has no event loop.
 ///
-/// Use this instead of `tokio::spawn` for a task that may wait for a lock. A blocked tokio task prevents a takeover.
+/// Use this instead of `tokio::spawn` for a task that may wait for a lock. While a tokio task is blocked, no other
+/// thread can take over the event loop.
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     match CURRENT.with_borrow(Clone::clone) {
         Some(event_loop) => event_loop.spawn(future),
@@ -45,8 +46,8 @@ pub fn in_task() -> bool {
 #[repr(align(128))]
 #[derive(Debug)]
 pub struct EventLoop {
-    /// Number of connections that the loop serves, maintained by the caller. A loop with a single connection is never
-    /// taken over, because no other client is waiting.
+    /// Number of connections on this loop, maintained by the caller. A loop with one connection never moves to another
+    /// thread, because a slow command there delays no other client.
     pub connections: AtomicUsize,
     runtime: Runtime,
     queue: Mutex<RunQueue>,
@@ -90,7 +91,7 @@ impl EventLoop {
         self.is_stalled.load(Relaxed)
     }
 
-    /// Makes the loop run another round.
+    /// Wakes the loop's thread by queuing an empty task.
     pub(crate) fn wake(self: &Arc<Self>) {
         self.spawn(async {});
     }
@@ -153,12 +154,13 @@ impl EventLoop {
         self.claim(ticket).then_some(has_yielded).ok_or(TakenOver)
     }
 
-    /// Returns a ticket that identifies the current run of a task, or `None` if no task is running.
+    /// Returns a number (ticket) that identifies the task poll in progress, or `None` if no task is running.
     pub(crate) fn running_ticket(&self) -> Option<u64> {
         Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
     }
 
-    /// Claims the right to continue the loop. Only the first call with each ticket returns `true`.
+    /// Decides which thread runs the loop next. The current thread calls this after a task, and the monitor calls it to
+    /// move the loop. Only the first call with a given `ticket` returns `true`.
     pub(crate) fn claim(&self, ticket: u64) -> bool {
         self.progress
             .compare_exchange(ticket, ticket + 1, SeqCst, SeqCst)

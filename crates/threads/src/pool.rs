@@ -17,7 +17,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::event_loop::EventLoop;
 use crate::memory;
 
-/// Interval between the monitor's checks. A loop is taken over if two checks in a row find the same task running.
+/// Interval between checks for slow tasks. A loop moves to another thread if two checks find the same task running.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The settings of a [`LoopPool`].
@@ -36,7 +36,7 @@ pub struct LoopPool {
     state: Mutex<PoolState>,
     work_available: Condvar,
     monitor: OnceLock<Thread>,
-    /// True while the monitor waits for a task to start. An idle server therefore causes no wakeups.
+    /// True while the monitor thread sleeps until a task starts. This avoids polling on an idle server.
     monitor_is_parked: AtomicBool,
     is_stopped: AtomicBool,
     takeovers: AtomicU64,
@@ -44,7 +44,7 @@ pub struct LoopPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Each loop, with the ticket of the task that was running at the last check.
+    /// Each event loop, with the result of its `running_ticket` at the last check.
     loops: Vec<(Arc<EventLoop>, Option<u64>)>,
     /// The loops that are waiting for a thread.
     unattended: Vec<Arc<EventLoop>>,

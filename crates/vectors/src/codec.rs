@@ -9,7 +9,7 @@
 //! layer:    number of links, capacity, neighbor ID..., [in version 1: distance << 32 | index of the longest link]
 //! ```
 //!
-//! Holdfast reads both element versions. It writes version 0, because version 1 needs the length of every link.
+//! Holdfast reads element versions 0 and 1. It writes version 0, which avoids computing the distance to each neighbor.
 
 mod read;
 #[cfg(test)]

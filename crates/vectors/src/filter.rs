@@ -78,7 +78,8 @@ impl<'a> AttributeFilter<'a> {
         }
     }
 
-    /// Returns `true` if the expression is true for `attributes`, and all fields that it names are readable.
+    /// Evaluates the expression on the JSON `attributes`. Returns `false` if a field that it uses is missing or
+    /// invalid.
     pub(crate) fn matches(&self, attributes: &[u8]) -> bool {
         self.evaluate(attributes).unwrap_or(false)
     }
@@ -118,7 +119,7 @@ impl<'a> AttributeFilter<'a> {
         self.steps.push(FilterStep::Field(index));
     }
 
-    /// Emits pending operators while `is_due` holds, up to the last open parenthesis.
+    /// Moves operators from the `pending` stack to `steps`. Stops at an open parenthesis or when `is_due` is false.
     fn flush(&mut self, pending: &mut Vec<Option<FilterOperator>>, is_due: impl Fn(FilterOperator) -> bool) {
         while let Some(Some(operator)) = pending.pop_if(|top| top.is_some_and(&is_due)) {
             self.steps.push(FilterStep::Apply(operator));

@@ -15,11 +15,11 @@ struct VectorMember {
     attributes: Option<Arc<[u8]>>,
 }
 
-/// A copy-on-write table of elements, numbered like the nodes of the graph.
+/// A copy-on-write table of elements, indexed by graph node ID.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorMembers {
     rows: SharedRows<VectorMember>,
-    /// All IDs, sorted by name and divided into leaves. No leaf is empty.
+    /// The name index: all IDs, sorted by element name and split into non-empty chunks (leaves).
     leaves: Vec<Arc<Vec<u32>>>,
     with_attributes: usize,
 }
@@ -54,7 +54,7 @@ impl VectorMembers {
         self.starting_at(name).next().filter(|&id| self.name(id) == name)
     }
 
-    /// Iterates in order over the elements whose names are not less than `name`.
+    /// Iterates over element IDs in name order, starting at the first name that is `>= name`.
     pub(crate) fn starting_at(&self, name: &[u8]) -> impl Iterator<Item = u32> {
         let (leaf, offset) = self.locate(name);
         self.leaves[leaf..]

@@ -75,7 +75,7 @@ impl VectorSet {
         self.vectors
             .push(&self.format().encode(projected.as_deref().unwrap_or(input)));
         self.members.push(name, attributes.unwrap_or(&old_attributes));
-        // The level depends only on the name, so that replicas build the same graph.
+        // Derive the node's HNSW level from a hash of its name, so that replicas build the same graph.
         self.graph
             .push(XxHash3_64::oneshot(name), ef, &|a, b| self.vectors.distance(a, b));
         self.insertions += 1;
@@ -89,7 +89,7 @@ impl VectorSet {
         self.members.swap_remove(id);
     }
 
-    /// Approximates the vector of an element, after any projection.
+    /// Decodes an element's stored vector. Quantization loss and the REDUCE projection are not undone.
     pub(crate) fn embedding(&self, id: u32) -> Vec<f32> {
         self.format().decode(&self.vectors.get(id))
     }
@@ -156,7 +156,7 @@ impl ExtensionValue for VectorSet {
         2 * self.elements() + self.members.with_attributes()
     }
 
-    /// Matches Redis 8.8, whose digest covers neither the links nor the lengths of the vectors.
+    /// Computes the same digest as Redis 8.8, which omits the graph links and the vector norms.
     fn digest(&self, digest: &mut ValueDigest) {
         let mut header = Digest::default();
         header.mix(self.elements().to_string().as_bytes());

@@ -26,7 +26,7 @@ pub enum Table {
 }
 
 impl Table {
-    /// Returns the name in the table's markers in docs/benchmarks.md.
+    /// Returns the table's name, as used in the `<!-- begin NAME -->` marker in docs/benchmarks.md.
     pub fn name(self) -> &'static str {
         match self {
             Table::Summary => "summary",
@@ -36,7 +36,7 @@ impl Table {
         }
     }
 
-    /// Lists the targets that Holdfast misses, as Markdown.
+    /// Returns a Markdown list of the performance targets that Holdfast misses.
     pub fn missed_targets(self, samples: &Samples) -> String {
         let miss = |name, target| samples.miss(name, target, self.detail());
         match self {
@@ -77,7 +77,7 @@ impl Table {
 pub struct Comparison {
     /// The servers, in column order. Must not be empty.
     pub servers: Vec<Product>,
-    /// The row filter, for [`is_selected`]. It does not apply to the summary.
+    /// Selects the table rows to measure (see [`is_selected`]). The summary table ignores this filter.
     pub rows: Vec<String>,
     /// Number of samples per row and server.
     pub rounds: usize,
@@ -106,7 +106,7 @@ impl Comparison {
         Ok(samples)
     }
 
-    /// Renders a table and the conditions of its measurement.
+    /// Renders a table, with a note on how it was measured.
     pub fn to_markdown(&self, table: Table, samples: &Samples) -> String {
         let caveat = match self.effort {
             Effort::Full => "",
@@ -167,8 +167,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// Runs half of a row's commands, which takes about a second. Starts a new server, because freeing the previous
-    /// row's data in the background would count as CPU time.
+    /// Runs one workload with half its usual number of commands, which takes about a second. Starts a new server,
+    /// because freeing the previous workload's data in the background would count as CPU time.
     fn run_load(&self, row: &Row, product: Product) -> Result<(f64, Load)> {
         let cores = Cores::apart();
         let server = start(product.role(), cores.server, 1)?;
@@ -213,7 +213,7 @@ impl Comparison {
     }
 }
 
-/// Returns `document` with `text` between the markers of `table`.
+/// Replaces the content between the begin and end markers of `table` with `text`, and returns the new document.
 ///
 /// # Errors
 /// Fails if a marker is missing.

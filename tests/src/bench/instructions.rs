@@ -1,8 +1,9 @@
 //! Counts the server's user-space instructions per command with callgrind. Unlike times, these counts barely depend
 //! on the machine or its load.
 //!
-//! Callgrind writes one profile per thread. Only workers count, because the work of periodic jobs depends on elapsed
-//! time. Each worker serves one connection, so a batch that callgrind slows down is not moved to another thread.
+//! Callgrind writes one profile per thread. Only worker threads are counted, because the cost of periodic jobs depends
+//! on elapsed time. Each worker gets one connection, so that the server has no waiting connections to move to another
+//! thread when callgrind slows the worker down.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +15,7 @@ use super::rows::{ROWS, Row, prepare_keys};
 use crate::client::Client;
 use crate::server::{Options, Role, Server, tool};
 
-/// The commands that are counted.
+/// The commands whose instruction counts are measured.
 pub const COMMANDS: [&str; 8] = [
     "GET",
     "SET",
@@ -60,7 +61,8 @@ impl Profiler {
         Ok(Profiler { server, clients, dir })
     }
 
-    /// Returns the instructions per command for one of [`COMMANDS`]. Copies the workers' profiles into `keep`, if given.
+    /// Returns the instructions per command for one of [`COMMANDS`]. If `keep` names a directory, copies the workers'
+    /// profiles there.
     ///
     /// # Errors
     /// Fails if the server rejects the command or callgrind writes no usable profile.
@@ -72,7 +74,7 @@ impl Profiler {
             .with_context(|| format!("no workload for {command}"))?;
         let (warm_up, measured) = match row.command[0] {
             "INCR" | "HSET" => (KEYS, 1024),
-            // Cover several cycles of Lua's garbage collector.
+            // Run enough scripts for several cycles of Lua's garbage collector.
             "EVAL" => (256, 2048),
             "LRANGE" => (64, 192),
             _ => (256, 1024),
@@ -93,15 +95,15 @@ impl Profiler {
             if let Some(dir) = keep {
                 std::fs::create_dir_all(dir)?;
                 let name = format!("callgrind.out.{}-p{pipeline}-{worker}", row.command[0]);
-                // Calls that began before the measurement have a count of 0. `callgrind_annotate` would attribute
-                // their whole cost to the caller.
+                // A function call that began before the measurement is recorded as `calls=0`. Change it to 1, or
+                // `callgrind_annotate` would attribute the call's whole cost to the caller.
                 std::fs::write(dir.join(name), profile.replace("\ncalls=0 ", "\ncalls=1 "))?;
             }
         }
         Ok(total / sent)
     }
 
-    /// Sends at least `commands` commands in full batches, using the connections in turn. Returns their number.
+    /// Sends at least `commands` commands in full batches, using the connections in turn. Returns the number sent.
     fn send(&mut self, row: &Row, pipeline: u64, commands: u64) -> Result<u64> {
         let command = |n: u64| -> Vec<String> {
             let key = format!("{:012}", n % KEYS);

@@ -1,7 +1,8 @@
 //! Measures the latency of a light, steady load while the server does something else.
 //!
-//! Requests are sent on schedule even if earlier ones are unanswered, so a pause counts once for every request that it
-//! delays. One thread serves all connections and sleeps between requests, so it leaves the cores to the server.
+//! Requests are sent on schedule even if earlier ones are unanswered, so a server stall shows in the latency of every
+//! request due during the stall. One thread serves all connections and sleeps between requests, so it leaves the cores
+//! to the server.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -44,7 +45,7 @@ impl Latencies {
     }
 }
 
-/// Sends requests while `work` runs. They use the first `keys` keys of the [`super::persistence`] dataset.
+/// Measures request latency while `work` runs, using the first `keys` keys of the [`super::persistence`] dataset.
 ///
 /// # Errors
 /// Fails if `work` fails, or if a request gets an error or no reply.
@@ -124,7 +125,7 @@ impl Probe {
         while sent == 0 || !is_done() {
             let next_tick = Instant::now() + TICK;
             let due = (start.elapsed() * RATE).as_secs() as usize;
-            // If this thread is behind schedule, it catches up in steps, so that replies do not wait to be read.
+            // Send at most `CLIENTS` overdue requests at a time, so that replies are still read promptly.
             for _ in 0..(due - sent).min(CLIENTS) {
                 let connection = &mut self.connections[sent % CLIENTS];
                 connection.pending.push_back(Instant::now());

@@ -19,7 +19,7 @@ pub enum Product {
 }
 
 impl Product {
-    /// Returns the role that starts this server.
+    /// Returns the `Role` to pass to `Server::start` for this server.
     pub fn role(self) -> Role {
         match self {
             Product::Holdfast => Role::Subject,
@@ -41,11 +41,11 @@ impl Product {
 /// What a table shows in addition to the medians.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Nothing.
+    /// Only the medians are shown.
     None,
-    /// The range of the rounds.
+    /// The lowest and highest sample.
     Ranges,
-    /// The range of the rounds, and Holdfast's ratio to each other server.
+    /// The lowest and highest sample, and Holdfast's ratio to each other server.
     Ratios,
 }
 
@@ -100,8 +100,8 @@ impl Samples {
         text
     }
 
-    /// Returns a list item if Holdfast exceeds `target` in the row `name`. With [`Detail::Ratios`], the target applies
-    /// to the ratio to the best other server.
+    /// Returns a Markdown list item if Holdfast's result in the row `name` exceeds `target`. With [`Detail::Ratios`],
+    /// the result is Holdfast's ratio to the best other server. Otherwise it is Holdfast's median.
     pub fn miss(&self, name: &str, target: f64, detail: Detail) -> Option<String> {
         let row = self.0.iter().find(|row| row.name == name)?;
         let value = match detail {
@@ -119,7 +119,7 @@ impl SampleRow {
             .filter_map(move |&(source, value)| (source == server).then_some(value))
     }
 
-    /// Returns the median of the per-round ratios of Holdfast to `peer`, or 0 if either has no samples.
+    /// Divides each Holdfast sample by the matching `peer` sample, and returns the median (0 if either has no samples).
     fn ratio(&self, peer: Product) -> f64 {
         let rounds = self.of(Product::Holdfast).zip(self.of(peer));
         Spread::of(rounds.map(|(ours, theirs)| ours / theirs)).median

@@ -1,6 +1,7 @@
 //! Measures the longest wait of other clients during a slow command or a background job.
 //!
-//! The events run in order on one server. Their data is kept, because freeing it would disturb the next event.
+//! Each command or job is an `Event`. All events run in order on one server. Their data is never deleted, because
+//! freeing it would disturb the next measurement.
 
 use std::io::{BufRead, BufReader, Read};
 use std::thread::sleep;
@@ -20,9 +21,9 @@ const GROWTH_KEYS: u64 = 300_000;
 /// Number of items per request when storing data.
 const BATCH_ITEMS: u64 = 100;
 
-/// The measured part of an event.
+/// Runs the slow command or job while the latency of other clients is measured.
 type Action = Box<dyn FnOnce(&mut Client) -> Result<()> + Send>;
-/// Stores the data that an event needs, and returns its action.
+/// Stores the data that an `Event` needs, and returns the `Action` to measure.
 type Setup = fn(&mut Client, Effort) -> Result<Action>;
 
 /// Work that may delay other clients.
@@ -30,7 +31,7 @@ type Setup = fn(&mut Client, Effort) -> Result<Action>;
 pub struct Event {
     /// The display name, also matched by `--rows`.
     pub name: &'static str,
-    /// The target for the longest wait, in ms.
+    /// The longest acceptable wait of another client, in ms.
     pub target_ms: f64,
     setup: Setup,
 }
@@ -64,7 +65,7 @@ pub const EVENTS: &[Event] = &[
     }),
 ];
 
-/// Starts a server with its default number of threads, and stores the keys that the probe uses.
+/// Starts a server with its default number of threads, and stores the keys that the latency probe reads.
 ///
 /// # Errors
 /// Fails if the server fails.
@@ -106,7 +107,7 @@ fn all_keys(client: &mut Client, _: Effort) -> Result<Action> {
     Ok(command("KEYS *", &format!("*{}", key_count(client)?)))
 }
 
-/// Calibrates the number of iterations, so that the loop takes equally long on each server.
+/// Prepares a slow Lua loop. The iteration count is calibrated so that the loop takes equally long on each server.
 fn lua_loop(client: &mut Client, effort: Effort) -> Result<Action> {
     let line = |count| format!("EVAL \"local n = 0 for i = 1, {count} do n = n + i end return 1\" 0");
     let trial = effort.scale(10_000_000);
@@ -157,7 +158,7 @@ fn growth(_: &mut Client, effort: Effort) -> Result<Action> {
     Ok(Box::new(move |client| store(client, &requests)))
 }
 
-/// Suspends active expiry while the keys are stored, so that all of them are due when the action starts.
+/// Prepares a mass expiry. Active expiry stays off until the measurement starts, so that all keys expire at once.
 fn expiry(client: &mut Client, effort: Effort) -> Result<Action> {
     let (before, items) = (key_count(client)?, effort.scale(ITEMS));
     run(client, "DEBUG SET-ACTIVE-EXPIRE 0", "+OK")?;
@@ -171,7 +172,7 @@ fn expiry(client: &mut Client, effort: Effort) -> Result<Action> {
     );
     Ok(Box::new(move |client| {
         run(client, "DEBUG SET-ACTIVE-EXPIRE 1", "+OK")?;
-        // A server that samples keys can take long to find the last ones.
+        // Stop at 99%, because a server that expires keys by sampling is slow to find the last ones.
         wait_until("99% of the keys have expired", || {
             Ok(key_count(client)? <= before + items / 100)
         })

@@ -1,4 +1,4 @@
-//! Collects keyspace events. A marker message follows each unit, so that every event can be traced to its command.
+//! Collects keyspace events. A marker is published after each group of commands, to show which group caused an event.
 
 use anyhow::{Context, Result, ensure};
 
@@ -13,7 +13,7 @@ const MARKER_CHANNEL: &str = "__keyevent@marker";
 /// The channel and the key of an event.
 type Event = (String, Vec<u8>);
 
-/// Enables all classes of key events that the oracle has, and subscribes to them.
+/// Enables every keyspace event class that the reference server supports, and subscribes to the events.
 pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     let classes = match against {
         Oracle::Redis8 => "EAmnoc",
@@ -25,7 +25,7 @@ pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     Ok(())
 }
 
-/// Returns the command that marks the end of a unit's events.
+/// Returns the PUBLISH command that separates the events of one group of commands from those of the next.
 pub(super) fn marker() -> Args {
     cmd("PUBLISH").arg(MARKER_CHANNEL).arg("").0
 }
@@ -51,7 +51,7 @@ pub(super) fn receive(client: &mut Client) -> Result<Vec<Event>> {
     }
 }
 
-/// Describes a unit whose events differ.
+/// Reports that the two servers published different events for the commands in `unit`.
 pub(super) fn difference(unit: &[Args], subject: &[Event], oracle: &[Event]) -> Difference {
     let show = |events: &[Event]| {
         let show_one = |(channel, key): &Event| {

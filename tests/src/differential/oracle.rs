@@ -1,4 +1,4 @@
-//! The servers that the subject can be compared with.
+//! The reference servers (oracles) that Holdfast can be compared with.
 
 use crate::server::Role;
 
@@ -13,15 +13,15 @@ pub enum Oracle {
     Valkey9,
 }
 
-/// The servers that know a feature of both Redis 8.8 and Valkey 9.1.
+/// Marks a feature that both Redis 8.8 and Valkey 9.1 support.
 pub const CURRENT: &[Oracle] = &[Oracle::Redis8, Oracle::Valkey9];
-/// The servers that know a feature of Redis 8.8 alone.
+/// Marks a feature that only Redis 8.8 supports.
 pub const REDIS8: &[Oracle] = &[Oracle::Redis8];
-/// The servers that know a feature of Valkey 9.1 alone.
+/// Marks a feature that only Valkey 9.1 supports.
 pub const VALKEY9: &[Oracle] = &[Oracle::Valkey9];
 
 impl Oracle {
-    /// Returns the role that starts this server.
+    /// Returns the `Role` to pass to `Server::start` for this server.
     pub fn role(self) -> Role {
         match self {
             Oracle::Redis7 => Role::Oracle,

@@ -1,4 +1,4 @@
-//! Records an oracle's replies to a short stream, and replays them on machines that lack the oracle.
+//! Records a reference server's replies to a short command sequence, so that tests can run without that server.
 //!
 //! Each line of a recording has a connection number, a command, and the reply in RESP. The commands are stored, so a
 //! recording stays valid when the generators change. Keyspace events and full scans are not recorded.
@@ -25,7 +25,7 @@ const MAX_COMMAND_BYTES: usize = 200;
 /// Records the replies of `config.against` and returns the file's path.
 ///
 /// # Errors
-/// Fails if the oracle does not start or the file cannot be written.
+/// Fails if that server does not start or the file cannot be written.
 pub fn record(config: &Config) -> Result<PathBuf> {
     let server = Server::start(config.against.role(), &Options::new().directive("hz", "500"))?;
     let mut side = Side::new(&server)?;
@@ -57,7 +57,7 @@ pub fn record(config: &Config) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Sends the recorded commands to the subject and compares its replies with the recorded ones.
+/// Sends the recorded commands to Holdfast and compares its replies with the recorded ones.
 ///
 /// # Errors
 /// Fails at the first unexplained difference, or if the recording is missing or incomplete.
@@ -98,7 +98,7 @@ fn output(program: &Path, argument: &str) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Returns `true` if the command is short and its reply depends on neither chance nor the date.
+/// Returns `true` if the command is short and its reply depends on neither randomness nor the current time.
 fn is_recordable(args: &Args) -> bool {
     let name = args[0].to_ascii_uppercase();
     let reads_clock = name.ends_with(b"TTL") || name.ends_with(b"TIME");

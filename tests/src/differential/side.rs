@@ -1,4 +1,4 @@
-//! The connections to one of the two servers.
+//! The connections to one of the two servers being compared.
 
 use std::collections::BTreeSet;
 
@@ -118,12 +118,12 @@ pub(super) fn scan_all(client: &mut Client, against: Oracle, before: &Args, afte
     Ok(Scanned::Endless)
 }
 
-/// Runs a command on one side's control connection.
+/// Runs a command on one server's control connection.
 pub(super) fn ask(side: &mut Side<'_>, line: &[&str]) -> Result<Reply> {
     side.control.call(line).with_context(|| side.log())
 }
 
-/// Pipelines commands on one side's control connection.
+/// Pipelines commands on one server's control connection.
 pub(super) fn ask_all(side: &mut Side<'_>, commands: &[Args]) -> Result<Vec<Reply>> {
     let mut replies = Vec::with_capacity(commands.len());
     for chunk in commands.chunks(BATCH_COMMANDS) {

@@ -10,7 +10,7 @@ use super::RecordedServer;
 use crate::reply::Reply;
 use crate::server::Server;
 
-/// The name of the recording. It has one line per command, with tab-separated fields.
+/// The file that stores a server's command descriptions. It has one line per command, with tab-separated fields.
 pub const FILE: &str = "commands.tsv";
 /// The names of the entries of [`CommandDescription::info`].
 pub const INFO_FIELDS: [&str; 6] = ["arity", "flags", "key range", "categories", "tips", "key specs"];

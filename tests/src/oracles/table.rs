@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::commands::CommandDescriptions;
 use super::{REDIS_8, VALKEY_9};
 
-/// Table rows. The key holds the row's label and, for each server, whether it lacks the listed names.
+/// Maps a row's label and one flag per server (`true` if unsupported) to the commands or options listed in that row.
 type SupportRows = BTreeMap<(String, [bool; 3]), Vec<String>>;
 
 /// Renders the tables as Markdown. `servers` holds the commands of Redis, Valkey and Holdfast, in that order.

@@ -8,9 +8,9 @@
 //! 2< #4 => (stops)
 //! ```
 //!
-//! The heading has a fingerprint of the transcript's commands and expected replies, which detects a stale recording.
-//! A step is identified by its request and, from the second occurrence, a number. Only the first differing line of a
-//! reply is stored, after its position in nested arrays, because later lines may hold times or addresses.
+//! The `==` line has a hash of the transcript's commands and expected replies, to detect a stale recording. A step is
+//! identified by its request; `#2` means the second occurrence of that request. Only the first differing line of a
+//! reply is stored, because later lines may hold times or addresses. `[3]` is that line's position in an array reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,10 +27,10 @@ const FILE: &str = "transcripts.txt";
 const STOPS: &str = "(stops)";
 /// Marks a step whose reply changed between runs.
 const VARIES: &str = "(varies)";
-/// How long the first run waits before it concludes that no reply will arrive.
+/// How long to wait for a reply on the first run of a transcript, before recording that the server is blocked.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The differences between one server and one transcript.
+/// The replies of one server that differ from the expected replies in one transcript.
 #[derive(Debug, Default)]
 pub struct TranscriptRecording {
     fingerprint: String,
@@ -41,7 +41,7 @@ pub struct TranscriptRecording {
 }
 
 impl TranscriptRecording {
-    /// Runs a transcript. If an `earlier` run stopped at a step, this run stops there without waiting.
+    /// Runs a transcript and records the differences. Stops before any step that blocked or failed in `earlier`.
     pub fn observe(transcript: &Transcript, endpoint: &mut dyn Endpoint, earlier: Option<&Self>) -> Self {
         let mut recording = Self {
             fingerprint: transcript.fingerprint(),
@@ -130,8 +130,8 @@ fn timed_out(step: &Step, actual: &[String]) -> bool {
     waited && !matching::matches(&step.expected, actual)
 }
 
-/// Returns one message for each step that matches neither reference server and has no reason, and one for each reason
-/// that is not needed.
+/// Reports each step whose expected reply differs from both Redis and Valkey, unless the transcript gives a reason.
+/// Also reports each reason in the transcript that explains no difference.
 pub fn unexplained(
     transcript: &Transcript,
     redis: &TranscriptRecording,

@@ -1,4 +1,4 @@
-//! Writes that Redis 7.0 lacks or logs differently, and a description of the resulting data.
+//! Writes test data with commands that Redis 7.0 lacks or propagates differently, and compares it between servers.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
@@ -8,7 +8,8 @@ use holdfast_tests::server::{Role, Server};
 
 use crate::run;
 
-/// Commands that both servers know. `@` stands for the round. Nothing expires within 60 years, so recordings stay valid.
+/// Commands that both Redis and Valkey support. `@` is replaced with a number, so that each run uses its own keys.
+/// Nothing expires within 60 years, so the recorded data files stay valid.
 const COMMON: &str = r##"
     FUNCTION LOAD "#!lua name=lib@\nredis.register_function('f@', function(k) return redis.call('INCR', k[1]) end)"
     FCALL f@ 1 calls
@@ -60,7 +61,7 @@ const REDIS_ONLY: &str = "
 
 const VALKEY_ONLY: &str = "DELIFEQ b@ 3";
 
-/// Runs the writes that `peer` knows. Each round uses its own keys.
+/// Runs on `server` the write commands that `peer` supports. `round` is a suffix for the key names.
 pub fn write(server: &Server, peer: Role, round: u32) -> Result<()> {
     let own = if peer == Role::Redis8 {
         REDIS_ONLY
@@ -70,7 +71,8 @@ pub fn write(server: &Server, peer: Role, round: u32) -> Result<()> {
     run(server, &[COMMON, own].concat().replace('@', &round.to_string()))
 }
 
-/// Checks the stream state of round 0 that XINFO does not show: the idempotent IDs and the order of release.
+/// Checks stream state that XINFO omits: the IDs that `XADD IDMP` remembers, and the order in which released entries
+/// are claimed. Uses the keys that `write` creates when `round` is 0.
 pub fn check_hidden_state(server: &Server, peer: Role) -> Result<()> {
     if peer != Role::Redis8 {
         return Ok(());
@@ -90,9 +92,9 @@ pub fn check_hidden_state(server: &Server, peer: Role) -> Result<()> {
 /// How the data reached a server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Transfer {
-    /// In an RDB file, which keeps everything.
+    /// Through an RDB file, which preserves all state.
     Snapshot,
-    /// In commands, which do not keep the consumers' times or the duplicate counter.
+    /// Through replayed commands, which lose a stream's consumer timestamps and its count of duplicate XADDs.
     Commands,
 }
 
@@ -106,7 +108,7 @@ pub fn ensure_equal(left: &Server, right: &Server, peer: Role, transfer: Transfe
     Ok(())
 }
 
-/// Describes the functions and each key, as far as `peer` can report them.
+/// Describes the functions and keys on `server`, using only commands that `peer` also supports.
 pub fn describe(server: &Server, peer: Role, transfer: Transfer) -> Result<Facts> {
     let mut client = server.connect()?;
     let mut facts = Facts::new();
@@ -121,7 +123,7 @@ pub fn describe(server: &Server, peer: Role, transfer: Transfer) -> Result<Facts
     if peer == Role::Valkey9 {
         ignored.extend(["idmp-", "pids-", "iids-", "nacked-count"]);
     } else {
-        // The digest of Valkey ignores field expiry, so it is comparable only with Redis.
+        // Compare digests only with Redis, because Valkey's digest ignores the expiry times of hash fields.
         facts.insert("digest".into(), client.text(&["DEBUG", "DIGEST"])?);
     }
     for key in sorted(&client.command("KEYS *")?)? {

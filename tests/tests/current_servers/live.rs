@@ -26,7 +26,7 @@ const LOAD: &str = "
     XREADGROUP GROUP g c STREAMS empty0 >
 ";
 
-/// Synchronizes `to` with `from` under load, compares the data, and promotes `to`.
+/// Makes `to` a replica of `from` under write load, compares their data, and promotes `to`.
 fn switch_over(from: &Server, to: &Server, peer: Role, round: u32) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -84,7 +84,7 @@ fn migrate_works_in_both_directions() -> Result<()> {
             dataset::write(&from, peer, 0)?;
             let mut client = from.connect()?;
             for key in dataset::sorted(&client.command("KEYS *")?)? {
-                // MIGRATE sends a relative TTL, which would shift the expiry time.
+                // Run PERSIST first, because MIGRATE sends a relative TTL, which would shift the expiry time.
                 let port = to.address().port();
                 run(
                     &from,

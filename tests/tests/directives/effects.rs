@@ -113,7 +113,7 @@ fn a_safe_shutdown_fails_without_a_replica() -> Result<()> {
 #[test]
 fn shutdown_failover_promotes_the_replica() -> Result<()> {
     let nodes = nodes::one_shard(1)?;
-    // SAFE refuses the shutdown until the replica is in sync and takes over.
+    // Retry, because SHUTDOWN SAFE fails until the replica is in sync and can take over.
     wait_until("the primary exits", || {
         Ok(nodes[0].call(&["SHUTDOWN", "NOW", "SAFE", "FAILOVER"]).is_err())
     })?;

@@ -78,7 +78,7 @@ fn a_new_log_level_affects_statements_that_already_ran() -> Result<()> {
 #[test]
 fn keys_can_be_hidden_from_the_log() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    // The file has an empty set named `secret`, which the loader reports.
+    // This RDB file holds an empty set named `secret`. Loading it logs a message about that key.
     fs::write(
         dir.path().join("dump.rdb"),
         b"REDIS0009\x02\x06secret\x00\xff\0\0\0\0\0\0\0\0",

@@ -64,7 +64,7 @@ fn arlen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Uses the field names of Redis. A chunk is reported as a slice, and the map of chunks as the only directory.
+/// Replies with Redis's field names. What Redis calls a slice is a chunk here, and its directory is the chunk map.
 fn arinfo(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut options = args.cursor(2);
     let full = options.accept("FULL");

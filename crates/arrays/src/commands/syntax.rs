@@ -87,8 +87,8 @@ pub(super) fn write_elements<'a>(
     reply.finish_array(list, len);
 }
 
-/// Rejects canonical negative integers, and otherwise follows C's `strtoull`. A Redis primary accepts forms such as
-/// `+1` and `-02` and replicates them verbatim, so they must have the same meaning here.
+/// Parses a number as Redis does: `-2` is rejected, but `+1` and `-02` are parsed by the rules of C's `strtoull`. A
+/// Redis primary replicates these unusual forms verbatim, so they must have the same meaning here.
 fn parse_unsigned(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_i64(text) {
         return number.try_into().ok();

@@ -1,4 +1,4 @@
-//! Proposes the batches of a run. Every proposal is made with `committing` locked.
+//! Commits batches of CLUSTER SETSLOT changes through Raft. The `committing` mutex is held for every proposal.
 //!
 //! Must not know: commands.
 
@@ -13,14 +13,15 @@ use super::run::ReshardRun;
 use super::{is_current, wait};
 use crate::{Cluster, slots};
 
-/// Interval at which the background task checks for due batches during a run.
+/// Interval at which the background task looks for SETSLOT changes to commit during a reshard.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a failed proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the target waits for the source to release its marks. After that, the slots are shown as open.
+/// How long the target waits for the source to remove its unused MIGRATING marks. After that, the target reports those
+/// slots as IMPORTING.
 const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Commits deferred changes of owners, and releases the marks that a run has not used. Never returns.
+/// Commits deferred SETSLOT NODE commands, and removes unused MIGRATING and IMPORTING marks. Never returns.
 pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
     loop {
         while !has_work(&cluster) && !must_react(&cluster, &cluster.view()) {
@@ -37,7 +38,7 @@ pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if this node has reserved marks or deferred changes.
+/// Returns `true` if this node has uncommitted SETSLOT NODE commands, or slots that it has marked in advance.
 pub(super) fn has_work(cluster: &Cluster) -> bool {
     let run = cluster.reshard.run.lock();
     run.as_ref().is_some_and(|run| {
@@ -65,7 +66,7 @@ fn must_confirm(cluster: &Cluster, view: &View) -> bool {
 async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
     let _committing = cluster.reshard.committing.lock().await;
     if must_confirm(cluster, &cluster.view()) {
-        // Once any entry of this process is applied, the cluster rejects the proposals of earlier processes.
+        // Once this entry is applied, the cluster rejects any proposal that this node made before its restart.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         cluster.routing.reserved.set_unconfirmed(false);
     }
@@ -74,7 +75,7 @@ async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
     commit_run(cluster, |run| is_stopped || run.is_idle()).await
 }
 
-/// Ends the current run and commits its remaining changes.
+/// Ends the current series of slot migrations, and commits its remaining SETSLOT changes.
 pub(super) async fn end_run(cluster: &Cluster) -> Result<(), PlaneError> {
     commit_run(cluster, |_| true).await
 }
@@ -107,7 +108,7 @@ fn has_imported_keys(cluster: &Cluster, slot: u16) -> bool {
         && slots::count(keyspace, &keyspace.lock_one(keyspace.shard_of(slot)), slot) > 0
 }
 
-/// Returns the changes of a run that should be proposed now.
+/// Returns the SETSLOT changes that should be proposed to Raft now, if any.
 fn due_batch(cluster: &Cluster, run: &mut ReshardRun) -> Option<ReshardBatch> {
     let (view, pair) = (cluster.view(), run.pair);
     let finish: SlotSet = run
@@ -147,7 +148,8 @@ fn due_batch(cluster: &Cluster, run: &mut ReshardRun) -> Option<ReshardBatch> {
     })
 }
 
-/// Commits the mark of `slot`, reserves the marks of `next`, and commits the deferred changes.
+/// Marks `slot` as MIGRATING or IMPORTING, and marks the slots in `next` in advance. The same Raft entry commits the
+/// deferred SETSLOT NODE commands.
 pub(super) async fn reserve(
     cluster: &Cluster,
     pair: ReshardPair,
@@ -155,12 +157,13 @@ pub(super) async fn reserve(
     next: &SlotSet,
 ) -> Result<(), PlaneError> {
     let finish = cluster.reshard.run.lock().as_mut().map(|run| {
-        // No reserved mark may be put to use until the batch is committed, because `ready` is replaced then.
+        // Keep SETSLOT from taking slots out of `ready` during the commit, because `ready` is overwritten afterwards.
         run.ready = SlotSet::new();
         run.finished.clone()
     });
     let ready = cluster.routing.reserved.update(pair.own, |reserved| {
-        // Skip marks that are in use. The view is read under the lock, so no client was routed by a newer one.
+        // Skip slots that are already being migrated. Read the view while `reserved` is locked, so that no client can
+        // have been redirected by a mark that this view lacks.
         let view = cluster.view();
         let is_unused = |slot: &u16| {
             let marks = view.state.marks(*slot);
@@ -194,7 +197,7 @@ pub(super) async fn reserve(
     Ok(())
 }
 
-/// Commits a batch. Fails if one of its finished slots did not change its owner.
+/// Commits a batch through Raft. Fails if the source still owns a slot in `batch.finish` afterwards.
 async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneError> {
     let result = loop {
         match cluster
@@ -237,7 +240,8 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
     Err(PlaneError::Failed(text))
 }
 
-/// Stops ignoring the slot's mark. Waits for any command that is using the slot.
+/// Removes `slot` from the reserved set, so that any MIGRATING or IMPORTING mark on it takes effect. Waits for commands
+/// that are using the slot.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
     cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;

@@ -1,8 +1,9 @@
 //! Batches the Raft commits of `redis-cli --cluster reshard`, which moves one slot after another (ADR 0037).
 //!
-//! During a *run* of consecutive slots, the source and the target reserve the marks of the next slots in one entry.
-//! SETSLOT IMPORTING and MIGRATING then only put a committed mark to use. SETSLOT NODE is committed after its reply.
-//! Until then, the marks redirect every client to the target.
+//! A *mark* is a slot's MIGRATING or IMPORTING state. A *run* is a series of migrations of consecutive slots. During a
+//! run, the source and the target *reserve* the next slots: they commit the marks in advance, but ignore them. SETSLOT
+//! IMPORTING and MIGRATING then activate a mark without a commit. SETSLOT NODE is *deferred*: it replies first and is
+//! committed later. Until then, the marks redirect clients to the target.
 //!
 //! ```text
 //! mod       the SETSLOT actions        run       the state of a run
@@ -34,14 +35,14 @@ pub(crate) use commit::commit_in_background;
 pub use wait::ReshardWait;
 pub(crate) use wait::stop_batching;
 
-/// This node's part in key-by-key slot migrations.
+/// This node's state for batching CLUSTER SETSLOT commands.
 #[derive(Debug, Default)]
 pub(crate) struct Resharding {
-    /// The latest run. It is replaced only while `committing` is locked.
+    /// The latest series of slot migrations. It is replaced only while `committing` is locked.
     run: Mutex<Option<ReshardRun>>,
-    /// Locked while this node commits marks, so that they are committed in order.
+    /// Held while this node commits SETSLOT changes, to keep them in order.
     committing: tokio::sync::Mutex<()>,
-    /// The slots whose SETSLOT NODE was answered before its commit, with the new owner and the time of the reply.
+    /// The SETSLOT NODE commands that were answered before being committed: slot -> (new owner, time of the reply).
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
     /// The slots whose source is late with its release, and the epoch in which they were reserved.
     overdue: Mutex<BTreeMap<u16, Fence>>,
@@ -51,7 +52,7 @@ pub(crate) struct Resharding {
     has_work: Notify,
 }
 
-/// A mark that CLUSTER SETSLOT sets on this node.
+/// The migration state that CLUSTER SETSLOT gives to a slot on this node.
 #[derive(Clone, Copy, Debug)]
 pub enum SlotMark {
     /// The slot is moving to this node.
@@ -85,7 +86,8 @@ impl SlotMark {
     }
 }
 
-/// Puts a reserved mark to use. Returns `false` if the caller must use [`commit_mark`] instead.
+/// Activates a MIGRATING or IMPORTING mark that was committed in advance. Returns `false` if there is no usable mark;
+/// the caller must then call [`commit_mark`].
 pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     // Lock the shard, because the routing of a slot must not change while a script uses it.
     let keyspace = &cluster.engine.keyspace;
@@ -109,7 +111,7 @@ pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     true
 }
 
-/// Commits a mark. During a run, the same entry reserves the marks of the next slots.
+/// Marks a slot as MIGRATING or IMPORTING through Raft. During a reshard, also marks the next slots in advance.
 ///
 /// # Errors
 /// Fails if the cluster rejects the mark or cannot commit it.
@@ -120,8 +122,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     let _committing = cluster.reshard.committing.lock().await;
     let view = cluster.view();
     if matches!(mark, SlotMark::Importing) {
-        // Apply the view first. If this node has just lost a slot, the loss must be recorded before its old keys can
-        // be removed.
+        // Delete any keys left from when this node owned the slot. Apply the latest view first, because `clear_lost`
+        // only handles slots that are already recorded as lost.
         react::on_view_change(cluster);
         react::clear_lost(cluster, slot).await;
     }
@@ -143,7 +145,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     Ok(())
 }
 
-/// Adds a slot to the current run or starts a new run. Returns `true` if a batch has committed the slot's mark.
+/// Adds `slot` to the current series of migrations, or starts a new series. Returns `true` if this call also committed
+/// the slot's MIGRATING or IMPORTING mark.
 async fn extend_run(
     cluster: &Cluster,
     view: &View,
@@ -172,7 +175,7 @@ async fn extend_run(
 
 /// Accepts SETSLOT NODE without waiting for its commit. Returns `false` if the caller must commit the change.
 ///
-/// A node that is neither the source nor the target commits nothing, because those two receive the same command.
+/// Only the source and the target commit the change later. Other nodes just record the expected owner.
 pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -> bool {
     let (Some(own), Some(source), Some(target)) = (
         view.my_node_group(),
@@ -207,14 +210,14 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
     true
 }
 
-/// Reacts to a new view.
+/// Wakes the background task if ASK redirections in the new view must wait for a Raft commit.
 pub(crate) fn note_view(cluster: &Cluster, view: &View) {
     if commit::must_react(cluster, view) {
         cluster.reshard.has_work.notify_one();
     }
 }
 
-/// Returns `true` if the slot has this node's mark for the pair's migration.
+/// Returns `true` if `view` shows the slot as MIGRATING (on the source of `pair`) or IMPORTING (on its target).
 fn is_marked(view: &View, pair: ReshardPair, slot: u16) -> bool {
     let marks = view.state.marks(slot);
     let mark = if pair.is_source {

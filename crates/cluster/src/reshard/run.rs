@@ -7,34 +7,34 @@ use std::time::{Duration, Instant};
 use holdfast_consensus::state::{ReshardPair, View};
 use holdfast_consensus::{SLOTS, SlotSet};
 
-/// Minimum time without a SETSLOT command after which a run ends.
+/// Lower bound of the idle timeout. Batching ends if no SETSLOT command arrives within that timeout.
 pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Maximum time without a SETSLOT command after which a run ends.
+/// Upper bound of the time to wait for the next SETSLOT command before batching ends.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The idle timeout as a multiple of the commit time. Commits add little to a slot that takes longer than this.
+/// The idle timeout, as a multiple of the duration of one Raft commit. Slower migrations gain little from batching.
 const IDLE_TIMEOUT_COMMITS: u32 = 20;
-/// Length at which a run starts to batch, in slots.
+/// Number of consecutive slot migrations at which batching starts.
 const MIN_BATCHING_SLOTS: usize = 3;
-/// Number of slots reserved for each slot that the run has already moved.
+/// Number of slots to mark in advance for each slot migrated so far.
 const LOOKAHEAD_FACTOR: usize = 4;
-/// Maximum number of reserved slots. A crash leaves these slots open.
+/// Maximum number of slots to mark in advance. A crash leaves these slots in the MIGRATING or IMPORTING state.
 const MAX_LOOKAHEAD_SLOTS: usize = 64;
-/// Time after which a deferred SETSLOT NODE is proposed.
+/// How long the target collects SETSLOT NODE commands before it proposes them to Raft.
 const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
 
-/// The state of a run on its source or target.
+/// Tracks a series of consecutive slot migrations. The source and the target each have their own copy.
 #[derive(Debug)]
 pub(super) struct ReshardRun {
     pub pair: ReshardPair,
-    /// The reserved slots that may be put to use. All other reserved slots are to be released.
+    /// The slots that were marked in advance, and that SETSLOT may now activate without a Raft commit.
     pub ready: SlotSet,
     /// The slots whose SETSLOT NODE was answered but is not committed yet.
     pub finished: SlotSet,
     /// The time of the last SETSLOT command.
     pub active_at: Instant,
-    /// The time at which `finished` is to be proposed.
+    /// When to propose the new owner of the `finished` slots to Raft.
     pub finish_at: Instant,
-    /// The slot that was marked last.
+    /// The slot of the latest SETSLOT MIGRATING or IMPORTING command.
     slot: u16,
     length: usize,
     idle_timeout: Duration,
@@ -59,12 +59,12 @@ impl ReshardRun {
         self.active_at.elapsed() >= self.idle_timeout
     }
 
-    /// Returns `true` if the run is still active and `slot` is the source's next slot.
+    /// Returns `true` if `slot` is the next slot that the source owns, and the idle timeout has not expired.
     pub fn continues_with(&self, view: &View, slot: u16) -> bool {
         !self.is_idle() && slots_after(view, self.pair, self.slot).next() == Some(slot)
     }
 
-    /// Records that the operator has marked a slot.
+    /// Records a SETSLOT MIGRATING or IMPORTING command for `slot`.
     pub fn advance(&mut self, slot: u16) {
         self.ready.remove(slot);
         self.slot = slot;
@@ -72,13 +72,14 @@ impl ReshardRun {
         self.active_at = Instant::now();
     }
 
-    /// Records how long a mark took to commit. The pauses between commands include the commits of other nodes.
+    /// Scales the idle timeout to the duration of a Raft commit. Between two commands to this node, redis-cli also
+    /// waits for commits on other nodes.
     pub fn note_commit(&mut self, took: Duration) {
         self.active_at = Instant::now();
         self.idle_timeout = (took * IDLE_TIMEOUT_COMMITS).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
     }
 
-    /// Returns the number of slots to reserve.
+    /// Returns the number of slots to mark as MIGRATING or IMPORTING in advance.
     pub fn lookahead(&self) -> usize {
         if self.length < MIN_BATCHING_SLOTS {
             return 0;
@@ -99,7 +100,7 @@ impl ReshardRun {
         true
     }
 
-    /// Restarts the delay of the finished slots. The source waits longer, because it only backs up the target.
+    /// Restarts the timer for committing `finished`. The source waits longer, because normally the target commits.
     pub fn delay_finish(&mut self) {
         self.finish_at = Instant::now()
             + if self.pair.is_source {
@@ -109,7 +110,7 @@ impl ReshardRun {
             };
     }
 
-    /// Ends the run, so that no further command is answered without a commit.
+    /// Ends batching, so that later SETSLOT commands wait for their Raft commit.
     pub fn end(&mut self) {
         self.ready = SlotSet::new();
         self.length = 0;

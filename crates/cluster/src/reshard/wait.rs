@@ -1,4 +1,4 @@
-//! Delays the commands that would notice a deferred change or a reserved mark.
+//! Delays commands whose result depends on SETSLOT changes that are not committed yet.
 //!
 //! Must not know: what those commands do.
 
@@ -10,7 +10,7 @@ use super::commit;
 use super::run::MIN_IDLE_TIMEOUT;
 use crate::Cluster;
 
-/// Maximum time that a command waits. It then runs with the committed state.
+/// Maximum time that a command waits for SETSLOT changes to be committed. It then runs anyway.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval of a waiting command.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -18,13 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The changes that must be committed before a command runs.
 #[derive(Debug)]
 pub struct ReshardWait {
-    /// The slots whose marks must be gone.
+    /// The command waits until none of these slots is MIGRATING or IMPORTING.
     slots: SlotSet,
     stops_batching: bool,
 }
 
 impl ReshardWait {
-    /// Waits for the deferred changes of all owners. Returns `None` if there are none.
+    /// Creates a wait for all uncommitted SETSLOT NODE commands. Returns `None` if there are none.
     pub fn for_owners(cluster: &Cluster) -> Option<Self> {
         let slots = expected(cluster);
         (!slots.is_empty()).then_some(Self {
@@ -33,7 +33,7 @@ impl ReshardWait {
         })
     }
 
-    /// Waits for the deferred change of one slot's owner. Returns `None` if there is none.
+    /// Creates a wait if `slot` has an uncommitted SETSLOT NODE command. Otherwise returns `None`.
     pub fn for_owner(cluster: &Cluster, slot: u16) -> Option<Self> {
         let is_listed = cluster.reshard.expected.lock().contains_key(&slot);
         is_listed
@@ -41,7 +41,8 @@ impl ReshardWait {
             .filter(|wait| wait.slots.contains(slot))
     }
 
-    /// Waits for all deferred changes and for the release of all reserved marks. Returns `None` if there are none.
+    /// Creates a wait that ends once all SETSLOT NODE commands are committed and no slot is marked in advance. Returns
+    /// `None` if that is already true.
     pub fn for_everything(cluster: &Cluster) -> Option<Self> {
         let (view, mut slots) = (cluster.view(), expected(cluster));
         let open = view.state.open_slots.keys().copied();
@@ -53,7 +54,7 @@ impl ReshardWait {
         })
     }
 
-    /// Completes once the view shows the changes, or after a timeout.
+    /// Waits until this node has applied the pending SETSLOT changes, or until the timeout or the lease expires.
     pub async fn finish(self, cluster: &Cluster) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < deadline && cluster.plane().is_lease_valid() {
@@ -103,8 +104,8 @@ fn expected(cluster: &Cluster) -> SlotSet {
     expected.keys().copied().collect()
 }
 
-/// Ends the current run, and briefly prevents a new one. Call it until it returns `true`, which means that this node
-/// has no reserved marks and no deferred changes.
+/// Briefly suspends the batching of SETSLOT commands. Call it repeatedly until it returns `true`: all SETSLOT NODE
+/// commands are then committed, and no slot is marked in advance.
 pub(crate) fn stop_batching(cluster: &Cluster) -> bool {
     *cluster.reshard.stopped_at.lock() = Some(Instant::now());
     !commit::has_work(cluster)

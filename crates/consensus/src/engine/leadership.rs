@@ -462,9 +462,9 @@ impl Leadership {
         self.failing.remove(&node_group);
     }
 
-    /// Returns the best in-sync replica to promote, and its start count. Candidates must be alive, have complete data,
-    /// and be eligible for promotion. They are ranked by highest offset, then lowest priority number, then lowest node
-    /// ID.
+    /// Chooses the replica to promote. Returns its node ID and the number of times that it has started. A candidate
+    /// must be in sync and alive, with complete data and a nonzero priority. The highest offset wins, then the lowest
+    /// priority number, then the lowest node ID.
     ///
     /// If the primary has no data (`is_empty`), a replica that has only reloaded its data from files is also a
     /// candidate.

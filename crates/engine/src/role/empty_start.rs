@@ -39,8 +39,8 @@ impl EmptyStart {
         };
     }
 
-    /// Records that a replica has data from before this server started. Returns `true` if the server now begins to wait
-    /// for a failover.
+    /// Called when a replica reconnects with data that this primary lost in its restart. If the restart was recent,
+    /// starts waiting for a Sentinel failover and returns `true`.
     pub fn confirm(&self, now_ms: i64) -> bool {
         let mut phase = self.0.lock();
         let is_lost = matches!(*phase, EmptyStartPhase::Suspect { until_ms } if now_ms < until_ms);

@@ -2,11 +2,11 @@
 
 use super::{Graph, GraphFilter, MAX_LEVEL, Neighbor, NodeLinks, PairDistance};
 
-/// Each layer has 1/8 of the nodes of the layer below, which takes 3 random bits.
+/// Hash bits used per level. With 3 bits, each layer has 1/8 of the nodes of the layer below.
 const BITS_PER_LEVEL: u32 = 3;
 
 impl Graph {
-    /// Adds a node whose ID is the current number of nodes. `distance` must already know that ID.
+    /// Adds a node with the next free ID. `distance` must already accept that ID.
     ///
     /// `hash` determines the node's level and must be uniformly distributed. `ef` is the number of candidates from
     /// which the neighbors are chosen.

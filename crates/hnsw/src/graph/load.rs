@@ -8,7 +8,7 @@ pub enum GraphError {
     /// A node's level exceeds [`MAX_LEVEL`].
     #[error("a node has too many layers")]
     Level,
-    /// A link leads to its own node, or to a node that is not in the layer.
+    /// A node links to itself, or to a node that is not in the layer.
     #[error("a link has an invalid target")]
     Target,
     /// A node has two links to the same node in one layer.

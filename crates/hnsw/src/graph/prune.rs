@@ -2,7 +2,7 @@
 
 use super::{Graph, Neighbor, PairDistance};
 
-/// Maximum number of a node's links that each step examines. It bounds the work in dense graphs.
+/// Maximum number of neighbors examined when choosing a link to remove. It bounds the work in dense graphs.
 const SCAN_LIMIT: usize = 32;
 
 impl Graph {
@@ -27,8 +27,8 @@ impl Graph {
         }
     }
 
-    /// Finds the farthest neighbor whose link is the longest side of a triangle. A search reaches that neighbor through
-    /// the two shorter sides.
+    /// Finds the farthest neighbor that is also reachable over two shorter links, through another neighbor. The direct
+    /// link to it can be removed.
     fn redundant_link(
         &self,
         neighbors: &[Neighbor],
@@ -50,7 +50,8 @@ impl Graph {
             })
     }
 
-    /// Finds a distant neighbor, and the nearest other neighbor that can take over the link to it.
+    /// Returns two neighbors `(far, target)`, such that the link from the node to `far` can be replaced by a link from
+    /// `target` to `far`.
     fn movable_link(
         &self,
         neighbors: &[Neighbor],

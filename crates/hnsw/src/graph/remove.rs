@@ -2,7 +2,7 @@
 
 use super::{Graph, PairDistance};
 
-/// Maximum number of partners considered for each former neighbor. It bounds the work in dense graphs.
+/// Maximum number of new links considered for each neighbor of a removed node. It bounds the work in dense graphs.
 const PARTNER_LIMIT: usize = 32;
 
 impl Graph {
@@ -31,8 +31,8 @@ impl Graph {
         }
     }
 
-    /// Links pairs of `nodes`, nearest first, until the nodes are connected (Kruskal's algorithm). It also replaces the
-    /// link that each node has lost, because repeated removals would otherwise thin the graph out to a tree.
+    /// Links the former neighbors of a removed node, nearest pairs first, until they are connected (Kruskal's
+    /// algorithm). Adds extra links to replace the lost ones, so that repeated removals do not leave only a tree.
     fn reconnect(&mut self, nodes: &[u32], layer: usize, distance: PairDistance<'_>) {
         let mut components = DisjointSets((0..nodes.len()).collect());
         let mut pairs = Vec::new();
@@ -57,7 +57,7 @@ impl Graph {
                 grown.extend([nodes[a], nodes[b]]);
             }
         }
-        // A loaded graph can be much denser than its `m` suggests, so the number of steps needs a limit.
+        // Limit the pruning work, because a graph loaded from a file can have far more than `m` links per node.
         for &node in grown.iter().take(4 * self.capacity(layer)) {
             self.prune(node, layer, distance);
         }

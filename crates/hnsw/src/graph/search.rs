@@ -32,7 +32,7 @@ impl GraphFilter<'_> {
 }
 
 impl Graph {
-    /// Returns up to `ef` nodes near a query, nearest first. A larger `ef` also improves the first results.
+    /// Returns up to `ef` nodes near a query, nearest first. A larger `ef` makes the search more accurate.
     pub fn search(&self, distance: QueryDistance<'_>, ef: usize, filter: GraphFilter<'_>) -> Vec<Neighbor> {
         self.search_layer(distance, &self.descend(distance, 0), 0, ef, filter)
     }
@@ -54,9 +54,9 @@ impl Graph {
         nearest.heap.into_sorted_vec()
     }
 
-    /// Searches the layers above `target`, and returns the nodes at which to start in that layer.
+    /// Searches from the top layer down, and returns the starting nodes for a search in layer `target`.
     pub(super) fn descend(&self, distance: QueryDistance<'_>, target: usize) -> Vec<Neighbor> {
-        /// A single candidate often gets stuck in the wrong cluster of the data.
+        /// Number of candidates kept in the upper layers. With only one, the search often ends in a local minimum.
         const UPPER_EF: usize = 4;
         let entry = Vec::from_iter(self.entry.map(|id| Neighbor {
             id,
@@ -124,7 +124,7 @@ impl<'a> NearestNodes<'a> {
         }
     }
 
-    /// Returns `true` if there is room, or if `node` is no farther than the farthest result.
+    /// Returns `true` if more results are needed, or if `node` is at least as near as the farthest result.
     fn is_in_range(&self, node: Neighbor) -> bool {
         self.heap.len() < self.limit || self.heap.peek().is_some_and(|farthest| node <= *farthest)
     }

@@ -47,7 +47,7 @@ impl LogLine {
     }
 }
 
-/// Formats a Unix time as local time in `zone`. A time that has no date is shown in milliseconds.
+/// Formats a Unix time as local time in `zone`. Falls back to Unix milliseconds if the conversion fails.
 pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone, format: LogTimestampFormat) -> String {
     let Ok(local) = DateTime::from_timespec(since_epoch.as_secs() as i64, 0, zone.as_ref()) else {
         return since_epoch.as_millis().to_string();

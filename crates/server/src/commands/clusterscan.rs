@@ -68,7 +68,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
 struct Cursor {
     /// Identifies the server process that issued the cursor. 0 at the start of a slot range.
     fingerprint: u64,
-    /// The first slot of the range. The cursor's hash tag maps to this slot.
+    /// The first slot of the range being scanned. It is encoded as a `{tag}`, so that clients route to its owner.
     slot: u16,
     /// The cursor within the current shard's table.
     within: u64,

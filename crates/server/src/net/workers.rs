@@ -69,7 +69,7 @@ fn start_loop(server: &Arc<Server>, pool: &Arc<LoopPool>, lane: usize) -> io::Re
     Ok(event_loop)
 }
 
-/// Runs a connection's task on the least busy event loop. `serve` creates the task from the number of that loop.
+/// Runs a connection's task on the least busy event loop. `serve` receives the loop's index and returns the task.
 pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, serve: impl FnOnce(usize) -> F) {
     let workers = server
         .workers
@@ -84,7 +84,7 @@ pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, ser
 }
 
 impl Workers {
-    /// Returns the responsive loop with the fewest connections, and its number.
+    /// Returns the event loop with the fewest connections, and its index. Avoids stalled loops.
     ///
     /// While a script is over its time limit, returns the spare loop instead. The other loops may be waiting for the
     /// script's locks, and a client that connects to kill the script must still be served.

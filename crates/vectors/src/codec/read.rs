@@ -1,4 +1,4 @@
-//! Reads an untrusted vector set. No allocation is sized by a count from the input.
+//! Reads a vector set from untrusted RDB data. Counts in the input are never trusted for preallocation.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -60,7 +60,7 @@ pub(super) fn read(input: &mut dyn RdbInput, version: u16) -> Result<Extension, 
     Ok(Extension::new(set))
 }
 
-/// Translates stored IDs to the graph's IDs. An unknown ID becomes one that the graph rejects.
+/// Translates stored IDs to the graph's IDs. An unknown ID becomes `u32::MAX`, which fails validation later.
 fn renumber(layers: &StoredLayers, ids: &HashMap<u64, u32>) -> NodeLinks {
     let translate = |stored: &u64| ids.get(stored).copied().unwrap_or(u32::MAX);
     let mut layers = layers.iter().map(|links| links.iter().map(translate).collect());
@@ -156,7 +156,7 @@ fn split_layers(header: u64, mut fields: &[u64]) -> Option<StoredLayers> {
     let mut layers = Vec::with_capacity(level + 1);
     for _ in 0..=level {
         let (&[count, capacity], rest) = fields.split_first_chunk()?;
-        // There is no fixed limit, because VREM can add links to any node, and every saved set must load again.
+        // Check against the stored capacity instead of M, because VREM can leave a valid node with extra links.
         if count > capacity {
             return None;
         }

@@ -103,7 +103,7 @@ impl<'a> VaddRequest<'a> {
 
     fn parse_option(&mut self, cursor: &mut ArgCursor<'a>) -> Result<(), CmdError> {
         if cursor.accept("CAS") {
-            // CAS moves work off Redis's main thread. Here, every command already runs on a worker.
+            // Ignored. In Redis, CAS moves work off the main thread, but here every command runs on a worker.
         } else if cursor.accept("NOQUANT") {
             self.quantization = Quantization::Float32;
         } else if cursor.accept("Q8") {

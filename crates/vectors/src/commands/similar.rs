@@ -74,7 +74,7 @@ fn vsim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Consumes the query. A vector is projected unless it already has the dimensions of the stored vectors.
+/// Parses the query vector. Applies the set's REDUCE projection if the number of dimensions differs from the set's.
 fn parse_query(set: &VectorSet, cursor: &mut ArgCursor<'_>) -> Result<Vec<f32>, CmdError> {
     if cursor.accept("ELE") {
         let id = set
@@ -108,7 +108,7 @@ fn parse_filter(source: &[u8]) -> Result<AttributeFilter<'_>, CmdError> {
 impl<'a> VsimOptions<'a> {
     fn parse_option(&mut self, cursor: &mut ArgCursor<'a>) -> Result<(), CmdError> {
         if cursor.accept("NOTHREAD") {
-            // The search always runs on the client's worker.
+            // Ignored, because the search always runs on the client's worker thread.
         } else if cursor.accept("WITHSCORES") {
             self.with_scores = true;
         } else if cursor.accept("WITHATTRIBS") {

@@ -12,7 +12,7 @@ pub(super) enum FilterToken<'a> {
     Close,
 }
 
-/// The tokens with a fixed spelling. Each spelling is listed before its prefixes.
+/// Keywords and operators. The first match wins, so `<=` must come before `<`, for example.
 const SYMBOLS: &[(&str, FilterToken<'static>)] = &[
     ("(", FilterToken::Open),
     (")", FilterToken::Close),
@@ -79,7 +79,7 @@ fn token<'a>(scanner: &mut FilterScanner<'a>, expects_operand: bool) -> Option<F
 fn symbol(scanner: &mut FilterScanner<'_>) -> Option<FilterToken<'static>> {
     let known = SYMBOLS.iter().find(|(spelling, _)| scanner.accept(spelling));
     if known.is_none() {
-        // The error message quotes the text after the unknown word.
+        // Skip the unknown word, because the error message must quote the text after it.
         scanner.take_while(|byte| byte.is_ascii_alphabetic() || b"+-*/%!()<>=|&".contains(&byte));
     }
     known.map(|(_, token)| token.clone())

@@ -25,7 +25,7 @@ impl FilterValue<'_> {
 
     /// Converts the value to a number. Anything that is not numeric becomes 0.
     fn number(&self) -> f64 {
-        /// Longer strings are not parsed, because `in` converts its operand once per item of the list.
+        /// Longest string that is parsed as a number. It bounds the cost of `in`, which parses once per list item.
         const MAX_NUMBER_BYTES: usize = 255;
         match self {
             Self::Number(number) => *number,
@@ -79,7 +79,7 @@ impl FilterOperator {
         if self == Self::Not { 1 } else { 2 }
     }
 
-    /// Returns `true` if `a self b next c` means `(a self b) next c`.
+    /// Returns `true` if this operator is evaluated before the `next` one, as `*` is before `+` in `a * b + c`.
     pub(super) fn applies_before(self, next: Self) -> bool {
         let is_right_associative = matches!(next, Self::Power | Self::Not);
         self.precedence() >= next.precedence() + u8::from(is_right_associative)

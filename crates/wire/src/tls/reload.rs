@@ -53,7 +53,7 @@ impl TlsFiles {
     }
 }
 
-/// Hashes the contents of all files. Modification times would miss a file that was replaced by a copy with its times.
+/// Hashes the contents of all TLS files. Modification times are unreliable, because `cp -p` preserves them.
 fn fingerprint(config: &Config) -> u64 {
     let own = [
         Param::TlsCertFile,

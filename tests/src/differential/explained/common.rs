@@ -1,4 +1,4 @@
-//! Intentional differences from every oracle.
+//! Intentional differences between Holdfast and all reference servers.
 
 use super::Entry::{self, Events, Replies, Skip};
 use super::{Case, message};
@@ -82,7 +82,7 @@ fn differ_in_ties(c: &Case<'_>) -> bool {
         .is_some_and(|(left, right)| left == right || (is_partial && left.len() == right.len()))
 }
 
-/// Returns `true` if both replies are messages with the same first characters.
+/// Returns `true` if both replies are errors or strings, and their first 10 characters are equal.
 fn start_alike(c: &Case<'_>) -> bool {
     const PREFIX_CHARS: usize = 10;
     message(c.subject)

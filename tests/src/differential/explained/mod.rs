@@ -1,4 +1,4 @@
-//! The intentional differences between Holdfast and each oracle, also listed in docs/compatibility.md.
+//! The intentional differences between Holdfast and each reference server, also listed in docs/compatibility.md.
 //!
 //! A run prints how often each entry matched. An entry that never matches should be removed.
 
@@ -18,13 +18,13 @@ pub type Reason = &'static str;
 const SCANS: &[&str] = &["SCAN", "HSCAN", "SSCAN", "ZSCAN"];
 const HEXPIRES: &[&str] = &["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"];
 
-/// An intentional difference, and the test that recognizes it.
+/// An intentional difference, with a predicate that recognizes it.
 enum Entry {
     /// The replies differ, but the data stays equal.
     Replies(Reason, fn(&Case<'_>) -> bool),
     /// The keyspace events with these names differ.
     Events(Reason, &'static [&'static str], fn(&Call<'_>) -> bool),
-    /// The data would differ afterwards, so the command is not sent.
+    /// The command is not sent, because it would leave the two servers with different data.
     Skip(Reason, fn(&Call<'_>) -> bool),
 }
 
@@ -110,7 +110,7 @@ impl Call<'_> {
             .count()
     }
 
-    /// Returns the command that ACL DRYRUN or COMMAND GETKEYS examines, or else the command itself.
+    /// For ACL DRYRUN and COMMAND GETKEYS, returns the command in their arguments. Returns other commands unchanged.
     fn inner(&self) -> Call<'_> {
         let start = if self.has_at(1, "DRYRUN") {
             3
@@ -124,12 +124,12 @@ impl Call<'_> {
 }
 
 impl Case<'_> {
-    /// Returns `true` if the subject's reply is an error or a string that contains `text`.
+    /// Returns `true` if Holdfast's reply is an error or a string that contains `text`.
     fn subject_says(&self, text: &str) -> bool {
         message(self.subject).is_some_and(|message| message.contains(text))
     }
 
-    /// Returns `true` if the oracle's reply is an error or a string that contains `text`.
+    /// Returns `true` if the reference server's reply is an error or a string that contains `text`.
     fn oracle_says(&self, text: &str) -> bool {
         message(self.oracle).is_some_and(|message| message.contains(text))
     }
@@ -139,7 +139,7 @@ impl Case<'_> {
         self.subject.is_error() && self.oracle.is_error()
     }
 
-    /// Returns `true` if the command is OBJECT ENCODING and has these replies.
+    /// Returns `true` if OBJECT ENCODING returned `subject` on Holdfast and `oracle` on the reference server.
     fn has_encodings(&self, subject: &str, oracle: &str) -> bool {
         self.call.is(&["OBJECT"])
             && self.subject.text() == Some(subject)
@@ -147,7 +147,7 @@ impl Case<'_> {
     }
 }
 
-/// Returns `true` if the replies are equal, apart from pairs of numbers for which `same` returns `true`.
+/// Returns `true` if the replies are equal, using `same` to compare numbers.
 fn same_numbers(left: &Reply, right: &Reply, same: fn(f64, f64) -> bool) -> bool {
     let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<f64>().ok();
     left == right
@@ -168,7 +168,7 @@ fn same_numbers(left: &Reply, right: &Reply, same: fn(f64, f64) -> bool) -> bool
         }
 }
 
-/// Returns the lines of an ACL reply without `words`. The lengths of collections are omitted too.
+/// Flattens an ACL reply into one line per value, and removes each of `words` from the lines.
 fn lines_without(reply: &Reply, words: &[&str]) -> Vec<String> {
     if let Some(elements) = reply.elements() {
         return elements
@@ -198,19 +198,19 @@ fn message(reply: &Reply) -> Option<String> {
     Some(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// How often each reason was used.
+/// Counts how often each intentional difference occurred.
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
     counts: BTreeMap<Reason, u64>,
 }
 
 impl Usage {
-    /// Counts one use.
+    /// Counts one occurrence of the difference that `reason` explains.
     pub fn add(&mut self, reason: Reason) {
         *self.counts.entry(reason).or_default() += 1;
     }
 
-    /// Formats the table of an oracle, with one line and count per reason.
+    /// Lists each intentional difference from the server `against`, with the number of times it occurred.
     pub fn to_text(&self, against: Oracle) -> String {
         let line = |entry: &Entry| {
             let (effect, reason) = match entry {

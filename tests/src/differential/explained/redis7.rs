@@ -36,7 +36,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     Replies("ACL DRYRUN names the user", |c| {
         let denial = c.oracle.text().and_then(|text| text.strip_prefix("This user"));
-        // Redis 7.0 truncates the key at a zero byte, so the text after the key is not compared.
+        // In this error, Redis 7.0 truncates the key at a zero byte, so compare only up to that point.
         denial.is_some_and(|denial| c.subject_says(denial.trim_end_matches("' key")))
     }),
     Replies("ACL command rules are shown as entered", |c| {
@@ -62,8 +62,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories. Also
-/// ignores the default flag `sanitize-payload`, which Redis 7.0 omits, and the array lengths that it changes.
+/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories. Also ignores
+/// the default flag `sanitize-payload`, which Redis 7.0 omits, and the resulting difference in array lengths.
 fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     let is_rule = |word: &str| {
         let word = word.trim_matches(['"', '(', ')']);
@@ -79,7 +79,7 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
                 if is_rule(word) {
                     end.collect()
                 } else {
-                    // Holdfast prints `%RW~*` where the oracle prints `~*`, so that the rule parses back correctly. See
+                    // Holdfast prints `%RW~*` where Redis 7.0 prints `~*`, so that the rule parses back correctly. See
                     // docs/compatibility.md.
                     word.replace("%RW~*", "~*")
                 }

@@ -63,7 +63,7 @@ fn expire(p: &mut Pool) -> Command {
         2 => ("HEXPIREAT", p.far_instant()),
         _ => ("HPEXPIREAT", p.far_instant_milliseconds()),
     };
-    // With a relative time, the result of GT and LT would depend on the clock.
+    // Use GT and LT only with absolute times. With a relative time, their result would depend on the clock.
     let conditions: &[&str] = if name.ends_with("AT") {
         &["NX", "XX", "GT", "lt"]
     } else {

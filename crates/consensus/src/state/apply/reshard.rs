@@ -5,7 +5,7 @@ use crate::slots::SlotSet;
 use crate::state::{OpenSlot, ReshardBatch, ReshardPair};
 
 impl ClusterState {
-    /// Returns the SETSLOT marks of a slot.
+    /// Returns the MIGRATING and IMPORTING state of a slot.
     pub fn marks(&self, slot: u16) -> OpenSlot {
         self.open_slots.get(&slot).copied().unwrap_or_default()
     }
@@ -15,7 +15,7 @@ impl ClusterState {
         self.owner(slot).is_some_and(|owner| owner.id == node_group)
     }
 
-    /// Returns `true` if both marks of the slot name `target`.
+    /// Returns `true` if the slot is MIGRATING to `target`, and `target` is IMPORTING it.
     pub fn is_moving_to(&self, target: NodeGroupId, slot: u16) -> bool {
         let marks = self.marks(slot);
         marks.migrating_to == Some(target) && marks.importing == Some(target)
@@ -79,7 +79,7 @@ mod tests {
     use crate::state::testing::{founded, newcomer, node, node_group};
     use crate::state::{ClusterEntry, Fence, Rejected};
 
-    /// Returns a cluster in which group 2 gives slots to group 1, and the pairs of the source and of the target.
+    /// Returns a cluster for moving slots from group 2 to group 1, the source's `ReshardPair`, and the target's.
     fn cluster() -> (ClusterState, ReshardPair, ReshardPair) {
         let mut state = founded();
         state

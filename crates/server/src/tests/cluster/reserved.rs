@@ -1,4 +1,4 @@
-//! Routing of slots whose MIGRATING mark is reserved.
+//! Tests the routing of slots that were marked as MIGRATING in advance, before any CLUSTER SETSLOT command.
 
 use holdfast_consensus::state::FailoverKind;
 
@@ -42,7 +42,7 @@ fn a_reserved_mark_is_ignored_until_the_operator_sets_it() {
         &mut s,
         &[("SET {a}1 1", "+OK "), (&mark, "+OK "), ("SET a 1", ASK_A)],
     );
-    // After a restart, the redirection waits.
+    // After a restart, ASK replies are delayed until the node has committed a Raft entry.
     node.desk.cluster().routing.reserved.set_unconfirmed(true);
     node.check(&mut s, &[("GET {a}1", "$1 1 "), ("SET a 1", "")]);
 }

@@ -20,22 +20,22 @@ use smallvec::SmallVec;
 use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
 use crate::keyspace::{Keyspace, Shard};
 
-/// The keys of a shard that its narrowed lock does not cover.
+/// Holds the other keys of a shard while a slow command has the shard lock, so that they stay accessible.
 #[derive(Debug, Default)]
 pub(in crate::keyspace) struct Remainder {
     keys: Mutex<Shard>,
-    /// Incremented when the lock is narrowed and when it is released, so it is odd while the lock is narrowed.
+    /// Incremented when a slow command splits the shard and when it rejoins it. Odd while the shard is split.
     generation: AtomicU32,
 }
 
 impl Keyspace {
-    /// Returns `Some` while a shard's lock is narrowed. The number is different each time the lock is narrowed.
+    /// If a slow command has narrowed the shard's lock to its own keys, returns a number that identifies that command.
     pub fn narrowing(&self, shard: u16) -> Option<u32> {
         Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
             .filter(|generation| generation % 2 == 1)
     }
 
-    /// Returns `true` if a shard's lock is narrowed to one of `keys`, or if its remainder is in use. Never waits.
+    /// Returns `true` if a slow command is using one of `keys`, or if the rest of the shard is locked. Never waits.
     pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> bool {
         let rest = self.remainders[usize::from(shard)].keys.try_lock();
         rest.is_none_or(|rest| keys.iter().any(|key| rest.reserved.contains(*key)))
@@ -92,7 +92,7 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Narrows the locks to `keys`, in all databases. The caller must not access any other key afterwards.
+    /// Keeps `keys` locked in all databases, and releases the other keys. The caller must then access only `keys`.
     ///
     /// Does nothing if all shards are locked, or if the locks are already narrowed.
     #[cold]
@@ -110,7 +110,7 @@ impl Locked<'_> {
         }
         for (number, keys) in by_shard {
             let shard = self.shard(number);
-            // The remainder of another slow command cannot be divided again.
+            // Skip a shard that another slow command has already split.
             if shard.reserved.is_empty() {
                 let part = shard.split_off(keys, |key| keyspace.table_hash(key));
                 let remainder = &keyspace.remainders[usize::from(number)];
@@ -120,7 +120,7 @@ impl Locked<'_> {
         }
     }
 
-    /// Reverses [`Locked::narrow`]. Waits for the commands that are using the remainders.
+    /// Reverses [`Locked::narrow`]. Waits for commands that are using the other keys of the shards.
     #[cold]
     fn rejoin(&mut self) {
         let keyspace = self.keyspace;
