@@ -4,8 +4,6 @@
 //! A command is first routed before its keys are locked. If the decision may have become outdated while waiting for the
 //! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
-use std::sync::Arc;
-
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
@@ -282,8 +280,12 @@ fn decide<'f>(
     }
     *open = false;
     let goes_on = by == RoutedFor::Script && *is_admitted;
-    let view = Arc::clone(if goes_on { reader.seen() } else { reader.view() });
-    let mut routing = Routing::new(&view);
+    if !goes_on {
+        reader.view();
+    }
+    // Borrow the view, because all threads would contend for its reference count.
+    let view = reader.seen();
+    let mut routing = Routing::new(view);
     let mut writes = false;
     for (entry, frame) in commands {
         writes |= entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
@@ -295,13 +297,13 @@ fn decide<'f>(
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
             // No key has left a slot whose MIGRATING mark is only reserved.
-            let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(&view, hash.slot);
+            let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(view, hash.slot);
             routing.add(key, hash.slot, || is_reserved() || look.exists(key, hash))?;
         }
     }
-    routing.note_reservation(|slot| cluster.reserved.contains(&view, slot));
+    routing.note_reservation(|slot| cluster.reserved.contains(view, slot));
     *open = routing.depends_on_keys();
-    let mut rules = cluster.rules(&engine.config, &view);
+    let mut rules = cluster.rules(&engine.config, view);
     rules.down &= !goes_on;
     if let Err(redirect) = routing.decide(session.asker(), &rules) {
         if matches!(redirect, Redirect::Ask(..) | Redirect::Unstable)
