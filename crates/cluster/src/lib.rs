@@ -53,6 +53,7 @@ use parking_lot::Mutex;
 use failover::ManualFailover;
 
 pub use start::{attach, start};
+pub use wide::settings::ApplySetting;
 
 /// This node's cluster state.
 #[derive(Debug)]
@@ -99,15 +100,6 @@ pub struct Cluster {
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
     /// Cluster-wide users, functions and settings.
     pub wide: wide::Wide,
-}
-
-/// Applies the settings that the cluster has committed. The `server` crate implements it.
-pub trait ApplySetting: Send + Sync {
-    /// Sets one directive on this node, like CONFIG SET.
-    ///
-    /// # Errors
-    /// Returns the CONFIG SET error message if the value is rejected.
-    fn apply(self: Arc<Self>, name: &[u8], value: &[u8]) -> Result<(), String>;
 }
 
 impl Cluster {

@@ -9,12 +9,19 @@
 //! Must not know: what the directives do.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use holdfast_config::Param;
 
-use crate::Cluster;
+/// Applies the settings that the cluster has committed. The `server` crate implements it.
+pub trait ApplySetting: Send + Sync {
+    /// Sets one directive on this node, like CONFIG SET.
+    ///
+    /// # Errors
+    /// Returns the CONFIG SET error message if the value is rejected.
+    fn apply(self: Arc<Self>, name: &[u8], value: &[u8]) -> Result<(), String>;
+}
 
 /// The cluster-wide directives.
 pub const WIDE: [Param; 8] = [
@@ -35,8 +42,8 @@ pub fn find(name: &[u8]) -> Option<Param> {
 
 type Table = BTreeMap<String, Bytes>;
 
-pub(super) fn follow(cluster: &Arc<Cluster>, before: Option<&Table>, now: &Table) {
-    let Some(settings) = cluster.settings.upgrade() else {
+pub(super) fn follow(settings: &Weak<dyn ApplySetting>, before: Option<&Table>, now: &Table) {
+    let Some(settings) = settings.upgrade() else {
         return;
     };
     let known = |name: &String| before.and_then(|before| before.get(name));
