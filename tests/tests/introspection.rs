@@ -300,6 +300,8 @@ fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
     unchanged.retain(|name, old| new.get(name).is_some_and(|new| new.options == old.options));
     // Skip QUIT, because its documentation changed when Redis 7.2 deprecated it.
     unchanged.remove("quit");
+    // Skip BITCOUNT, because its `end` argument is optional, as in Valkey.
+    unchanged.remove("bitcount");
     assert!(
         unchanged.len() > 300,
         "only {} commands are comparable",

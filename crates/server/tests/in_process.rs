@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use holdfast_config::Invocation;
 use holdfast_engine::blocking::{self, Waiter};
-use holdfast_engine::client::Client;
+use holdfast_engine::client::{Client, flag};
 use holdfast_engine::reclaim;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
@@ -134,7 +134,12 @@ impl Link {
                     until,
                 };
             }
-            Flow::Paused(frame) => self.waiting = Waiting::Pause(frame),
+            Flow::Paused(frame) => {
+                self.session
+                    .client
+                    .set_flag(flag::BLOCKED, self.session.engine.is_paused());
+                self.waiting = Waiting::Pause(frame);
+            }
         }
         if matches!(self.waiting, Waiting::Nothing) {
             self.session.client.take_mail(&mut self.out);
@@ -159,6 +164,7 @@ impl Link {
                 return;
             }
             Waiting::Pause(frame) => {
+                self.session.client.set_flag(flag::BLOCKED, false);
                 if let Some(frame) = frame.frame() {
                     worker.begin_batch();
                     worker.reply.set_proto(self.session.proto);
@@ -227,7 +233,10 @@ fn transcripts_pass_in_process() -> Result<()> {
         .iter()
         .filter(|transcript| !transcript.needs_cluster())
     {
-        match run(transcript, &mut InProcess::start()?) {
+        // Each server needs a new thread, because compiled scripts are cached per thread.
+        let result =
+            std::thread::scope(|scope| scope.spawn(|| run(transcript, &mut InProcess::start()?)).join());
+        match result.expect("no command panics") {
             Ok(found) => failures.extend(found),
             Err(error) => failures.push(format!("{error:#}")),
         }

@@ -152,7 +152,7 @@ fn log_replay_reproduces_groups() {
         f.now_ms += 7;
         f.run(line);
         for logged in f.log().split("; ").filter(|line| !line.is_empty()) {
-            copy.run(logged);
+            copy.run_argv(&logged.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
     }
     for question in ["XRANGE s - +", "XINFO GROUPS s", "XPENDING s g", "XINFO STREAM s"] {
@@ -337,9 +337,12 @@ fn xreadgroup_claims_idle_entries() {
         ("XREADGROUP GROUP g e CLAIM 50 STREAMS s >", "*-1"),
         (
             "XREADGROUP GROUP g e CLAIM -1 STREAMS s >",
-            "-ERR value is out of range, must be positive",
+            "-ERR min-idle-time must be a positive integer",
         ),
-        ("XREAD CLAIM 5 STREAMS s 0", "-ERR syntax error"),
+        (
+            "XREAD CLAIM 5 STREAMS s 0",
+            "-ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
+        ),
     ]);
 }
 

@@ -201,7 +201,7 @@ fn only_the_import_source_sees_expired_keys() {
     );
     assert_eq!(
         desk.run(&mut importer, "CLIENT IMPORT-SOURCE OFF\nCLIENT IMPORT-SOURCE x"),
-        "+OK -ERR syntax error "
+        "+OK -ERR Server is not in import mode "
     );
     desk.run(&mut importer, "CONFIG SET import-mode yes");
     assert_eq!(desk.run(&mut importer, "CLIENT IMPORT-SOURCE ON"), "+OK ");
