@@ -23,6 +23,13 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     let (primary, replica) = (start(of)?, start(at)?);
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
+    // Redis and Valkey do not log some changes, such as a consumer that a failed XCLAIM creates. Their own replica
+    // therefore shows the expected data.
+    let reference = (of != Role::Subject).then(|| start(of)).transpose()?;
+    if let Some(reference) = &reference {
+        follow(reference, primary.address())?;
+        wait_for_link(reference)?;
+    }
     let mut client = primary.connect()?;
     for case in cases {
         // Ignore the replies. The primary rejects many commands, and the test only checks how the accepted commands are
@@ -32,7 +39,7 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     wait_for_sync(&primary, &replica)?;
     let refused = replica.connect()?.command("INFO errorstats")?;
     let refused = refused.text().unwrap_or_default().to_owned();
-    equal(cases, &primary, &replica)?;
+    equal(cases, reference.as_ref().unwrap_or(&primary), &replica)?;
     ensure!(
         !refused.contains("errorstat_"),
         "the replica refused what was logged: {refused}"
@@ -56,10 +63,16 @@ fn equal(cases: &[Case], left: &Server, right: &Server) -> Result<()> {
 
 fn differences(left: &Server, right: &Server) -> Result<String> {
     let (mut left_facts, mut right_facts) = (all_facts(left)?, all_facts(right)?);
-    if left.binary().is_redis() {
+    let first_ignored = match (left.binary().is_redis(), right.binary().is_redis()) {
         // Redis 7.0 does not log how many entries a group has read.
+        (true, _) => Some("\"entries-read\""),
+        // The lag is not stored, and the servers compute it differently after deletions.
+        (false, true) => Some("\"lag\""),
+        (false, false) => None,
+    };
+    if let Some(field) = first_ignored {
         for text in left_facts.values_mut().chain(right_facts.values_mut()) {
-            *text = without_progress(text);
+            *text = without_progress(text, field);
         }
     }
     let (left, right) = (left_facts, right_facts);
@@ -71,9 +84,9 @@ fn all_facts(server: &Server) -> Result<Facts> {
     facts::of(&mut server.connect()?, 16, Clock::Replayed)
 }
 
-/// Removes the groups' `entries-read` and `lag` from a stream's description.
-fn without_progress(text: &str) -> String {
-    let mut parts = text.split("\"entries-read\"");
+/// Removes each group's fields from `first_field` up to `pel-count` in a stream's description.
+fn without_progress(text: &str, first_field: &str) -> String {
+    let mut parts = text.split(first_field);
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |kept, part| {
         kept + part.find("\"pel-count\"").map_or(part, |at| &part[at..])

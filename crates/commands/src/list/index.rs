@@ -81,9 +81,17 @@ fn lindex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn lset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    let is_replaying = ctx.is_replaying();
     let limits = &ctx.limits.list;
     let mut list = ctx.data.edit::<List>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let result = args.int(2).and_then(|index| {
+        // Redis 8 and Valkey 9 use only the low 32 bits of the index, but log the whole number.
+        let is_truncated = is_replaying && index.unsigned_abs() > list.len() as u64;
+        let index = if is_truncated {
+            i64::from(index as i32)
+        } else {
+            index
+        };
         list.set(index, args.get(3), limits)
             .then_some(())
             .ok_or(CmdError::IndexOutOfRange)
