@@ -41,11 +41,15 @@ fn follow(replica: &Server, primary: &Server) -> Result<Client> {
 
 /// Waits until the replica has caught up, then compares its data with the primary's.
 fn same(primary: &mut Client, replica: &mut Client) -> Result<()> {
-    wait_until("the replica has everything", || {
+    let (ours, theirs) = wait_for("the replica has everything", || {
         let end = number(primary, "master_repl_offset")?;
-        Ok(number(replica, "slave_repl_offset")? >= end)
+        if number(replica, "slave_repl_offset")? < end {
+            return Ok(None);
+        }
+        let digests = (digest(primary)?, digest(replica)?);
+        // Start again if a key expired meanwhile.
+        Ok((number(primary, "master_repl_offset")? == end).then_some(digests))
     })?;
-    let (ours, theirs) = (digest(primary)?, digest(replica)?);
     ensure!(ours == theirs, "{ours} here, {theirs} there");
     ensure!(ours != "0".repeat(40), "there are data");
     Ok(())
