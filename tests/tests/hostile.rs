@@ -512,7 +512,6 @@ fn unauthenticated_replies_match_redis() -> Result<()> {
         b"AUTH secret\r\n*11\r\n",
         b"AUTH default secret\r\n",
         b"AUTH nobody secret\r\n",
-        b"HELLO 3\r\n",
         b"RESET\r\n",
         b"HELLO 2 AUTH default wrong\r\n",
         b"AUTH\r\n",

@@ -421,7 +421,7 @@ fn unsupported_data_is_rejected_by_name() -> Result<()> {
             }),
             "stream",
         ),
-        (RdbFile::new(13).finish(), "13"),
+        (RdbFile::new(15).finish(), "15"),
         (RdbFile::new(99).finish(), "99"),
         (b"REDIS00x1".to_vec(), "00x1"),
         (b"RUDIS0010\xff".to_vec(), "signature"),
