@@ -168,7 +168,8 @@ fn same_numbers(left: &Reply, right: &Reply, same: fn(f64, f64) -> bool) -> bool
         }
 }
 
-/// Flattens an ACL reply into one line per value, and removes each of `words` from the lines.
+/// Flattens an ACL reply into one line per value, and removes each of `words` from the lines. Also replaces the key
+/// pattern `%RW~*` with the equivalent `~*`.
 fn lines_without(reply: &Reply, words: &[&str]) -> Vec<String> {
     if let Some(elements) = reply.elements() {
         return elements
@@ -179,7 +180,7 @@ fn lines_without(reply: &Reply, words: &[&str]) -> Vec<String> {
     if reply.text().is_some_and(|text| words.contains(&text)) {
         return Vec::new();
     }
-    let line = reply.lines().concat();
+    let line = reply.lines().concat().replace("%RW~*", "~*");
     vec![
         line.split(' ')
             .filter(|word| !words.contains(word))

@@ -1,7 +1,7 @@
 //! Intentional differences from Redis 8.8.
 
 use super::Entry::{self, Replies, Skip};
-use super::{HEXPIRES, same_numbers};
+use super::{HEXPIRES, lines_without, same_numbers};
 
 pub(super) const ENTRIES: &[Entry] = &[
     Skip(
@@ -27,6 +27,26 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     Skip("HEXPIRE accepts XX with GT or LT, as in Valkey", |call| {
         call.is(HEXPIRES) && call.has("XX") && (call.has("GT") || call.has("LT"))
+    }),
+    Skip(
+        "HSETEX with a past expiry never converts a hash to a hashtable, as in Valkey",
+        |call| {
+            const LISTPACK_VALUE_BYTES: usize = 64;
+            let is_past = |at| call.has_at(at, "0") || call.has_at(at, "1");
+            let is_expiry = |at| {
+                ["EX", "PX", "EXAT", "PXAT"]
+                    .iter()
+                    .any(|option| call.has_at(at, option))
+            };
+            call.is(&["HSETEX"])
+                && (2..call.0.len()).any(|at| is_expiry(at) && is_past(at + 1))
+                && call.0[2..].iter().any(|arg| arg.len() > LISTPACK_VALUE_BYTES)
+        },
+    ),
+    Replies("the key pattern `%RW~*` is not shortened to `~*`", |c| {
+        c.call.is(&["ACL"])
+            && c.subject.lines().concat().contains("%RW~*")
+            && lines_without(c.subject, &[]) == lines_without(c.oracle, &[])
     }),
     Replies("coordinates have 17 decimals, as in Valkey", |c| {
         (c.call.is(&["GEOPOS"]) || c.call.has("WITHCOORD"))

@@ -85,7 +85,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             && (c.subject_says("invalid expire time") || c.subject_says("not an integer"))
     }),
     Replies(
-        "Valkey shows the databases of users who may access all of them",
+        "Valkey shows the databases of users who may access all of them, and shortens `%RW~*`",
         |c| {
             c.call.is(&["ACL"])
                 && lines_without(c.subject, &["databases", "alldbs"])
