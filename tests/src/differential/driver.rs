@@ -184,7 +184,7 @@ impl<'a> Driver<'a> {
         let mut replies = Vec::with_capacity(commands.len());
         for args in &commands {
             let reply = self.subject.receive(connection);
-            replies.push(reply.with_context(|| format!("subject, at {}", join_short(args)))?);
+            replies.push(reply.with_context(|| self.subject.describe_failure(args, &commands))?);
         }
         let checks: Vec<Option<Check>> = if together {
             commands.iter().map(|_| None).collect()
@@ -211,7 +211,7 @@ impl<'a> Driver<'a> {
             let answers = (0..check.as_ref().map_or(1, |check| check.commands.len()))
                 .map(|_| self.oracle.receive(connection))
                 .collect::<Result<Vec<_>>>()
-                .with_context(|| format!("oracle, at {}", join_short(args)))?;
+                .with_context(|| self.oracle.describe_failure(args, &commands))?;
             if events::is_marker(args) {
                 if let Some(difference) = self.compare_events()? {
                     if !self.config.keep_going {

@@ -11,6 +11,7 @@ use super::stream::CONNECTIONS;
 use crate::client::Client;
 use crate::reply::{Reply, encode_command};
 use crate::server::Server;
+use crate::words::join_short;
 
 const SCAN_PAGES: usize = 20_000;
 
@@ -48,6 +49,21 @@ impl<'a> Side<'a> {
 
     pub(super) fn receive(&mut self, connection: usize) -> Result<Reply> {
         self.clients[connection].receive().with_context(|| self.log())
+    }
+
+    /// Describes a missing reply to `args`. Any command of `batch` can be the cause, because servers buffer their
+    /// replies. The client list shows whether the connection is blocked or the whole server hangs.
+    pub(super) fn describe_failure(&mut self, args: &Args, batch: &[Args]) -> String {
+        let clients = match self.control.command("CLIENT LIST") {
+            Ok(reply) => reply.text().unwrap_or_default().to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let batch: Vec<_> = batch.iter().map(|args| join_short(args)).collect();
+        format!(
+            "no reply to {} in this batch:\n{}\nCLIENT LIST: {clients}",
+            join_short(args),
+            batch.join("\n")
+        )
     }
 
     fn log(&self) -> String {
