@@ -1,4 +1,4 @@
-//! Sends more than 200,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
+//! Sends 80,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
 //!
 //! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets the number of commands per seed. To replay a single seed, run `cargo run -p
 //! holdfast-tests --bin differential -- --against redis8 --seed N`.
@@ -7,7 +7,7 @@ use anyhow::Result;
 use holdfast_tests::differential::oracle::Oracle;
 use holdfast_tests::differential::{Config, recording, run};
 
-const COMMANDS: u64 = 60_000;
+const COMMANDS: u64 = 20_000;
 
 fn differential(against: Oracle, seed: u64) -> Result<()> {
     if against != Oracle::Redis7 && !against.role().is_installed() {

@@ -149,8 +149,11 @@ fn run_until_difference(
             continue;
         }
         let Some(unit) = stream.next() else { break };
-        units.push(unit);
-        found = units.last().map_or(Ok(Ok(())), |unit| driver.take(unit))?.err();
+        found = driver.take(&unit)?.err();
+        // Only the minimiser needs the earlier units.
+        if !config.keep_going {
+            units.push(unit);
+        }
     }
     if found.is_none() {
         found = driver.compare_state()?.err();

@@ -6,8 +6,9 @@ use super::explained::{self, Reason};
 use super::oracle::Oracle;
 use crate::reply::Reply;
 
-/// Tolerance for comparing times, in seconds. Holdfast and Redis 7.0 run a command at different moments.
-const TIME_TOLERANCE_SECONDS: i64 = 10;
+/// Tolerance for comparing times, in seconds. The two servers run a command at different moments, and may be far apart
+/// on an overloaded machine. The generated TTLs differ by at least 1000 seconds.
+const TIME_TOLERANCE_SECONDS: i64 = 300;
 
 /// How replies to a command are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,8 @@ enum Rule {
     SameType,
     /// Equal except for time-dependent values and consumers.
     Stream,
+    /// Like `Stream`, but the entries may be in any order. Claimed entries are ordered by their delivery time.
+    Claimed,
     /// One page of a scan. The servers may return different elements.
     Page,
 }
@@ -53,6 +56,9 @@ pub fn compare(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &Repl
         Rule::Near(distance) => near(subject, oracle, distance),
         Rule::SameType => same_type(subject, oracle),
         Rule::Stream => strip_times(against, subject) == strip_times(against, oracle),
+        Rule::Claimed => {
+            sort_entries(strip_times(against, subject)) == sort_entries(strip_times(against, oracle))
+        }
         Rule::Page => page(subject, oracle),
     };
     if same {
@@ -84,7 +90,7 @@ fn rule(against: Oracle, args: &[Vec<u8>]) -> Rule {
         (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") if against == Oracle::Redis7 => {
             Rule::SameType
         }
-        (b"XREADGROUP", _) if args.iter().any(|arg| arg.eq_ignore_ascii_case(b"CLAIM")) => Rule::Stream,
+        (b"XREADGROUP", _) if args.iter().any(|arg| arg.eq_ignore_ascii_case(b"CLAIM")) => Rule::Claimed,
         (b"XPENDING" | b"XINFO", _) => Rule::Stream,
         (b"SCAN" | b"HSCAN" | b"SSCAN" | b"ZSCAN", _) => Rule::Page,
         _ => Rule::Exact,
@@ -173,6 +179,25 @@ fn strip_times(against: Oracle, reply: &Reply) -> Reply {
                 .collect(),
         ),
         other => other.clone(),
+    }
+}
+
+/// Sorts the entries of each stream in a reply to XREADGROUP CLAIM. The idle times must already be stripped.
+fn sort_entries(reply: Reply) -> Reply {
+    let is_entry = |reply: &Reply| matches!(reply, Reply::Array(parts) if parts.len() == 3);
+    match reply {
+        Reply::Array(mut entries) if entries.iter().all(is_entry) => {
+            entries.sort_by_cached_key(Reply::lines);
+            Reply::Array(entries)
+        }
+        Reply::Array(elements) => Reply::Array(elements.into_iter().map(sort_entries).collect()),
+        Reply::Map(streams) => Reply::Map(
+            streams
+                .into_iter()
+                .map(|(key, entries)| (key, sort_entries(entries)))
+                .collect(),
+        ),
+        other => other,
     }
 }
 

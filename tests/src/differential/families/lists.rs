@@ -90,7 +90,7 @@ fn side(p: &mut Pool) -> &'static str {
 }
 
 fn timeout(p: &mut Pool) -> &'static str {
-    p.one_of(&["0.01", "0.01", "0.01", "0.001", "-1", "abc", "1e400", "nan"])
+    p.one_of(&["0.002", "0.001", "0.001", "0.001", "-1", "abc", "1e400", "nan"])
 }
 
 fn lpos(p: &mut Pool) -> Command {

@@ -166,7 +166,7 @@ fn add_many(p: &mut Pool) -> Command {
 }
 
 fn timeout(p: &mut Pool) -> &'static str {
-    p.one_of(&["0.01", "0.01", "0.01", "0.001", "-1", "abc", "1e400", "nan"])
+    p.one_of(&["0.002", "0.001", "0.001", "0.001", "-1", "abc", "1e400", "nan"])
 }
 
 fn mpop(command: Command, p: &mut Pool) -> Command {

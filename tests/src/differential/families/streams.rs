@@ -233,11 +233,13 @@ fn group(p: &mut Pool) -> Command {
 
 fn read_group(p: &mut Pool) -> Command {
     let command = cmd("XREADGROUP").arg("GROUP").arg(group_name(p)).arg(consumer(p));
-    let command = counted(command, p);
-    let command = command.when(p.chance(1, 5), |command| command.arg("NOACK"));
-    let command = command.when(p.knows(REDIS8) && p.chance(1, 3), |command| {
+    // With both CLAIM and COUNT, the clock would decide which entries are claimed.
+    let command = if p.knows(REDIS8) && p.chance(1, 3) {
         command.arg("CLAIM").arg(idle(p))
-    });
+    } else {
+        counted(command, p)
+    };
+    let command = command.when(p.chance(1, 5), |command| command.arg("NOACK"));
     let keys: Vec<_> = (0..1 + p.below(8) / 7).map(|_| p.key(Log)).collect();
     let ids: Vec<_> = keys
         .iter()
