@@ -8,7 +8,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::datasets;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
-use holdfast_tests::wait::{poll_until, wait_until};
+use holdfast_tests::wait::{poll_until, wait_for, wait_until};
 use nix::sys::signal::Signal;
 
 fn info(client: &mut Client, field: &str) -> Result<String> {
