@@ -46,6 +46,10 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && start_alike(c)
         },
     ),
+    Skip(
+        "the oracle validates a client name only up to a zero byte",
+        |call| call.is(&["CLIENT"]) && call.has_at(1, "SETNAME") && call.0.iter().any(|arg| arg.contains(&0)),
+    ),
     Events(
         "BITFIELD reports a change if it lengthens the string, even if all its writes fail",
         &["setbit"],
@@ -111,6 +115,9 @@ fn has_undeclared_keys(args: &[Vec<u8>]) -> bool {
     match name.as_slice() {
         b"PFMERGE" => args.len() == 2,
         b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => wrong_count(2),
+        b"BLMPOP" | b"BZMPOP" | b"EVAL" | b"EVAL_RO" | b"EVALSHA" => number(2).is_none(),
+        b"ZUNION" | b"ZINTER" | b"ZDIFF" | b"ZINTERCARD" | b"SINTERCARD" | b"LMPOP" | b"ZMPOP"
+        | b"MSETEX" => number(1).is_none(),
         _ => false,
     }
 }

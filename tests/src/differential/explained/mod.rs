@@ -110,6 +110,12 @@ impl Call<'_> {
             .count()
     }
 
+    /// Returns `true` if an argument after the key is too long for a listpack.
+    fn has_long_element(&self) -> bool {
+        const LISTPACK_VALUE_BYTES: usize = 64;
+        self.0.iter().skip(2).any(|arg| arg.len() > LISTPACK_VALUE_BYTES)
+    }
+
     /// For ACL DRYRUN and COMMAND GETKEYS, returns the command in their arguments. Returns other commands unchanged.
     fn inner(&self) -> Call<'_> {
         let start = if self.has_at(1, "DRYRUN") {

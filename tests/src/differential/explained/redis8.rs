@@ -31,7 +31,6 @@ pub(super) const ENTRIES: &[Entry] = &[
     Skip(
         "HSETEX with a past expiry never converts a hash to a hashtable, as in Valkey",
         |call| {
-            const LISTPACK_VALUE_BYTES: usize = 64;
             let is_past = |at| call.has_at(at, "0") || call.has_at(at, "1");
             let is_expiry = |at| {
                 ["EX", "PX", "EXAT", "PXAT"]
@@ -40,7 +39,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             };
             call.is(&["HSETEX"])
                 && (2..call.0.len()).any(|at| is_expiry(at) && is_past(at + 1))
-                && call.0[2..].iter().any(|arg| arg.len() > LISTPACK_VALUE_BYTES)
+                && call.has_long_element()
         },
     ),
     Replies("the key pattern `%RW~*` is not shortened to `~*`", |c| {

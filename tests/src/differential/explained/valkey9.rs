@@ -79,6 +79,19 @@ pub(super) const ENTRIES: &[Entry] = &[
             || c.has_encodings("raw", "embstr")
             || c.has_encodings("embstr", "raw")
     }),
+    Replies("Valkey can store an integer as `raw` if its key is long", |c| {
+        const LONG_KEY_BYTES: usize = 128;
+        c.has_encodings("int", "raw") && c.call.0.last().is_some_and(|key| key.len() > LONG_KEY_BYTES)
+    }),
+    Replies("Valkey's HGETEX needs no write permission for its key", |c| {
+        c.call.inner().is(&["HGETEX"])
+            && c.subject_says("no permissions to access")
+            && c.oracle.text() == Some("OK")
+    }),
+    Skip(
+        "Valkey's ZADD converts to a skiplist before it adds any member, which matters for XX and the score -0",
+        |call| call.is(&["ZADD"]) && call.has_long_element() && (call.has("-0") || call.has("XX")),
+    ),
     Replies("Valkey checks the conditions of HSETEX before the time", |c| {
         c.call.is(&["HSETEX"])
             && c.oracle.integer() == Some(0)
