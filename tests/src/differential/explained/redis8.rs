@@ -42,6 +42,14 @@ pub(super) const ENTRIES: &[Entry] = &[
                 && call.has_long_element()
         },
     ),
+    Replies(
+        "a small set can be a listpack after SDIFFSTORE with a repeated key, or after SPOP (the oracle gets SREM)",
+        // The reply does not show the type, so exclude the keys that are meant for hashes.
+        |c| {
+            c.has_encodings("listpack", "hashtable")
+                && c.call.0.last().is_some_and(|key| !key.starts_with(b"h:"))
+        },
+    ),
     Replies("the key pattern `%RW~*` is not shortened to `~*`", |c| {
         c.call.is(&["ACL"])
             && c.subject.lines().concat().contains("%RW~*")
