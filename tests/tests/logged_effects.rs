@@ -36,7 +36,9 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
         // logged.
         client.pipeline(&case.commands)?;
     }
-    wait_for_sync(&primary, &replica)?;
+    for replica in reference.iter().chain([&replica]) {
+        wait_for_sync(&primary, replica)?;
+    }
     let refused = replica.connect()?.command("INFO errorstats")?;
     let refused = refused.text().unwrap_or_default().to_owned();
     equal(cases, reference.as_ref().unwrap_or(&primary), &replica)?;

@@ -185,7 +185,9 @@ impl Endpoint for InProcess {
             .links
             .get_mut(&connection)
             .context("the connection was just opened")?;
+        let buffered = link.backlog.len();
         encode_command(args, &mut link.backlog);
+        link.session.client.count_received(link.backlog.len() - buffered);
         link.run(&mut self.worker);
         Ok(())
     }
@@ -201,6 +203,7 @@ impl Endpoint for InProcess {
             match Reply::decode(&link.out) {
                 Ok((reply, used)) => {
                     link.out.drain(..used);
+                    link.session.client.count_sent(used);
                     return Ok(Some(Received::Reply(reply)));
                 }
                 Err(DecodeError::Malformed) => {
