@@ -114,7 +114,11 @@ fn platform() -> Result<String> {
         .split_whitespace()
         .nth(1)
         .context("rustc printed no version")?;
-    Ok(format!("[rustc {version}, {}]", std::env::consts::ARCH))
+    // Incremental builds inline differently, so they need their own baseline.
+    let cache = std::path::Path::new(env!("CARGO_BIN_EXE_bench")).with_file_name("incremental");
+    let is_incremental = cache.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    let mode = if is_incremental { "" } else { ", not incremental" };
+    Ok(format!("[rustc {version}, {}{mode}]", std::env::consts::ARCH))
 }
 
 /// Writes to stderr directly, because the test harness hides the `eprintln!` output of a passing test.
