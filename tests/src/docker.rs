@@ -62,6 +62,7 @@ impl Images {
     }
 
     fn make() -> Result<Self> {
+        let _building = crate::machine_lock::acquire("images")?;
         let root = repository();
         docker(&["version", "--format", "{{.Server.Version}}"]).context(INSTALL_HINT)?;
         // Derive the tag from the repository path, so that each checkout on this machine has its own images.

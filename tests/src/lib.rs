@@ -5,6 +5,7 @@
 //!
 //! - [`server`], [`ports`], [`client`], [`reply`], [`words`]: starting servers and talking to them
 //! - [`ask`], [`wait`]: common queries, and waiting for conditions
+//! - [`machine_lock`]: locks between test processes
 //! - [`failover`]: two servers that swap roles under load
 //! - [`cluster`]: clusters whose nodes are killed, frozen and partitioned under write load
 //! - [`faults`]: full or failing disks
@@ -38,6 +39,7 @@ pub mod failover;
 pub mod faults;
 pub mod history;
 pub mod large_commands;
+pub mod machine_lock;
 pub mod namespaces;
 pub mod nodes;
 pub mod oracles;

@@ -7,19 +7,19 @@
 //! |  10,000 ports  |  10,000 bus ports, each 10,000 above its port  |  outgoing connections ...
 //! ```
 //!
-//! A process never hands out a port twice. Each process derives its first port from its PID, so concurrent processes
-//! use different ports.
+//! All test processes share one counter in a file. A port is therefore reused only after 10,000 other ports, even if its
+//! server is stopped for a while.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::os::unix::fs::FileExt;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+
+use crate::machine_lock;
 
 /// Number of client ports, and of cluster bus ports. This is also the default offset from a node's client port to its
 /// bus port.
 const PORTS_PER_BAND: u32 = 10_000;
-/// Distance between the starting ports of processes with consecutive PIDs. Coprime with [`PORTS_PER_BAND`].
-const STRIDE: u32 = 301;
 /// The first unprivileged port.
 const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
 
@@ -44,22 +44,22 @@ pub fn free_cluster_ports() -> Result<(u16, u16)> {
 
 /// Tries ports until the callback `fits` accepts one. Each search continues where the previous one stopped.
 fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
     let first = first_of_band(&std::fs::read_to_string(
         "/proc/sys/net/ipv4/ip_local_port_range",
     )?)?;
-    let begin = std::process::id().wrapping_mul(STRIDE) % PORTS_PER_BAND;
-    loop {
-        let taken = TAKEN.fetch_add(1, Ordering::Relaxed);
-        anyhow::ensure!(
-            taken < PORTS_PER_BAND,
-            "all ports of this process have been handed out"
-        );
-        let port = first + (begin + taken) % PORTS_PER_BAND;
-        if let Some(found) = fits(u16::try_from(port)?) {
+    let counter = machine_lock::acquire("ports")?;
+    let mut stored = [0; 2];
+    if counter.metadata()?.len() > 0 {
+        counter.read_exact_at(&mut stored, 0)?;
+    }
+    let previous = u32::from(u16::from_le_bytes(stored));
+    for index in (1..=PORTS_PER_BAND).map(|step| (previous + step) % PORTS_PER_BAND) {
+        if let Some(found) = fits(u16::try_from(first + index)?) {
+            counter.write_all_at(&u16::try_from(index)?.to_le_bytes(), 0)?;
             return Ok(found);
         }
     }
+    bail!("all {PORTS_PER_BAND} test ports are in use")
 }
 
 /// Returns the lowest port for test servers, given the ephemeral port range `outgoing`. Test ports lie just below that

@@ -58,6 +58,12 @@ def venv(folder, packages):
     return python
 
 
+def cargo_build(package, target):
+    """Builds a Rust client without debug information. The suites share one target directory."""
+    options = ["--config", "profile.dev.debug=false", "--manifest-path", package / "Cargo.toml", "--target-dir", target]
+    run("cargo", "build", "--quiet", "--locked", *options)
+
+
 def apt(packages):
     """Installs Debian packages that are missing."""
     missing = [package for package in packages if not is_installed(package)]
@@ -67,8 +73,9 @@ def apt(packages):
     root = [] if os.getuid() == 0 else ["sudo"]
     # Installed servers must not start automatically.
     environment = ["env", "DEBIAN_FRONTEND=noninteractive", "RUNLEVEL=1"]
-    run(*root, "apt-get", "update", "-qq")
-    run(*root, *environment, "apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing)
+    with alone("apt"):
+        run(*root, "apt-get", "update", "-qq")
+        run(*root, *environment, "apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing)
 
 
 def is_installed(package):

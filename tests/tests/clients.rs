@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use holdfast_tests::sentinel::Deployment;
@@ -167,8 +166,7 @@ fn a_client_that_asks_sentinels_follows_the_primary() -> Result<()> {
 /// Returns a Python interpreter with redis-py installed. Its virtual environment is created in the target directory on
 /// first use.
 fn python_with_redis() -> Result<PathBuf> {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _making = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let _creating = holdfast_tests::machine_lock::acquire("venv")?;
     let venv = Path::new(env!("CARGO_TARGET_TMPDIR")).join("venv");
     let python = venv.join("bin/python");
     let has_redis = |python: &Path| {

@@ -501,7 +501,7 @@ fn header_lines() {
 
 #[test]
 #[ignore = "runs the script in SCRIPT"]
-fn one() {
+fn manual_one() {
     let mut host = Strings {
         stop_after: Some(30),
         ..Strings::default()

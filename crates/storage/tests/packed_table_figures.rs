@@ -58,7 +58,7 @@ fn per_entry(bytes: usize) -> f64 {
 
 #[test]
 #[ignore = "prints figures, checks none"]
-fn set() {
+fn manual_set() {
     let before = resident_bytes();
     let mut set = SetTable::new();
     println!("set of {ENTRIES} 17-byte members");
@@ -105,7 +105,7 @@ fn set() {
 
 #[test]
 #[ignore = "prints figures, checks none"]
-fn hash() {
+fn manual_hash() {
     let before = resident_bytes();
     let mut hash = HashTable::new();
     println!("hash of {ENTRIES} 16-byte fields with 13-byte values");

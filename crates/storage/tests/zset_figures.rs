@@ -151,7 +151,7 @@ fn run(name: &str, order: &[usize], score: impl Fn(usize) -> f64) {
 
 #[test]
 #[ignore = "prints figures"]
-fn figures() {
+fn manual_figures() {
     let ascending: Vec<usize> = (0..MEMBERS).collect();
     let mut shuffled = ascending.clone();
     shuffled.shuffle(&mut SmallRng::seed_from_u64(1));
@@ -167,7 +167,7 @@ fn figures() {
 
 #[test]
 #[ignore = "prints figures"]
-fn figures_of_a_small_set() {
+fn manual_figures_of_a_small_set() {
     let limits = ZsetLimits::default();
     let mut zset = Zset::new();
     let names: Vec<String> = (0..100).map(|number| format!("member:{number}")).collect();

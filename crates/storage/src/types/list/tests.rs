@@ -344,7 +344,7 @@ proptest! {
 /// list_speed`.
 #[test]
 #[ignore = "prints timings"]
-fn list_speed() {
+fn manual_list_speed() {
     let mut list = List::new();
     let count = 1_000_000_u64;
     let time = |name: &str, f: &mut dyn FnMut()| {
