@@ -23,8 +23,8 @@ pub struct AccessPolicy {
     pub no_touch: bool,
     /// True if reads do not count as accesses. LRU eviction then picks the least recently modified key.
     pub writes_only: bool,
-    /// Access clock time minus wall-clock time, in milliseconds. This offset keeps the access clock from jumping when
-    /// the system time is changed.
+    /// Offset in milliseconds that is added to the system time to get the LRU/LFU time. It compensates for changes to
+    /// the system time, so that the idle times of keys do not jump.
     pub ahead_ms: i64,
 }
 

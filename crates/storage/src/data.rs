@@ -59,7 +59,7 @@ pub enum OnExpired {
     Ignore,
 }
 
-/// One command's access to the keys in the shards that it has locked.
+/// The handle through which one command reads and writes keys. It covers only the shards that the command has locked.
 #[derive(Debug)]
 pub struct Data<'a, 'k> {
     locked: &'a mut Locked<'k>,
@@ -290,8 +290,8 @@ impl<'a, 'k> Data<'a, 'k> {
     /// Stores a value under a key in any database, replacing any existing value. The caller records the change with
     /// [`Data::changed`].
     ///
-    /// If a value was replaced, returns whether the type changed. The caller passes that to [`Effects::overwritten`]
-    /// after its own events.
+    /// Returns `None` if the key is new, or `Some(type_changed)` if a value was replaced. The caller records its own
+    /// events first, and then passes `type_changed` to [`Effects::overwritten`].
     pub fn put(&mut self, db: u32, key: &[u8], value: Value, expire_at_ms: Option<i64>) -> Option<bool> {
         let mut old_kind = None;
         if let Some((s, pos)) = self.find_in(db, key) {
@@ -391,11 +391,12 @@ impl<'a, 'k> Data<'a, 'k> {
         let _gone = self.find(key);
     }
 
-    /// Removes the expired keys from the table bucket that `hash` maps to. Also removes expired fields from at most one
-    /// Redis hash in the same shard.
+    /// Removes the expired keys from the table bucket that `hash` maps to.
+    ///
+    /// Each call also makes progress on field expiry: it removes expired fields from at most one key in the same shard.
     pub fn expire_in_bucket(&mut self, hash: KeyHash) {
-        /// Maximum number of keys removed per call. A bucket holds fewer keys than this, but its overflow entries move
-        /// in as keys are removed.
+        /// Maximum number of keys removed per call. The limit exceeds the capacity of a bucket, because keys from the
+        /// overflow list move into the slots that become free.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
@@ -454,15 +455,15 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     }
 }
 
-/// If the removed key was a stream, wakes the consumers that are blocked on it, because their consumer group no longer
-/// exists.
+/// Wakes the clients that are blocked on a removed stream, because their consumer group no longer exists. Does nothing
+/// for other types.
 fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }
 }
 
-/// Values with a `free_effort` above this limit are queued to be freed later instead of immediately.
+/// A value with more allocations than this (see `free_effort`) is queued and freed later.
 const MAX_INLINE_FREE_EFFORT: usize = 64;
 
 fn discard(effects: &mut Effects, mut value: Value) {

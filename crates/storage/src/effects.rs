@@ -146,7 +146,8 @@ pub struct Effects {
     pub event_mask: u16,
     /// True if hash events should list the fields that they affect.
     pub want_subkeys: bool,
-    /// The hash fields that are being changed. Hash events copy this list until the change is complete.
+    /// The names of the hash fields that the current operation changes. Each hash event of that operation gets a copy
+    /// of this list.
     pub subkeys: Vec<Box<[u8]>>,
     /// Newly created keys that have blocked clients. Listed in order, as (database, key) pairs.
     pub ready: Vec<(u32, Box<[u8]>)>,
@@ -212,7 +213,7 @@ impl Effects {
         }
     }
 
-    /// Records `event` directly before `last`, which must be the event that was raised last.
+    /// Inserts `event` before the most recently raised event. The caller must pass that most recent event as `last`.
     pub fn event_before(&mut self, db: u32, event: Event, last: Event, key: &[u8]) {
         let recorded = self.events.pop_if(|recorded| recorded.event == last);
         self.event(db, event, key);

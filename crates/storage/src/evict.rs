@@ -89,7 +89,8 @@ impl Pool {
             } else {
                 (start + step) % shards
             };
-            // Avoid waiting for a slow command, unless the random probes found too few keys.
+            // Skip a shard that a slow command has locked. Only the fallback scan over all shards waits for such a
+            // lock.
             if step < MAX_RANDOM_PROBES && keyspace.narrowing(shard as u16).is_some() {
                 continue;
             }

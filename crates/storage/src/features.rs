@@ -1,5 +1,5 @@
-//! Tracks the kinds of data that need a newer file format. A snapshot writes its format version before the first key, so
-//! it must know which of them are in use without a scan.
+//! Tracks which features of the data need a newer RDB version, such as hash field expiry. A snapshot writes its version
+//! before the first key, so it must know the features in use before it scans the data.
 //!
 //! Must not know: file formats and their versions.
 
@@ -94,7 +94,8 @@ impl DataFeatures {
     }
 }
 
-/// The number of keys that use each feature. Hashes are not counted, because the field expiry index lists them.
+/// The number of keys that use each feature. Hashes with expiring fields are not counted here, because `FieldIndex`
+/// already tracks them.
 #[derive(Debug, Default)]
 pub(crate) struct FeatureCounts([u32; DataFeature::ALL.len()]);
 
@@ -108,7 +109,7 @@ impl FeatureCounts {
         }
     }
 
-    /// Returns `features` plus every feature whose key count is nonzero.
+    /// Returns `features` plus every feature that at least one key uses.
     pub(crate) fn add_to(&self, features: DataFeatures) -> DataFeatures {
         DataFeature::ALL.into_iter().fold(features, |features, feature| {
             features.with(feature, self.0[feature.index()] > 0)

@@ -2,9 +2,11 @@
 //! database. Any thread may lock and operate on any shards.
 //!
 //! Lock order: [`Keyspace::lock`] acquires all required shards in one call, in ascending order. A thread that holds
-//! shard locks never requests more, so threads cannot deadlock. The one exception is a script that accesses an
-//! undeclared key when it can no longer be restarted (see [`Extender`]). A lock is never held across an await, because
+//! shard locks never requests more, so threads cannot deadlock. A lock is never held across an await, because
 //! [`Locked`] is not `Send`.
+//!
+//! Scripts are the one exception to this order. A script may access an undeclared key when it is too late to restart
+//! the script with more locks. The script then locks the remaining shards (see [`Extender`]).
 //!
 //! Must not know: commands, time, effects.
 
@@ -50,7 +52,8 @@ struct PaddedShard(Mutex<Shard>);
 #[derive(Debug)]
 pub struct Keyspace {
     shards: Box<[PaddedShard]>,
-    /// For each shard, the keys that stay available while its lock is [narrowed](Locked::narrow).
+    /// For each shard, the keys that other clients can still use while a slow command holds the shard's lock. See
+    /// [`Locked::narrow`].
     remainders: Box<[Remainder]>,
     hasher: foldhash::fast::RandomState,
     databases: u32,
@@ -62,7 +65,8 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// Ensures that only one thread at a time may lock more shards while it already holds some. See [`Extender`].
+    /// A thread needs this mutex to add shard locks to those that it already holds. Two threads that did so at the same
+    /// time could deadlock. See [`Extender`].
     extender: Mutex<()>,
     /// True while a thread runs `Locked::extend_to_all`. To avoid a deadlock, other threads that are waiting for a
     /// shard must then release the shards that they hold.
@@ -73,7 +77,7 @@ pub struct Keyspace {
 }
 
 impl Locked<'_> {
-    /// Returns the features that the data uses. All shards must be locked.
+    /// Returns the features in use that need a newer RDB version. All shards must be locked.
     pub fn features(&mut self) -> DataFeatures {
         let mut features =
             DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_expiring_fields());

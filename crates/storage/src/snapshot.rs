@@ -7,9 +7,12 @@
 //! write (a mutating method in `data`): an entry with an older epoch has its pre-image saved and gets the new epoch
 //! ```
 //!
-//! Each entry that existed at the snapshot point is therefore seen exactly once: either by the scan or as a pre-image.
-//! Entries created later start with the new epoch. There is no second copy of the data. The only extra memory is the
-//! queued pre-images. [`SnapshotCut::waiting_bytes`] reports their size, so that writers can be throttled.
+//! An epoch is a generation number that shows whether an entry has been saved. Each entry that existed when the
+//! snapshot started is saved exactly once: either by the scan or as a pre-image. Entries created later start with the
+//! new epoch, so the scan skips them.
+//!
+//! The only extra memory is the queue of pre-images. [`SnapshotCut::waiting_bytes`] reports its size, so that writers
+//! can be throttled.
 //!
 //! A big collection is neither copied nor read in one step. It is scanned in slices, and an attached `Undo` holds the
 //! pre-images of individual elements. A big list instead shares its nodes with the snapshot, copy-on-write. No lock is

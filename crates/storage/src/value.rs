@@ -67,7 +67,7 @@ impl HeapStr {
         }
     }
 
-    /// Returns a reference-counted handle to the bytes. They are copied only if modified later.
+    /// Returns a reference-counted handle to the bytes. The bytes are copied only if the string is modified later.
     pub fn share(&mut self) -> Bytes {
         match self {
             Self::Owned(v) => *self = Self::Shared(Bytes::from(std::mem::take(v))),
@@ -164,7 +164,7 @@ pub enum Value {
     Zset(Zset),
     /// A stream.
     Stream(Stream),
-    /// A value of a type that is defined in a higher crate.
+    /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(Extension),
 }
 
@@ -192,7 +192,7 @@ pub enum ValueRef<'a> {
     Zset(&'a Zset),
     /// A stream.
     Stream(&'a Stream),
-    /// A value of a type that is defined in a higher crate.
+    /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(&'a Extension),
 }
 
@@ -215,7 +215,7 @@ pub enum ValueMut<'a> {
     Zset(&'a mut Zset),
     /// A stream.
     Stream(&'a mut Stream),
-    /// A value of a type that is defined in a higher crate.
+    /// A value of a type that another crate defines, such as an array or a vector set.
     Extension(&'a mut Extension),
 }
 

@@ -11,8 +11,8 @@ const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
 /// Maximum bytes per entry, including node, tree and allocator overhead.
 ///
-/// The limit includes nearly one byte per entry of freed but still resident memory. All streams in this test grow
-/// together, so the small blocks that they free are never reused.
+/// The limit allows nearly one byte per entry for memory that has been freed but is still resident. The streams in this
+/// test all grow at the same rate, so no stream can reuse the small blocks that another has outgrown.
 const MAX_ENTRY_BYTES: f64 = 15.0;
 
 fn resident_bytes() -> usize {

@@ -83,8 +83,8 @@ impl Data<'_, '_> {
 
     /// Swaps two databases. All shards must be locked.
     ///
-    /// The swap triggers WATCH for each key that exists in either database, unless it only replaces a missing key with
-    /// an expired one.
+    /// The swap triggers WATCH for each key that exists in either database. There is one exception: WATCH is not
+    /// triggered if the key is missing from the watched database and has expired in the other database.
     ///
     /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
     /// a stream and no longer exists.

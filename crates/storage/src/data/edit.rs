@@ -30,7 +30,7 @@ pub struct Edit<'d, T: Collection> {
     done: bool,
     /// The earliest field expiry before the change.
     next_expiry_ms: Option<i64>,
-    /// The features before the change.
+    /// The version-dependent features (see [`DataFeatures`]) that the value used before the change.
     features: DataFeatures,
     kind: PhantomData<T>,
 }
@@ -165,7 +165,8 @@ impl<T: Collection> Edit<'_, T> {
         }
     }
 
-    /// Marks the edit as finished and updates the feature counts. An edit changes the counts only for a stream.
+    /// Marks the edit as finished. For a stream, also updates the counts of keys that need a newer RDB version. Editing
+    /// any other type cannot change those counts.
     fn close(&mut self) {
         self.done = true;
         if T::KIND == Kind::Stream {
@@ -205,7 +206,8 @@ impl<T: Collection> Edit<'_, T> {
         }
     }
 
-    /// Records the `new` event of a new key once. It precedes all other events of the key.
+    /// Records the `new` keyspace event if this edit creates the key. The event is recorded only once, before any other
+    /// event for the key.
     fn announce(&mut self) {
         if std::mem::take(&mut self.unannounced) {
             self.effects.event(self.db, Event::NEW, self.key);

@@ -1,7 +1,8 @@
 //! Lazy expiry of hash fields.
 //!
-//! A lookup removes up to [`MAX_FIELDS_PER_LOOKUP`] expired fields and hides the rest. The limit keeps clients from
-//! stalling when many fields expire together. A write to the hash removes all its expired fields.
+//! A lookup removes up to [`MAX_FIELDS_PER_LOOKUP`] expired fields. Any other expired fields stay in memory, but are
+//! hidden from reads. The limit keeps clients from stalling when many fields expire together. A write to the hash
+//! removes all its expired fields.
 
 use super::{Data, OnExpired, note_touched};
 use crate::effects::{Class, Event, FieldRemoval, RemovalCause};
@@ -19,8 +20,8 @@ impl Data<'_, '_> {
         self.find(key).is_some_and(|(s, pos)| self.hides_fields(s, pos))
     }
 
-    /// Finds a key for writing. Unlike [`Data::find`], which may only hide some expired hash fields, this function
-    /// removes them all.
+    /// Finds a key for writing. If the key is a hash, removes all its expired fields first. [`Data::find`] removes only
+    /// a limited number of them.
     #[inline]
     pub(super) fn find_for_write(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         let (mut s, mut pos) = self.find(key)?;
@@ -34,8 +35,8 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Only `OnExpired::Remove` mode matters, because in the other modes the caller never writes to a hash with
-        // hidden fields.
+        // Report hidden (expired but still stored) fields only in `OnExpired::Remove` mode. In the other modes, the
+        // caller never writes to a hash that has hidden fields.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.has_hidden_fields())

@@ -37,11 +37,11 @@ impl Data<'_, '_> {
                 break;
             }
         }
-        keys.map(|key| self.look(key)).collect()
+        keys.map(|key| self.live_value(key)).collect()
     }
 
     /// Returns the value of a live key, without side effects.
-    fn look(&self, key: &[u8]) -> Option<ValueRef<'_>> {
+    fn live_value(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let h = self.hash(key);
         let shard = self.locked.look(self.keyspace().shard_of(h.slot));
         let table = &shard.dbs[self.db as usize].table;

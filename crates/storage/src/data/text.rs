@@ -8,9 +8,9 @@ use std::cell::Cell;
 use crate::encoding::entry::Entry;
 use crate::value::{HeapStr, Value, ValueRef};
 
-/// Modified strings up to this length (in bytes) stay inline in their entry. Each change copies the string, which takes
-/// tens of nanoseconds. In return, the key needs no separate buffer, which would cost roughly a hundred extra bytes
-/// (header, spare capacity, allocator size classes).
+/// Maximum length in bytes of a modified string that stays inline in its entry. An inline string is copied on every
+/// change, which takes tens of nanoseconds. A separate buffer would avoid the copy, but would use about 100 more bytes
+/// per key.
 const MAX_INLINE_EDIT_BYTES: usize = 256;
 thread_local! {
     /// Reusable buffer that holds a short string while it is modified.

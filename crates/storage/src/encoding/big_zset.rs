@@ -168,8 +168,8 @@ impl BigZset {
         })
     }
 
-    /// Returns the number of members for which `before` returns `true`. As in a binary search, those members must all
-    /// sort before the others.
+    /// Returns the number of members for which `before` returns `true`. This is a binary search, so `before` must
+    /// return `true` up to some rank and `false` from there on.
     pub fn count_by_member(&self, mut before: impl FnMut(&[u8]) -> bool) -> usize {
         self.tree.rank(ById(|id| before(self.slab.member(id))))
     }

@@ -18,7 +18,8 @@ type Block<K, V> = Arc<Vec<(K, V)>>;
 /// An ordered map made of copy-on-write blocks of at most `N` entries.
 #[derive(Clone, Debug)]
 pub struct BlockMap<K, V, const N: usize> {
-    /// The blocks, each indexed by a lower bound on its keys. All keys of the previous block are below that bound.
+    /// The blocks, indexed by lower bound. A block holds the keys from its own bound up to, but not including, the
+    /// bound of the next block.
     blocks: BTreeMap<K, Block<K, V>>,
     len: usize,
 }

@@ -253,7 +253,8 @@ impl Entry {
         None
     }
 
-    /// Returns the features of a stream or an extension value. Returns the empty set for other types.
+    /// Returns the features of this value that need a newer RDB version. Only streams and extension values are checked.
+    /// For other types, the result is empty.
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
         match self.byte(0) {
@@ -276,8 +277,8 @@ impl Entry {
         unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
     }
 
-    /// Returns the entry's snapshot generation number. If it differs from the shard's, the running snapshot has not
-    /// saved this entry yet. See [`crate::snapshot`].
+    /// Returns the entry's snapshot generation number (its epoch). A running snapshot still has to save every entry
+    /// whose epoch differs from the shard's epoch. See [`crate::snapshot`].
     #[inline]
     pub fn epoch(&self) -> u8 {
         (self.word4() >> 24) as u8

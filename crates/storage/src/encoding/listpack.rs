@@ -426,8 +426,8 @@ impl Listpack {
     pub fn remove_many(&mut self, positions: &[Position]) {
         let Some(first) = positions.first() else { return };
         let (end, count) = (self.end(), self.count_field());
-        // Close the gaps by moving each group of consecutive remaining entries toward the front. `to` is the
-        // destination of the next group.
+        // Move the entries that are kept toward the front, to close the gaps. Adjacent entries are moved together. `to`
+        // is the destination offset of the next move.
         let mut to = first.offset();
         for (k, pos) in positions.iter().enumerate() {
             let from = pos.offset() + span_at(self.as_bytes(), pos.offset());

@@ -77,14 +77,14 @@ impl MemberIndex {
         }
     }
 
-    /// Returns the id of a member with this hash. `is_it` is called on each candidate id to confirm the match.
+    /// Returns the id of a member with this hash. `is_match` is called on each candidate id to confirm the match.
     #[inline]
-    pub(crate) fn find(&self, hash: u64, mut is_it: impl FnMut(MemberId) -> bool) -> Option<MemberId> {
+    pub(crate) fn find(&self, hash: u64, mut is_match: impl FnMut(MemberId) -> bool) -> Option<MemberId> {
         let tag = tag_of(hash);
         let mut bucket = &self.buckets[self.bucket_of(hash)];
         loop {
             for (&candidate, &id) in bucket.tags.iter().zip(&bucket.ids) {
-                if candidate == tag && is_it(id) {
+                if candidate == tag && is_match(id) {
                     return Some(id);
                 }
             }
@@ -166,7 +166,8 @@ impl MemberIndex {
         self.buckets.allocations() + self.overflow.allocations()
     }
 
-    /// Returns the hash masks `(low, high)` for unsplit and split buckets. With 6 buckets, they are `(3, 7)`.
+    /// Returns the masks `(low, high)` that turn a hash into a bucket index. `high` has one more bit, and applies to
+    /// buckets that have already been split. For example, a table with 6 buckets has the masks `(3, 7)`.
     fn masks(&self) -> (u64, u64) {
         let high = (self.buckets.len() as u64).next_power_of_two() - 1;
         (high >> 1, high)
@@ -256,7 +257,7 @@ impl MemberIndex {
         let home = (self.buckets.len() - 1) & low as usize;
         let first = std::mem::replace(&mut self.buckets[home], IndexBucket::EMPTY);
         self.drain(first, |index, bucket| {
-            // Compute all hashes first, so that the cache misses overlap.
+            // Compute all hashes before moving any entry, so that the CPU can load the members from memory in parallel.
             let mut homes = [0; SLOTS];
             let filled = bucket.filled();
             for (home, &id) in homes.iter_mut().zip(&bucket.ids[..filled]) {

@@ -74,7 +74,7 @@ struct Page {
 
 #[derive(Debug, Clone)]
 enum SlabBody {
-    /// Packed slots of `slot_len` bytes each. The buffer's length covers all slots used so far, including freed ones.
+    /// Fixed-size slots of `slot_len` bytes, stored in one buffer. Freeing a slot does not shorten the buffer.
     Small {
         slot_len: u8,
         buffer: Vec<u8>,

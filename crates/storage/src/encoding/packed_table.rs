@@ -43,8 +43,8 @@ pub type HashTable = PackedTable<true>;
 
 /// A bucket is split when the average number of entries per bucket exceeds this value.
 const ENTRIES_PER_BUCKET: usize = 8;
-/// The table grows by one bucket when the average bucket size exceeds this many bytes, provided that it has more
-/// entries than buckets.
+/// A bucket is split when the average bucket size exceeds this many bytes. This rule applies only while the table has
+/// more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
 /// Two buckets are merged when the average entry count and byte size per bucket fall below these values. Both values
 /// are well below the split thresholds, so that small fluctuations in size cause no resizing.

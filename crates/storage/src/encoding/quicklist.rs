@@ -99,7 +99,8 @@ impl Quicklist {
         all as usize + self.nodes.capacity() * size_of::<ListNode>()
     }
 
-    /// Takes the listpack out of the list if it is the only node and fills at most half of the node size limit.
+    /// Removes and returns the list's only listpack. Returns `None` unless the list has a single packed node that is at
+    /// most half full.
     pub fn take_if_small(&mut self, limits: ListLimits) -> Option<Listpack> {
         if self.nodes.is_empty() {
             return Some(Listpack::new());
@@ -407,8 +408,8 @@ impl Quicklist {
 /// group's total element count. It then checks the individual nodes of one group.
 const STRIDE: usize = 16;
 
-/// Locates element `index` in `nodes`. If the index is past the last node, returns `Err` with `index` minus the number
-/// of elements in `nodes`.
+/// Locates element `index` in `nodes`. If `nodes` has too few elements, returns `Err` with the remaining index, so that
+/// the caller can continue in the following nodes.
 fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
     let mut base = 0;
     for chunk in nodes.chunks(STRIDE) {
@@ -428,8 +429,8 @@ fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
     Err(index)
 }
 
-/// Locates an element in `nodes`, counting backward (`from_end` is 1 for the last element). If the position is before
-/// the first node, returns `Err` with `from_end` minus the number of elements in `nodes`.
+/// Locates an element in `nodes`, counting backward (`from_end` is 1 for the last element). If `nodes` has too few
+/// elements, returns `Err` with the remaining distance, so that the caller can continue in the preceding nodes.
 fn seek_backward(nodes: &[ListNode], mut from_end: usize) -> Result<Place, usize> {
     let mut end = nodes.len();
     for chunk in nodes.rchunks(STRIDE) {

@@ -6,9 +6,10 @@
 //! stash:   [(bucket, tag, entry), ...] per chunk      entries that overflowed their bucket
 //! ```
 //!
-//! A lookup reads the bucket's cache line and, if a tag matches, the entry. Keys with an expiry are marked in the
-//! bucket, and each chunk stores a lower bound on its expiry times. A search for expired keys therefore touches only
-//! marked keys and needs no second table.
+//! A lookup reads the bucket's cache line and, if a tag matches, the entry.
+//!
+//! Unlike Redis, Holdfast has no separate table of keys with a TTL. Instead, each bucket has one TTL bit per key, and
+//! each chunk stores a lower bound on its expiry times. A search for expired keys reads only the keys whose bit is set.
 //!
 //! Must not know: time (the caller passes it), databases, effects.
 
@@ -422,8 +423,8 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // `min` still covers the expired keys in `out`, because the caller has not removed them yet. The next call for
-        // this chunk recomputes it.
+        // `min` includes the expiry times of the keys in `out`, because the caller has not removed those keys yet. The
+        // next call for this chunk recomputes the minimum.
         chunk.min_expire_ms = min;
         true
     }

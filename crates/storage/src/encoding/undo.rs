@@ -1,5 +1,6 @@
-//! Undo state that lets a snapshot read a big collection while commands modify the collection. The state holds the scan
-//! position and the pre-images (old values) of elements that changed before the scan reached them.
+//! Undo state that lets a snapshot read a big collection while commands modify the collection. The state tracks how far
+//! the snapshot has scanned. If a command changes an element that has not been scanned yet, the element's old value
+//! (its pre-image) is saved here.
 //!
 //! Must not know: keys, files, how a collection is stored.
 
@@ -16,18 +17,17 @@ use crate::value::Kind;
 pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
 /// If a collection takes at least this many bytes, a snapshot scans it incrementally, even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Each step of a snapshot scan handles a limited number of elements. A large element counts as one extra element for
-/// each multiple of this many bytes.
+/// Number of bytes that count as one unit of work in a snapshot scan. Each scan step has a fixed work budget, so it
+/// handles fewer elements if they are large.
 const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
-/// Returns how much an element of this size counts toward the limit of one snapshot scan step. A small element counts
-/// as 1.
+/// Returns the units of work that a snapshot needs to scan an element of this size. A small element costs one unit.
 pub(crate) fn weight(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_WEIGHT_UNIT
 }
 
-/// A running snapshot, as seen by a collection. This is a trait so that the encodings do not depend on the concrete
-/// snapshot type.
+/// The operations that a collection can call on a running snapshot. This is a trait so that the encodings do not depend
+/// on the concrete snapshot type.
 pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     /// Returns `true` once the snapshot needs no more old values.
     fn is_over(&self) -> bool;
@@ -79,8 +79,8 @@ pub(crate) trait Undoable {
     }
     /// Starts saving the old value of each changed element for a snapshot.
     fn open(&mut self, origin: Arc<UndoOrigin>);
-    /// Returns the collection's metadata as of the snapshot point, if a running snapshot is still scanning the
-    /// collection. Otherwise returns `None`.
+    /// Returns the key and metadata that the collection had when the running snapshot started. Returns `None` if no
+    /// snapshot is scanning the collection.
     fn origin(&self) -> Option<&Arc<UndoOrigin>>;
     /// Calls `each` for the next batch of elements, as they were when the snapshot started. Stops when their total
     /// [`weight`] reaches about `most`. Returns `true` when the scan is complete.
@@ -110,7 +110,7 @@ impl<C, V: UndoPayload> std::fmt::Debug for UndoSlot<C, V> {
 }
 
 impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
-    /// Returns `true` if the slot holds the scan state of a snapshot, even one that has since ended.
+    /// Returns `true` if the slot holds undo state. The state may be left over from a snapshot that has already ended.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
@@ -156,7 +156,7 @@ impl<C: Default + Send + 'static, V: UndoPayload> UndoSlot<C, V> {
     }
 }
 
-/// Size of one batch of saved old values, as a sum of [`weight`]s. Each scan step processes one batch.
+/// Target total [`weight`] of a batch of old values. The snapshot writes one batch per scan step.
 const BATCH_WEIGHT: usize = 256;
 
 /// The data that belongs to a field or member, such as its value or score.

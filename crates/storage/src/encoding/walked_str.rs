@@ -82,7 +82,8 @@ impl WalkedStr {
         } else if let Some(text) = self.text.as_slice().get(self.bytes_of(piece)) {
             each(text);
         } else {
-            // The string was truncated before this piece's old content was saved, so the snapshot cannot complete.
+            // A command truncated the string without saving the bytes that the snapshot still needs. The snapshot must
+            // fail.
             self.origin.cut.fail(SnapshotError::Lost);
             self.cursor = usize::MAX / PIECE_BYTES;
         }

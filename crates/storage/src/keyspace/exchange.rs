@@ -1,4 +1,5 @@
-//! A staging keyspace for replicas. A replica loads its new data into it, then swaps it with the live data.
+//! A staging keyspace for replicas. A replica loads the primary's data into the staging keyspace, and then swaps the
+//! staged data with the live data.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;

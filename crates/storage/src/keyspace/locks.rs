@@ -19,7 +19,8 @@ use super::{Keyspace, Shard};
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Maximum number of times that a thread releases its shards to wait for a slow command. The limit prevents starvation.
+/// A thread that has to wait for a slow command releases its other shards and retries. It does so at most this many
+/// times, so that it cannot starve.
 const MAX_BACKOFFS: usize = 4;
 
 /// The reason a lock wait was abandoned.
@@ -28,7 +29,8 @@ enum GaveUp {
     Asked,
     /// Another thread is locking additional shards, so this thread must temporarily release all its shard locks.
     Extension,
-    /// A slow command holds this shard. The thread must release its other shards, so that their clients can continue.
+    /// A slow command holds this shard. The waiting thread must release the shards that it has already locked, so that
+    /// other clients can use them in the meantime.
     SlowHolder(usize),
 }
 
@@ -72,7 +74,7 @@ pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuar
 pub struct Locked<'k> {
     keyspace: &'k Keyspace,
     guards: Guards<'k>,
-    /// True after [`Locked::narrow`].
+    /// True if [`Locked::narrow`] has restricted the locks to specific keys.
     is_narrowed: bool,
 }
 
@@ -176,8 +178,8 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // This thread released its shards, still unused, so that another thread can finish `extend_to_all`.
-                // Wait for that thread, then retry.
+                // Another thread is running `extend_to_all`, so this thread has released its shards without using them.
+                // Wait for the other thread, then retry.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
                 Err(GaveUp::SlowHolder(shard)) => {
                     backoffs += 1;
@@ -299,8 +301,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Releases the one locked shard and locks `shard` instead. Does nothing if `self` already holds `shard`, or holds
-    /// several shards.
+    /// Releases the currently locked shard and locks `shard` instead. Does nothing if `shard` is already locked, or if
+    /// more than one shard is locked.
     pub fn switch_shard(&mut self, shard: u16) {
         if self.holds(shard) {
             return;
@@ -316,7 +318,7 @@ impl<'k> Locked<'k> {
     /// This cannot deadlock, because every other thread eventually releases its locks. A thread that has only some of
     /// the locks it needs releases them, and retries after this call. A thread that already has all its locks, or needs
     /// only one lock, never waits while holding a lock.
-    pub fn extend_to_all(&mut self, _right: &Extender<'_>) {
+    pub fn extend_to_all(&mut self, _permit: &Extender<'_>) {
         if self.holds_all() {
             return;
         }
@@ -347,7 +349,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Returns the highest offset [recorded](Self::note_logged) for any locked shard, or 0 if there is none.
+    /// Returns the log offset just past the latest change to any locked shard, or 0 if no change has been logged. See
+    /// [`Self::note_logged`].
     #[inline]
     pub fn logged_to(&self) -> u64 {
         match &self.guards {

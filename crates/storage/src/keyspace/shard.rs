@@ -76,11 +76,13 @@ pub struct Shard {
     awaited: BTreeMap<u32, Queues>,
     /// The running snapshot, if it has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
-    /// Generation number, incremented when a snapshot starts. An entry gets this number once the snapshot has saved it.
+    /// Snapshot generation number, incremented when a snapshot starts. The snapshot copies this number into each entry
+    /// that it saves, so that no entry is saved twice.
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,
-    /// The keys that have been moved out by [`Shard::split_off`]. Empty unless the shard's lock is narrowed.
+    /// The keys that a slow command is using. [`Shard::split_off`] has temporarily moved them out of this shard. Empty
+    /// at all other times.
     pub(super) reserved: BTreeSet<Box<[u8]>>,
 }
 
@@ -175,8 +177,8 @@ impl Shard {
         self.watched.entry((db, key.into())).or_default().in_transit = Some(AtomicBool::new(false));
     }
 
-    /// Marks the key as no longer migrating, when its transfer ends or restarts. Returns `true` if the key changed
-    /// during the transfer. Changes that do not trigger WATCH count too.
+    /// Marks the key as no longer migrating. Called when the transfer ends or restarts. Returns `true` if the key
+    /// changed in any way during the transfer, even if the change did not trigger WATCH.
     pub fn end_transfer(&mut self, db: u32, key: &[u8]) -> bool {
         let id = (db, Box::from(key));
         let Some(watched) = self.watched.get_mut(&id) else {

@@ -12,8 +12,8 @@ pub type Waiting = Arc<dyn Any + Send + Sync>;
 /// A client's position in the wait queues of its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WaitTicket {
-    /// Identifies the condition that the client waits for. If a key cannot serve one client, all other clients with the
-    /// same `class` can be skipped.
+    /// Identifies the condition that the client waits for. Clients with the same `class` wait for the same condition.
+    /// If the first of them cannot be served, the others need not be checked.
     pub class: u64,
     /// Sequence number assigned when the client blocked. The client with the lowest number is served first.
     pub ticket: u64,
@@ -45,7 +45,8 @@ impl WaitQueue {
         Some((*place, client))
     }
 
-    /// Returns the ticket of the longest-waiting client for each `WaitTicket::class`.
+    /// Groups the clients by the condition that they wait for (`WaitTicket::class`). Returns the ticket of the
+    /// longest-waiting client in each group.
     pub fn fronts(&self) -> impl Iterator<Item = WaitTicket> {
         let behind = |place: &WaitTicket| {
             let next_class = WaitTicket {

@@ -1,5 +1,6 @@
-//! State that writers share with a snapshot. It holds pre-images (old values saved before a change) and the current
-//! locations of the big collections that are scanned incrementally.
+//! The state that write commands share with a running snapshot. It holds the old values that commands saved before
+//! changing them (pre-images). It also tracks the current key of each big collection, because a collection can be
+//! renamed while it is being scanned.
 //!
 //! Must not know: sinks; the scan order.
 
@@ -128,7 +129,7 @@ impl UndoLedger for SnapshotCut {
 }
 
 impl SnapshotCut {
-    /// Returns the snapshot that is scanning the collection with this `origin`.
+    /// Returns the snapshot that created `origin`.
     pub(crate) fn of(origin: &UndoOrigin) -> &Self {
         let ledger: &dyn Any = &*origin.cut;
         ledger.downcast_ref().expect("only a `Cut` creates origins")
@@ -144,8 +145,8 @@ impl SnapshotCut {
         self.pressure.peak()
     }
 
-    /// Allows `limit` bytes for the old values saved for the snapshot. `watcher` is notified as usage approaches the
-    /// limit, and when usage drops again.
+    /// Sets the memory budget for the snapshot's copies of old values to `limit` bytes. `watcher` is notified as usage
+    /// approaches the limit, and when usage drops again.
     pub fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
         self.pressure.watch(limit, watcher);
     }
@@ -202,8 +203,8 @@ impl SnapshotCut {
         image.bytes = image.cost();
         self.add_bytes(image.bytes);
         self.removed.lock().insert(origin.id, image);
-        // Remove the collection from `bigs` only after adding it to `removed`, so that the walker always finds it in at
-        // least one of the two maps.
+        // The order matters: add to `removed` first, then remove from `bigs`. The snapshot thread then always finds the
+        // collection in at least one of the two maps.
         self.bigs.lock().remove(&origin.id);
     }
 
@@ -232,8 +233,10 @@ impl SnapshotCut {
     }
 }
 
-/// Saves the value of an entry that is about to change before the snapshot has visited it. `db` is the entry's current
-/// database number. `cut_db` is its number when the snapshot started, which differs after a SWAPDB.
+/// Saves an entry's value for the snapshot. Called before a command changes an entry that has not been scanned yet.
+///
+/// `db` is the current number of the entry's database. `cut_db` is the number that the database had when the snapshot
+/// started. The two differ after a SWAPDB.
 #[cold]
 pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
     entry.set_epoch(epoch);

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-/// How much of the memory budget for a snapshot's saved old values is in use.
+/// How much of a snapshot's memory budget is in use. The budget limits the old values that are kept for the snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
     /// Less than half of the budget is used.
@@ -44,9 +44,9 @@ pub(super) struct Gauge {
     peak: AtomicUsize,
     watched: OnceLock<PressureWatch>,
     /// The last level reported, or `None` once reporting has stopped.
-    told: Mutex<Option<Pressure>>,
+    last_reported: Mutex<Option<Pressure>>,
     /// True if the last level reported was not [`Pressure::None`].
-    pressed: AtomicBool,
+    under_pressure: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Gauge {
     pub(super) fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
         let first = self.watched.set(PressureWatch { limit, watcher });
         debug_assert!(first.is_ok(), "a cut has one watcher");
-        *self.told.lock() = Some(Pressure::None);
+        *self.last_reported.lock() = Some(Pressure::None);
     }
 
     pub(super) fn add(&self, bytes: usize) {
@@ -90,8 +90,8 @@ impl Gauge {
     }
 
     /// Checks whether the memory pressure has dropped. Called on every step of the snapshot scan.
-    pub(super) fn look(&self) {
-        if self.pressed.load(Ordering::Relaxed) {
+    pub(super) fn check_for_drop(&self) {
+        if self.under_pressure.load(Ordering::Relaxed) {
             self.tell();
         }
     }
@@ -102,8 +102,8 @@ impl Gauge {
             return;
         };
         // Hold this lock while reporting, so that the last report reflects the latest state.
-        let mut told = self.told.lock();
-        let Some(before) = *told else { return };
+        let mut last_reported = self.last_reported.lock();
+        let Some(before) = *last_reported else { return };
         let bytes = self.bytes();
         let over = |mark: usize, was: bool| {
             bytes
@@ -121,21 +121,22 @@ impl Gauge {
             Pressure::None
         };
         if now != before {
-            *told = Some(now);
-            self.pressed.store(now != Pressure::None, Ordering::Relaxed);
+            *last_reported = Some(now);
+            self.under_pressure
+                .store(now != Pressure::None, Ordering::Relaxed);
             watcher.set(now);
         }
     }
 
     /// Clears the pressure and stops reporting when the snapshot ends.
     pub(super) fn close(&self) {
-        let before = self.told.lock().take();
+        let before = self.last_reported.lock().take();
         if let (Some(before), Some(watched)) = (before, self.watched.get())
             && before != Pressure::None
         {
             watched.watcher.set(Pressure::None);
         }
-        self.pressed.store(false, Ordering::Relaxed);
+        self.under_pressure.store(false, Ordering::Relaxed);
     }
 }
 
@@ -144,9 +145,9 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Default)]
-    struct Heard(Mutex<Vec<Pressure>>);
+    struct PressureRecorder(Mutex<Vec<Pressure>>);
 
-    impl PressureWatcher for Heard {
+    impl PressureWatcher for PressureRecorder {
         fn set(&self, pressure: Pressure) {
             self.0.lock().push(pressure);
         }
@@ -154,25 +155,25 @@ mod tests {
 
     #[test]
     fn thresholds_notify_once_with_hysteresis() {
-        let (gauge, heard) = (Gauge::default(), Arc::new(Heard::default()));
-        gauge.watch(1_000, Arc::clone(&heard) as Arc<dyn PressureWatcher>);
+        let (gauge, recorder) = (Gauge::default(), Arc::new(PressureRecorder::default()));
+        gauge.watch(1_000, Arc::clone(&recorder) as Arc<dyn PressureWatcher>);
         gauge.add(499);
-        gauge.look();
-        assert!(heard.0.lock().is_empty());
+        gauge.check_for_drop();
+        assert!(recorder.0.lock().is_empty());
         gauge.add(1);
         gauge.add(400);
         gauge.add(600);
         for _ in 0..15 {
             gauge.sub(100);
-            gauge.look();
+            gauge.check_for_drop();
         }
         use Pressure::{Full, None, Some};
-        assert_eq!(*heard.0.lock(), [Some, Full, Some, None]);
+        assert_eq!(*recorder.0.lock(), [Some, Full, Some, None]);
         assert_eq!((gauge.bytes(), gauge.peak()), (0, 1_500));
         gauge.add(5_000);
         gauge.close();
         gauge.add(5_000);
-        gauge.look();
-        assert_eq!(*heard.0.lock(), [Some, Full, Some, None, Full, None]);
+        gauge.check_for_drop();
+        assert_eq!(*recorder.0.lock(), [Some, Full, Some, None, Full, None]);
     }
 }

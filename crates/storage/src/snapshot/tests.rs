@@ -1,5 +1,5 @@
-//! Runs random commands between the steps of a snapshot scan. The snapshot must still match the data as it was at the
-//! snapshot point.
+//! Runs random commands between the steps of a snapshot scan. The result must still match the data as it was when the
+//! snapshot started.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Scans the data as it was at the snapshot point. The scan runs in short steps, called slices.
+//! Scans the data as it was when the snapshot started. The scan runs in short steps, called slices.
 //!
 //! Must not know: what the sink does with the data.
 
@@ -76,7 +76,7 @@ impl<'k> Walker<'k> {
 
     /// Performs one short scan step. Locks at most one shard, and releases it before returning.
     pub fn step(&mut self, sink: &mut impl SnapshotSink) -> Result<WalkProgress, SnapshotError> {
-        self.cut.pressure.look();
+        self.cut.pressure.check_for_drop();
         if let Some(error) = self.cut.failed.get() {
             return Err(*error);
         }
@@ -163,7 +163,7 @@ impl<'k> Walker<'k> {
         }
     }
 
-    /// Returns this snapshot's generation number, which marks the entries that it has already saved.
+    /// Returns this snapshot's generation number. Entries that carry this number have already been saved.
     fn keyspace_epoch(&self) -> Option<u8> {
         Some(self.keyspace.lock_one(0).shard(0).epoch)
     }
@@ -242,8 +242,7 @@ impl Drop for Walker<'_> {
     }
 }
 
-/// Writes an entry that the snapshot has not saved yet to the sink. A large entry is queued to be written later
-/// instead.
+/// Writes an unsaved entry to the sink. If the entry is large, queues it to be written later instead.
 fn take(
     cut: &Arc<SnapshotCut>,
     entry: &mut Entry,

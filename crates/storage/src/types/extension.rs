@@ -1,4 +1,4 @@
-//! Value types that are defined in higher crates, such as arrays and vector sets (ADR 0033).
+//! Value types that other crates define, such as arrays and vector sets (ADR 0033).
 //!
 //! Must not know: the structure of any such type.
 
@@ -19,7 +19,7 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     /// Returns a copy for COPY or a snapshot. The shard is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
-    /// Estimates the bytes that a copy does not share with the original. They count toward `snapshot-buffer-limit`.
+    /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `snapshot-buffer-limit`.
     fn duplicate_bytes(&self) -> usize {
         self.memory_usage(1)
     }

@@ -247,13 +247,13 @@ impl Hash {
     pub fn iter(&self) -> HashIter<'_> {
         HashIter {
             fields: self.fields().iter(),
-            hidden: self.hiding(),
+            hidden: self.times_if_any_hidden(),
         }
     }
 
     /// Returns a uniformly random field with its value.
     pub fn random<R: Rng + ?Sized>(&self, rng: &mut R) -> Option<Pair<'_>> {
-        match self.hiding() {
+        match self.times_if_any_hidden() {
             None => self.fields().random(rng),
             Some(_) => select(self.iter(), self.len(), 1, rng).pop(),
         }
@@ -262,7 +262,7 @@ impl Hash {
     /// Returns a uniform sample of `count` distinct fields with their values, or all fields if there are fewer. The
     /// result is not shuffled and may be in storage order.
     pub fn sample<R: Rng + ?Sized>(&self, count: usize, rng: &mut R) -> Vec<Pair<'_>> {
-        match self.hiding() {
+        match self.times_if_any_hidden() {
             None => self.fields().sample(count, rng),
             Some(_) => select(self.iter(), self.len(), count, rng),
         }
@@ -274,7 +274,7 @@ impl Hash {
     /// A table is scanned in whole buckets until at least `count` fields have been visited. A listpack is scanned in a
     /// single call. A field that is present for the whole scan is visited at least once, and possibly twice.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(Item<'_>, Item<'_>)) -> u64 {
-        match self.hiding() {
+        match self.times_if_any_hidden() {
             None => self.fields().scan(cursor, count, visit),
             Some(times) => self.fields().scan(cursor, count, |field, value| {
                 if !field.with_bytes(|field| times.hides(field)) {
@@ -424,7 +424,7 @@ impl Hash {
 
     /// Returns `true` if any expired field is still stored but hidden from reads.
     pub fn has_hidden_fields(&self) -> bool {
-        self.hiding().is_some()
+        self.times_if_any_hidden().is_some()
     }
 
     /// Iterates over all fields, including expired fields that are hidden from reads. Yields each field with its value
@@ -456,7 +456,7 @@ impl Hash {
     }
 
     /// Returns the field expiry times if some expired fields are currently hidden from reads. Otherwise returns `None`.
-    fn hiding(&self) -> Option<&FieldTimes> {
+    fn times_if_any_hidden(&self) -> Option<&FieldTimes> {
         match self.0.as_ref() {
             OneOf2::B(timed) if timed.times.hidden() > 0 => Some(&timed.times),
             OneOf2::A(_) | OneOf2::B(_) => None,

@@ -97,7 +97,8 @@ struct StreamData {
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
-    /// False if no group has an entry that XNACK released. Writes then need not check each group.
+    /// True if some group may have an entry that XNACK released. While this flag is false, writes skip the search for
+    /// released entries.
     may_have_released: bool,
 }
 

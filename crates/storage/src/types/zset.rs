@@ -128,8 +128,8 @@ impl Zset {
         {
             return Err(ZsetError::Score);
         }
-        // Limit the preallocation, because an entry that takes two bytes in the listpack takes more than twenty in this
-        // hash set.
+        // Limit the preallocation, because a large listpack would cause a much larger allocation here. An entry can
+        // take just 2 bytes in the listpack, but takes more than 20 in the hash set.
         let mut seen = HashSet::with_capacity((items / 2).min(limits.max_listpack_entries));
         if !packed::pairs(&pack).all(|pair| seen.insert(pair.member.to_cow())) {
             return Err(ZsetError::Duplicate);

@@ -15,7 +15,7 @@ pub enum Kind {
     Extension(ExtensionKind),
 }
 
-/// A value type that is defined in a higher crate.
+/// A value type that another crate defines, such as an array or a vector set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
 pub enum ExtensionKind {

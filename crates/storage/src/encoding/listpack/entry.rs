@@ -351,7 +351,7 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
 }
 
 /// Returns the size of the `backlen` field for an entry whose head and body take `data_len` bytes. The thresholds match
-/// Redis, which switches to 3 bytes at 16383, for example, although that value fits in 2.
+/// Redis, even where Redis wastes a byte. For example, 16383 would fit in 2 bytes but takes 3.
 const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,

@@ -39,7 +39,8 @@ pub(super) enum PackedBucket {
     Mixed(Box<Mixed>),
 }
 
-/// A bucket whose large entries are stored outside `blob`. `large[k]` is the k-th one's field and value.
+/// A bucket that has large entries. Each element of `large` holds the field and value of one large entry, in the order
+/// in which `blob` lists the entries.
 #[derive(Clone, Default)]
 pub(super) struct Mixed {
     blob: Box<[u8]>,
@@ -313,8 +314,8 @@ impl<'a, const VALUES: bool> BucketView<'a, VALUES> {
 
     /// Finds the entry with this field. Compares tags eight at a time, then lengths, then bytes.
     pub(super) fn find(&self, tag: u8, field: &[u8]) -> Option<BucketPosition> {
-        // Start loading the middle of the bucket now, because the entry's data is probably there. This cache miss then
-        // overlaps with the one for the tags.
+        // Start loading the middle of the bucket now, because the entry's data is probably there. The CPU can then
+        // fetch the data and the tags from memory in parallel.
         black_box(self.blob.get(self.blob.len() / 2 + 32).copied());
         let count = self.len();
         let mut places = self.places();

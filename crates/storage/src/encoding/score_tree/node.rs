@@ -34,9 +34,10 @@ impl NodeCounts {
     }
 }
 
-/// Whether a node is the first or the last on its tree level. When an insertion at the very start or end splits a node,
-/// the old entries stay together in one full node. This saves memory when members are added in score order, as with
-/// timestamps.
+/// Whether a node is the first or the last on its tree level.
+///
+/// An insertion at either end of the tree does not split a full node in half. The old entries stay together instead, so
+/// their node remains full. This saves memory when members are added in score order, as with timestamps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
@@ -229,11 +230,11 @@ impl Leaf {
     fn remove_run<F: FnMut(ScoreEntry)>(&mut self, from: usize, most: usize, each: &mut F) -> usize {
         let to = self.len().min(from.saturating_add(most));
         (from..to).for_each(|at| each(self.get(at)));
-        self.cut(from, to);
+        self.close_gap(from, to);
         to - from
     }
 
-    fn cut(&mut self, from: usize, to: usize) {
+    fn close_gap(&mut self, from: usize, to: usize) {
         let len = self.len();
         self.scores.copy_within(to..len, from);
         self.scores[len - (to - from)..len].fill(f64::NAN);
@@ -259,7 +260,7 @@ impl Leaf {
         self.scores[len..len + moved].copy_from_slice(&right.scores[..moved]);
         self.ids[len..len + moved].copy_from_slice(&right.ids[..moved]);
         self.len += moved as u16;
-        right.cut(0, moved);
+        right.close_gap(0, moved);
     }
 }
 
@@ -452,11 +453,11 @@ impl InnerNode {
             None => {}
         }
         self.children[at] = None;
-        self.cut(at, at + 1);
+        self.close_gap(at, at + 1);
     }
 
     /// Closes the gap left by removed children.
-    fn cut(&mut self, from: usize, to: usize) {
+    fn close_gap(&mut self, from: usize, to: usize) {
         let len = self.len();
         self.scores.copy_within(to..len, from);
         self.scores[len - (to - from)..len].fill(f64::NAN);
@@ -490,7 +491,7 @@ impl InnerNode {
         self.counts[len..len + moved].copy_from_slice(&right.counts[..moved]);
         self.children[len..len + moved].swap_with_slice(&mut right.children[..moved]);
         self.len += moved as u16;
-        right.cut(0, moved);
+        right.close_gap(0, moved);
     }
 }
 

@@ -44,7 +44,7 @@ impl<F: FnMut(MemberId) -> bool> TreeSearch for ByScore<F> {
 /// Number of scores per cache line. The length of a node's score array is a multiple of this number.
 pub(super) const SCORES_PER_LINE: usize = 8;
 
-/// Counts the scores that satisfy `holds`. All such scores must come before the others.
+/// Counts the scores for which the predicate `holds` is true. The matching scores must form a prefix of `scores`.
 #[inline]
 fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
     let (lines, _) = scores.as_chunks::<SCORES_PER_LINE>();

@@ -5,8 +5,9 @@
 //! after     shard lock: [ big ]            remainder lock: [ a b c ]
 //! ```
 //!
-//! The slow command keeps the shard lock. Snapshots, role changes and all other users of that lock therefore never see
-//! a divided shard. Only [`Keyspace::try_lock_keys`] can reach the remainder.
+//! The keys that the slow command does not need are moved to a "remainder", which has its own lock. Only
+//! [`Keyspace::try_lock_keys`] can access the remainder. The slow command keeps the shard lock until the keys are moved
+//! back. Any operation that takes the shard lock, such as a snapshot or a role change, therefore sees all keys.
 //!
 //! Must not know: which commands are slow.
 
@@ -20,28 +21,32 @@ use smallvec::SmallVec;
 use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
 use crate::keyspace::{Keyspace, Shard};
 
-/// Holds the other keys of a shard while a slow command has the shard lock, so that they stay accessible.
+/// The keys of a shard that a running slow command does not use. They are moved here, under a separate lock, so that
+/// other clients can still access them.
 #[derive(Debug, Default)]
 pub(in crate::keyspace) struct Remainder {
     keys: Mutex<Shard>,
-    /// Incremented when a slow command splits the shard and when it rejoins it. Odd while the shard is split.
+    /// A counter that is odd while a slow command has split the shard. It is incremented at the split, and again when
+    /// the two parts are merged.
     generation: AtomicU32,
 }
 
 impl Keyspace {
-    /// If a slow command has narrowed the shard's lock to its own keys, returns a number that identifies that command.
+    /// Returns an id for the slow command that is using this shard, or `None` if there is none. A command counts as
+    /// slow once it has called [`Locked::narrow`].
     pub fn narrowing(&self, shard: u16) -> Option<u32> {
         Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
             .filter(|generation| generation % 2 == 1)
     }
 
-    /// Returns `true` if a slow command is using one of `keys`, or if the rest of the shard is locked. Never waits.
+    /// Returns `true` if a slow command is using one of `keys`. Also returns `true` if the check itself would have to
+    /// wait for a lock.
     pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> bool {
         let rest = self.remainders[usize::from(shard)].keys.try_lock();
         rest.is_none_or(|rest| keys.iter().any(|key| rest.reserved.contains(*key)))
     }
 
-    /// Locks the sorted `shards`, or returns `None` if one is already locked.
+    /// Locks `shards`, which must be sorted. Returns `None` if any of them is already locked.
     pub fn try_lock(&self, shards: &[u16]) -> Option<Locked<'_>> {
         self.lock_each(shards, |shard| self.shards[usize::from(shard)].0.try_lock())
             .ok()
@@ -92,7 +97,8 @@ impl Keyspace {
 }
 
 impl Locked<'_> {
-    /// Keeps `keys` locked in all databases, and releases the other keys. The caller must then access only `keys`.
+    /// Reduces the locks from whole shards to just `keys`, so that other clients can use the shards' other keys. `keys`
+    /// stay locked in every database. The caller must not access any other key afterwards.
     ///
     /// Does nothing if all shards are locked, or if the locks are already narrowed.
     #[cold]

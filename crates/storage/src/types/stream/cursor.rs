@@ -59,7 +59,8 @@ impl<'a> Iterator for Range<'a> {
             {
                 self.front = Some(StreamNodeIter::new(first, pack));
             }
-            // When no other node is left, read the remaining entries of the node that `next_back` opened.
+            // If all other nodes are exhausted, continue in the node that reverse iteration (`next_back`) has partly
+            // read.
             let node = self.front.as_mut().or(self.back.as_mut())?;
             match node.find(|raw| !raw.deleted && raw.entry.id >= self.from) {
                 Some(raw) if raw.entry.id <= self.to => return Some(raw.entry),

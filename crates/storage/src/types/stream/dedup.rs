@@ -107,7 +107,7 @@ impl Dedup {
         !self.producers.is_empty() || self.limits != DedupLimits::DEFAULT
     }
 
-    /// Returns the number of unexpired message ids of each producer that has any.
+    /// Yields the number of unexpired message ids for each producer. Skips producers whose ids have all expired.
     pub fn tracked(&self, now_ms: i64) -> impl Iterator<Item = usize> {
         let before_ms = self.oldest_ms(now_ms);
         self.producers
@@ -116,7 +116,8 @@ impl Dedup {
             .filter(|&count| count > 0)
     }
 
-    /// Iterates over the producers in name order. Each comes with its message ids and entry ids, oldest first.
+    /// Iterates over the producers in name order. Yields each producer with its (message id, entry id) pairs, oldest
+    /// first.
     pub fn producers(
         &self,
     ) -> impl ExactSizeIterator<Item = (&[u8], impl ExactSizeIterator<Item = (&[u8], StreamId)>)> {
@@ -129,8 +130,8 @@ impl Dedup {
         })
     }
 
-    /// Adds a producer's stored messages, oldest first. The time in each entry id serves as the arrival time. Returns
-    /// `false` if the producer or a message id occurs twice.
+    /// Restores a producer's messages from an RDB. `messages` must be ordered oldest first. The timestamp in each entry
+    /// id is used as the message's arrival time. Returns `false` if the producer or a message id is a duplicate.
     pub fn restore_producer(&mut self, name: &[u8], messages: &[(Vec<u8>, StreamId)]) -> bool {
         let mut producer = Producer::default();
         messages
@@ -164,7 +165,8 @@ impl Dedup {
         (at_ms >= self.oldest_ms(now_ms)).then_some(id)
     }
 
-    /// Removes producers in name order, until it finds one with an unexpired id.
+    /// Removes producers whose message ids have all expired. Checks the producers in name order, and stops at the first
+    /// one that must be kept.
     pub(super) fn remove_expired_producers(&mut self, now_ms: i64) {
         let before_ms = self.oldest_ms(now_ms);
         while let Some(first) = self.producers.first_entry()

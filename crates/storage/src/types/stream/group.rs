@@ -30,7 +30,7 @@ pub struct PendingEntry {
     pub deliveries: u64,
     /// The consumer that last received the entry, or `None` if it was released back to the group (XNACK).
     pub owner: Option<ConsumerId>,
-    /// Orders the entries that have the same delivery time.
+    /// A sequence number that breaks ties between entries with the same delivery time.
     sequence: u32,
 }
 
@@ -197,8 +197,8 @@ impl ConsumerGroup {
         self.unowned
     }
 
-    /// Returns the ids of the pending entries that match `filter`. Released entries come first, in order of release. The
-    /// others follow in order of delivery.
+    /// Returns the ids of the pending entries that match `filter`. Entries released by XNACK come first, in the order
+    /// in which they were released. The other entries follow in the order in which they were delivered.
     pub fn in_claim_order(&self, mut filter: impl FnMut(&PendingEntry) -> bool) -> Vec<StreamId> {
         let mut entries: Vec<_> = self
             .pending_range(..)

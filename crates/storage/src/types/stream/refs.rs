@@ -1,4 +1,4 @@
-//! Deletes and releases entries that are pending in consumer groups.
+//! Stream operations that affect the pending lists of consumer groups: deleting entries, and releasing them (XNACK).
 
 use super::Stream;
 use super::id::StreamId;
@@ -28,7 +28,7 @@ pub enum Deleted {
 
 impl Stream {
     /// Deletes an entry, using the `references` policy for consumer groups. Whenever the entry is removed from a
-    /// group's pending list, the `forgot` callback receives that group's name.
+    /// group's pending list, the `on_remove` callback receives that group's name.
     ///
     /// The result can be [`Deleted::Referenced`] even if the entry does not exist. This happens if a group has not yet
     /// read or acknowledged the id.
@@ -36,11 +36,11 @@ impl Stream {
         &mut self,
         id: StreamId,
         references: References,
-        forgot: impl FnMut(&[u8]),
+        on_remove: impl FnMut(&[u8]),
     ) -> Deleted {
         match references {
             References::Keep => {}
-            References::Delete => self.remove_from_all_pending(id, forgot),
+            References::Delete => self.remove_from_all_pending(id, on_remove),
             References::Acknowledged => {
                 if !self.is_acknowledged(id) {
                     return Deleted::Referenced;
@@ -62,7 +62,8 @@ impl Stream {
         }
     }
 
-    /// Discards IDMP and XNACK state that is no longer in use. Expired IDMP state would force a newer RDB version.
+    /// Discards unused state of idempotent XADD (IDMP) and XNACK. If expired IDMP ids were kept, the stream would be
+    /// saved with a newer RDB version than necessary.
     pub fn discard_unused_state(&mut self, now_ms: i64) {
         self.0.may_have_released = self.has_released_entries();
         if let Some(dedup) = &mut self.0.dedup {
@@ -81,12 +82,12 @@ impl Stream {
             .all(|(_, group)| group.last_id >= id && group.pending(id).is_none())
     }
 
-    /// Removes the entry from the pending list of every group. The `forgot` callback receives the name of each affected
+    /// Removes the entry from the pending list of every group. `on_remove` receives the name of each affected
     /// group.
-    pub fn remove_from_all_pending(&mut self, id: StreamId, mut forgot: impl FnMut(&[u8])) {
+    pub fn remove_from_all_pending(&mut self, id: StreamId, mut on_remove: impl FnMut(&[u8])) {
         for (name, group) in &mut self.0.groups {
             if group.acknowledge(id) {
-                forgot(name);
+                on_remove(name);
             }
         }
     }

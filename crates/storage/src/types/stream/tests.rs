@@ -105,8 +105,8 @@ fn ids_ascend() {
     assert_eq!(stream.last_entry_id(), StreamId::MAX);
 }
 
-/// Tests the case where XSETID lowers the last id below the id of a deleted entry, while that entry is still stored in
-/// its node.
+/// Uses XSETID to lower the last id below the id of a deleted entry. The deleted entry is still stored in its node, so
+/// the ids in that node are then out of order.
 #[test]
 fn a_deleted_entry_may_be_greater_than_those_behind_it() {
     let mut stream = Stream::new();

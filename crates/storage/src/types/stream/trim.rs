@@ -53,7 +53,7 @@ impl Stream {
         removed
     }
 
-    fn trim_nodes(&mut self, trim: &Trim, mut leaves: impl FnMut(StreamId)) -> u64 {
+    fn trim_nodes(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
         let want_ids = trim.references == References::Delete;
         let inner = &mut *self.0;
         let mut removed = 0_u64;
@@ -80,7 +80,7 @@ impl Stream {
                 if want_ids {
                     node::StreamNodeIter::new(first, pack)
                         .filter(|raw| !raw.deleted)
-                        .for_each(|raw| leaves(raw.entry.id));
+                        .for_each(|raw| on_removed(raw.entry.id));
                 }
                 inner.nodes.remove(&first);
                 inner.len -= live;
@@ -88,17 +88,17 @@ impl Stream {
                 continue;
             }
             if !trim.approximate || trim.references == References::Delete {
-                removed += trim_inside(inner, first, trim.bound, &mut leaves);
+                removed += trim_inside(inner, first, trim.bound, &mut on_removed);
             }
             break;
         }
         removed
     }
 
-    /// Trims only the entries that every group has read and acknowledged. Any other entry is kept, and trimming
-    /// continues after it. As in Redis, trimming ends with the first node that the bound does not cover completely.
+    /// Trims only the entries that every group has read and acknowledged, and skips the others. As in Redis, trimming
+    /// stops after the first node that MAXLEN or MINID would not remove entirely.
     fn trim_acknowledged(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
-        // Entries after this id are unread in some group, so the scan can stop there.
+        // The slowest group has read only up to this id, so no later entry can be trimmed.
         let last_read = self
             .groups()
             .map(|(_, group)| group.last_id)
@@ -138,7 +138,7 @@ fn trim_inside(
     inner: &mut StreamData,
     first: StreamId,
     bound: Bound,
-    leaves: &mut impl FnMut(StreamId),
+    on_removed: &mut impl FnMut(StreamId),
 ) -> u64 {
     let surplus = match bound {
         Bound::MaxLen(max) => inner.len.saturating_sub(max),
@@ -156,7 +156,7 @@ fn trim_inside(
         if stays {
             break;
         }
-        leaves(raw.entry.id);
+        on_removed(raw.entry.id);
         marks.push(raw.position);
     }
     for position in &marks {

@@ -56,7 +56,7 @@ pub enum LexBound<'a> {
 }
 
 impl LexBound<'_> {
-    /// Returns `true` if `member` lies before a range that starts at this bound.
+    /// Treats `self` as a lower bound, and returns `true` if `member` is below the range.
     pub(super) fn starts_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,
@@ -66,7 +66,7 @@ impl LexBound<'_> {
         }
     }
 
-    /// Returns `true` if `member` is not past the end of a range that ends at this bound.
+    /// Treats `self` as an upper bound, and returns `true` if `member` satisfies it.
     pub(super) fn ends_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,

@@ -7,7 +7,8 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeSet;
 
-/// Limits under which a sorted set leaves the listpack encoding never, early and immediately, in that order.
+/// Three configurations: the set always stays a listpack, is converted after a few members, or is converted
+/// immediately.
 const LIMITS: [ZsetLimits; 3] = [
     ZsetLimits {
         max_listpack_entries: 100_000,
