@@ -48,7 +48,8 @@ pub fn count(bytes: &[u8]) -> u64 {
 
 /// Counts the set bits in an inclusive range (BITCOUNT). Negative indexes count from the end.
 pub fn count_range(bytes: &[u8], start: i64, end: i64, unit: IndexUnit) -> u64 {
-    // Two negative indexes in reverse order give an empty range, even if both lie before the start of the string.
+    // If both indexes are negative and `start > end`, the range is empty. Check this first, because clamping could turn
+    // both indexes into 0.
     if start < 0 && end < 0 && start > end {
         return 0;
     }

@@ -1,8 +1,7 @@
 //! Parses the number syntax of C's `strtod`, for both doubles and long doubles. This module splits the text into its
 //! components and rounds binary mantissas. The caller passes in the limits of the target format.
 
-/// The components of a number whose whole text is valid for `strtod`. There is no variant for NaN, because every caller
-/// rejects NaN.
+/// The components of a parsed number. There is no variant for NaN, because every caller rejects NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scanned<'a> {
     /// `inf` or `infinity`.
@@ -145,8 +144,8 @@ fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
 /// Rounds `mantissa * 2^exponent` to `bits` significant bits (at most 64), with ties to even. `sticky` means that the
 /// exact input is slightly larger than that product.
 ///
-/// The result is always a multiple of `2^min_exponent`. Its mantissa is normalized unless its exponent is
-/// `min_exponent`. The exponent has no upper limit.
+/// The result is always a multiple of `2^min_exponent`. Its mantissa has the top bit set, except for subnormal results,
+/// whose exponent is `min_exponent`. The caller must check the exponent for overflow.
 pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_exponent: i64) -> (u64, i64) {
     debug_assert!((1..=64).contains(&bits));
     if mantissa == 0 {
@@ -156,17 +155,21 @@ pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_
     let left = mantissa.leading_zeros();
     let mantissa = mantissa << left;
     let exponent = exponent - i64::from(left);
-    let cut = i64::from(128 - bits).max(min_exponent - exponent);
-    if cut > 128 {
+    let dropped_bits = i64::from(128 - bits).max(min_exponent - exponent);
+    if dropped_bits > 128 {
         return (0, min_exponent);
     }
-    let kept = if cut == 128 { 0 } else { (mantissa >> cut) as u64 };
-    let half = 1u128 << (cut - 1);
+    let kept = if dropped_bits == 128 {
+        0
+    } else {
+        (mantissa >> dropped_bits) as u64
+    };
+    let half = 1u128 << (dropped_bits - 1);
     let below = mantissa & (half - 1);
     let above_half = mantissa & half != 0 && (below != 0 || sticky || kept & 1 == 1);
     match kept.checked_add(u64::from(above_half)) {
-        Some(rounded) if bits == 64 || rounded >> bits == 0 => (rounded, exponent + cut),
+        Some(rounded) if bits == 64 || rounded >> bits == 0 => (rounded, exponent + dropped_bits),
         // Rounding carried into an extra bit, so the result is a power of two.
-        Some(_) | None => (1 << (bits - 1), exponent + cut + 1),
+        Some(_) | None => (1 << (bits - 1), exponent + dropped_bits + 1),
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! score = 52 bits, exact in a double:  lon25 lat25 lon24 lat24 ... lon0 lat0
-//!         lon = (longitude + 180) / 360 * 2^26                     a cell is some 0.6 m wide
+//!         lon = (longitude + 180) / 360 * 2^26                     a cell is about 0.6 m wide
 //!         lat = (latitude + 85.05112878) / 170.10225756 * 2^26
 //! ```
 //!
@@ -245,8 +245,8 @@ impl GeoCell {
         }
     }
 
-    /// Returns the cell `east` columns and `north` rows away, wrapping at the map's edges. A coordinate with an offset
-    /// of 0 is never wrapped.
+    /// Returns the cell that is `east` columns and `north` rows away, wrapping at the map's edges. If an offset is 0,
+    /// that coordinate is kept as it is, even if it lies outside the grid.
     pub fn moved(self, east: i32, north: i32) -> GeoCell {
         let mask = (1u32 << self.step) - 1;
         let moved = |index: u32, by: i32| {

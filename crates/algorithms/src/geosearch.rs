@@ -56,8 +56,8 @@ pub fn ranges(shape: GeoShape, centre: Point) -> Vec<GeohashRange> {
     }
     let cell = GeoCell::at(centre, step, LATITUDE_LIMIT);
     let area = cell.area();
-    // Skip neighbor cells that the shape does not reach. On the 2x2 grid (`step == 1`), skip none, because the east and
-    // west neighbors are the same cell, as are north and south.
+    // Skip neighbor cells that the shape does not reach. The 2x2 grid (`step == 1`) is an exception. It wraps around,
+    // so opposite neighbors are the same cell, and none may be skipped.
     let needed = |(east, north): (i32, i32)| {
         step == 1
             || !((north < 0 && area.latitude.0 < bounds.latitude.0)

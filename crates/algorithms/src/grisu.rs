@@ -1,9 +1,9 @@
-//! Formats doubles with few digits, exactly as Redis 7.2 and later and Valkey do. The text always parses back to the
-//! same double.
+//! Formats doubles as short decimal text. The output matches Redis 7.2+ and Valkey exactly, and always parses back to
+//! the same double.
 //!
 //! The digits come from Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010).
-//! Grisu2 sometimes misses the shortest digits, for example for 1e23. A better algorithm such as Ryu would therefore
-//! produce different replies and digests.
+//! Grisu2 sometimes prints more digits than necessary, for example for 1e23. An algorithm such as Ryu avoids that, but
+//! its replies and digests would differ from Redis's.
 
 const FRACTION_BITS: u32 = f64::MANTISSA_DIGITS - 1;
 
@@ -66,23 +66,26 @@ fn to_decimal(value: f64) -> (u64, i32) {
     };
     let shift = mantissa.leading_zeros();
     let middle = mantissa << shift;
-    // The bounds lie halfway to the adjacent doubles. Below a power of two, the doubles are twice as dense.
+    // Compute the interval of numbers that round to `value`. It extends halfway to each adjacent double. If `value` is
+    // a power of two, the gap to the double below is half the gap to the double above.
     let above = 1 << (shift - 1);
     let below = if fraction == 0 { above / 2 } else { above };
     let (power, decimal_exponent, point) = scaling(exponent - shift as i32);
     let scale = |number: u64| (u128::from(number) * u128::from(power) + (1 << 63)) >> 64;
-    // Narrow the interval by the possible rounding error.
+    // `scale` rounds its result, so shrink the interval by 1 at each end to stay within the exact bounds.
     let (lower, upper) = (scale(middle - below) + 1, scale(middle + above) - 1);
     let (digits, exponent) = shortest_between(lower, scale(middle), upper, point);
     (digits, exponent - decimal_exponent)
 }
 
-/// Picks a power of ten for a 64-bit mantissa with the binary `exponent`, so that their product has 32 to 60 fraction
-/// bits. Returns the power's mantissa, its decimal exponent, and the number of fraction bits.
+/// Picks the power of ten by which to multiply a number. The number has a 64-bit mantissa and the binary exponent
+/// `exponent`. The power is chosen so that the product has 32 to 60 fraction bits.
+///
+/// Returns the power's mantissa, its decimal exponent, and the product's number of fraction bits.
 fn scaling(exponent: i32) -> (u64, i32, u32) {
     /// log2(10), multiplied by 2^16.
     const LOG2_10: i32 = 217_706;
-    // Two powers of ten may be suitable. Starting the search at this estimate finds the same one as Redis.
+    // Two powers of ten may be suitable. Start the search at this estimate, so that the choice matches Redis's output.
     let estimate = (f64::from(-exponent - 87) * std::f64::consts::LOG10_2) as i32;
     let mut index = (estimate - FIRST_POWER) / POWER_STEP;
     loop {
@@ -95,8 +98,8 @@ fn scaling(exponent: i32) -> (u64, i32, u32) {
     }
 }
 
-/// Returns the digits and exponent of the shortest decimal between `lower` and `upper` that is nearest to `target`.
-/// All three are fixed-point numbers with `point` fraction bits.
+/// Returns the digits and exponent of the shortest decimal between `lower` and `upper`. If several are equally short,
+/// picks the one nearest to `target`. These three arguments are fixed-point numbers with `point` fraction bits.
 fn shortest_between(lower: u128, target: u128, upper: u128, point: u32) -> (u64, i32) {
     let (mut width, mut distance) = (upper - lower, upper - target);
     // `unit` is the place value of the last digit. `rest` is `upper - digits * unit`.

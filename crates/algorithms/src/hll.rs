@@ -288,7 +288,7 @@ fn invalidate_cached_count(hll: &mut [u8]) {
 /// plus 1).
 fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
-    // A sentinel bit above the hash bits caps the number of trailing zeros.
+    // Set the bit just above the remaining hash bits, so that the count of trailing zeros cannot exceed `RANK_BITS`.
     let rest = hash >> INDEX_BITS | 1 << RANK_BITS;
     (hash as usize & (REGISTERS - 1), rest.trailing_zeros() as u8 + 1)
 }
@@ -351,7 +351,7 @@ fn pack(registers: &Registers, packed: &mut [u8]) {
     }
 }
 
-/// Sets each register to the maximum of itself and the corresponding register of `hll`.
+/// Merges `hll` into `registers`, keeping the larger value of each register.
 fn raise_to(registers: &mut Registers, hll: &[u8]) -> Result<(), HllError> {
     let body = match encoding(hll)? {
         Encoding::Dense => {

@@ -19,8 +19,8 @@ const MAX_VALUE: u8 = 32;
 const MAX_VALUE_RUN: u16 = 4;
 /// Longest run of zeros that takes one byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// After a register changes, adjacent runs with the same value are merged. This many runs are checked, starting with
-/// the run before the changed one.
+/// Number of runs to check for merging after a register changes. The check starts one run before the changed run, and
+/// merges adjacent runs that have the same value.
 const MERGE_SCAN_RUNS: usize = 5;
 
 /// Consecutive registers with the same value.
@@ -34,7 +34,7 @@ pub(crate) struct RegisterRun {
 /// The outcome of [`raise`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RaiseOutcome {
-    /// The register was already at least as high.
+    /// The register is unchanged, because it was already at or above the new value.
     No,
     /// The register was raised.
     Yes,

@@ -288,7 +288,7 @@ fn print(value: Finite) -> Vec<u8> {
 
 fn shift_right_to_even(value: u128, shift: u64) -> u128 {
     if shift > 127 {
-        // A scaled mantissa has at most 121 bits, so a shift this large rounds it to 0.
+        // The mantissa has at most 121 bits after scaling. Shifting it right by this many bits always rounds to 0.
         return 0;
     }
     let kept = value >> shift;
@@ -373,8 +373,8 @@ impl BigNatural {
         self.shift_left_words((bits / 64) as usize);
     }
 
-    /// Returns the two most significant words, the number of bits below those words, and whether any of those lower
-    /// bits is set.
+    /// Returns the two most significant words and the number of lower bits that were left out. The third value is
+    /// `true` if any omitted bit is set.
     fn top(&self) -> (u128, i64, bool) {
         match self.0.as_slice() {
             [] => (0, 0, false),

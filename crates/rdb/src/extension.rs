@@ -1,5 +1,5 @@
-//! Reads and writes the value types that are defined in higher crates (ADR 0033). The program installs one codec for
-//! each type at startup.
+//! Reads and writes the value types that other crates define, such as arrays and vector sets (ADR 0033). The program
+//! installs one codec for each type at startup.
 //!
 //! Must not know: the structure of any such type.
 

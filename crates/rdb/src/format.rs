@@ -23,8 +23,8 @@ pub struct RdbFormat {
 }
 
 impl RdbFormat {
-    /// Returns the format for data that uses `features`. Uses the `preferred` dialect if Valkey supports all the
-    /// features, and the Redis dialect otherwise.
+    /// Returns the format for data that uses `features`. `preferred` selects Redis's or Valkey's variant of RDB. If
+    /// Valkey lacks one of the features, Redis's variant is always used.
     pub fn new(features: DataFeatures, preferred: Dialect) -> Self {
         let dialect = if features.iter().all(is_in_valkey) {
             preferred
@@ -67,7 +67,7 @@ impl RdbFormat {
         }
     }
 
-    /// Returns the dialect for hash field expiry, or `None` if no field expires.
+    /// Returns whether hash field expiry is written in Redis's or Valkey's format, or `None` if no field expires.
     pub(crate) fn field_expiry(self) -> Option<Dialect> {
         self.features
             .contains(DataFeature::FieldExpiry)

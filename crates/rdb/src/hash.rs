@@ -153,7 +153,8 @@ fn add(
         return Err(RdbError::Duplicate);
     }
     if let Some(at) = at_ms {
-        // Valkey accepts later expiry times than Redis and Holdfast.
+        // Valkey's maximum expiry time is higher than that of Redis and Holdfast, so the stored time may exceed our
+        // limit.
         let at = i64::try_from(at)
             .map_err(|_| RdbError::FieldExpiry)?
             .min(FIELD_EXPIRY_MAX_MS);

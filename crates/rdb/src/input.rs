@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use crate::crc64::Crc64;
 use crate::error::RdbError;
 
-/// Number of bytes requested from a stream per read. Even with a corrupt length prefix, the reader allocates at most
-/// this much more than it has received.
+/// Number of bytes requested from a stream per read. Reading in chunks prevents a corrupt length prefix from causing a
+/// huge allocation.
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// A source of bytes.
@@ -98,7 +98,7 @@ impl<R: Read> StreamInput<R> {
     }
 
     /// Consumes and returns up to `most` bytes. Returns an empty slice at the end of the stream.
-    fn some(&mut self, most: usize) -> Result<&[u8], RdbError> {
+    fn next_chunk(&mut self, most: usize) -> Result<&[u8], RdbError> {
         if self.from == self.to {
             self.update_checksum();
             self.before += self.to as u64;
@@ -126,7 +126,7 @@ impl<R: Read> StreamInput<R> {
     /// # Errors
     /// Returns an error if the read fails.
     pub fn is_at_end(&mut self) -> Result<bool, RdbError> {
-        let empty = self.some(1)?.is_empty();
+        let empty = self.next_chunk(1)?.is_empty();
         if !empty {
             self.from -= 1;
         }
@@ -146,12 +146,12 @@ impl<R: Read> RdbInput for StreamInput<R> {
     fn fill(&mut self, buf: &mut [u8]) -> Result<(), RdbError> {
         let mut rest = buf;
         while !rest.is_empty() {
-            let some = self.some(rest.len())?;
-            if some.is_empty() {
+            let chunk = self.next_chunk(rest.len())?;
+            if chunk.is_empty() {
                 return Err(RdbError::Truncated);
             }
-            let (head, tail) = rest.split_at_mut(some.len());
-            head.copy_from_slice(some);
+            let (head, tail) = rest.split_at_mut(chunk.len());
+            head.copy_from_slice(chunk);
             rest = tail;
         }
         Ok(())
@@ -161,12 +161,12 @@ impl<R: Read> RdbInput for StreamInput<R> {
         let mut left = len;
         out.reserve(left.min(READ_CHUNK_BYTES as u64) as usize);
         while left > 0 {
-            let some = self.some(usize::try_from(left).unwrap_or(usize::MAX))?;
-            if some.is_empty() {
+            let chunk = self.next_chunk(usize::try_from(left).unwrap_or(usize::MAX))?;
+            if chunk.is_empty() {
                 return Err(RdbError::Truncated);
             }
-            left -= some.len() as u64;
-            out.extend_from_slice(some);
+            left -= chunk.len() as u64;
+            out.extend_from_slice(chunk);
         }
         Ok(())
     }
@@ -178,9 +178,9 @@ mod tests {
     use crate::crc64::checksum;
 
     /// A reader that returns one byte at a time.
-    struct Drops<'a>(&'a [u8]);
+    struct OneByteReader<'a>(&'a [u8]);
 
-    impl Read for Drops<'_> {
+    impl Read for OneByteReader<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
             let (Some((first, rest)), false) = (self.0.split_first(), buf.is_empty()) else {
                 return Ok(0);
@@ -195,7 +195,7 @@ mod tests {
     fn stream_counts_and_checksums_consumed_bytes() {
         let bytes: Vec<u8> = (0..200_000u32).map(|i| (i * 7) as u8).collect();
         let mut whole = StreamInput::new(&bytes[..], true);
-        let mut drops = StreamInput::new(Drops(&bytes[..1000]), true);
+        let mut drops = StreamInput::new(OneByteReader(&bytes[..1000]), true);
         let mut three = [0; 3];
         whole.fill(&mut three).unwrap();
         drops.fill(&mut three).unwrap();

@@ -27,15 +27,16 @@ pub(crate) fn max_decompressed_len(len: u64) -> u64 {
 #[derive(Clone)]
 pub(crate) struct Compressor {
     /// Maps the hash of a three-byte sequence to its most recent position, stored as `base + position + 1`.
-    places: Vec<u32>,
-    /// Offset added to the current string's positions in `places`. Smaller values are left over from earlier strings.
+    positions: Vec<u32>,
+    /// Offset added to every value stored in `positions`. It grows with each string. Entries from earlier strings are
+    /// therefore recognized by their smaller values, and the table rarely needs clearing.
     base: u32,
 }
 
 impl Compressor {
     pub(crate) fn new() -> Self {
         Self {
-            places: Vec::new(),
+            positions: Vec::new(),
             base: 0,
         }
     }
@@ -47,23 +48,24 @@ impl Compressor {
         let Some(room) = u32::try_from(input.len()).ok().filter(|len| *len <= u32::MAX / 2) else {
             return false; // inputs over 2 GiB are too long for the 32-bit position table
         };
-        if self.places.is_empty() {
-            self.places = vec![0; 1 << HASH_BITS];
+        if self.positions.is_empty() {
+            self.positions = vec![0; 1 << HASH_BITS];
         } else if self.base > u32::MAX - room - 1 {
-            self.places.fill(0);
+            self.positions.fill(0);
             self.base = 0;
         }
         let base = self.base;
         self.base += room + 1;
         let (mut at, mut literal) = (0, 0);
         while at + 2 < input.len() {
-            let slot = &mut self.places[hash(&input[at..at + 3])];
+            let slot = &mut self.positions[hash(&input[at..at + 3])];
             let seen = std::mem::replace(slot, base + at as u32 + 1);
             let back = (seen > base)
                 .then(|| at - (seen - base - 1) as usize)
                 .filter(|back| (1..=MAX_OFFSET).contains(back));
             let Some(back) = back.filter(|back| input[at - back..at - back + 3] == input[at..at + 3]) else {
-                // The longer no match is found, the more bytes are skipped.
+                // Take larger steps as the distance from the last match grows, to get through incompressible data
+                // quickly.
                 at += 1 + ((at - literal) >> STEP_SHIFT);
                 // Give up early on input that compresses poorly.
                 if out.len() - start + (at - literal) > budget {

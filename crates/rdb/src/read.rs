@@ -108,8 +108,8 @@ pub(crate) fn text(input: &mut impl RdbInput) -> Result<EncodedString, RdbError>
     })
 }
 
-/// Reads a short string without copying it. The string must be stored verbatim, be short enough to store inline in a
-/// keyspace entry, and not be an integer. Otherwise, returns `None` and consumes no input.
+/// Reads a short string without copying it. Returns `None` and consumes no input if the string is compressed, is an
+/// integer, or is too long to store inline in a keyspace entry.
 pub(crate) fn short_text<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
     let mut rest = *input;
     let Ok(Length::Plain(len)) = length(&mut rest) else {

@@ -136,7 +136,8 @@ pub(crate) fn skim<I: RdbInput>(from: &mut Tee<'_, I>, ty: Type) -> Result<(), R
         | Type::StreamListpacks3
         | Type::StreamListpacks4
         | Type::StreamListpacks5 => return stream(from, ty),
-        // Only the codec knows where such a value ends. Report it as too large, so that the caller decodes it directly.
+        // The end of a module value or an array can be found only by decoding it. Report the value as too large to
+        // copy, so that the caller decodes it directly.
         Type::Module | Type::Module2 | Type::Array => return from.take(u64::MAX),
     };
     from.take(before)?;

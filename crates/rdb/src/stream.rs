@@ -29,10 +29,11 @@ use crate::write::RdbWriter;
 const UNKNOWN: u64 = u64::MAX;
 const NEVER: i64 = -1;
 
-/// Name and `seen-time` of the consumer under which earlier Holdfast versions saved released entries.
+/// Name and `seen-time` of a placeholder consumer. Earlier Holdfast versions saved the entries released by XNACK as if
+/// this consumer owned them.
 const PLACEHOLDER_CONSUMER: (&[u8], i64) = (b"", 0);
 
-/// The optional parts that a stream type has. Each type has all parts of the types before it.
+/// The optional sections that an RDB stream type contains. Each newer type has all sections of the older types.
 #[derive(Clone, Copy)]
 pub(crate) struct StreamLayout {
     pub(crate) counters: bool,
@@ -190,12 +191,13 @@ fn read_group(
     for _ in 0..read::len(input)? {
         read_consumer(input, group, layout, &mut released)?;
     }
-    // Under the placeholder consumer, the delivery times give the order of release.
+    // Restore the order in which XNACK released the entries. Earlier Holdfast versions encoded that order in the
+    // delivery times (see `PLACEHOLDER_CONSUMER`).
     released.sort_by_key(|&id| group.pending(id).map(|pending| pending.delivered_ms));
     if layout.released {
         released = raw_ids(input)?;
     }
-    // Each entry without an owner must be listed exactly once.
+    // `released` must list each pending entry that has no owner exactly once.
     if released.len() != group.unowned_len() || released.len() != BTreeSet::from_iter(&released).len() {
         return Err(RdbError::Pending);
     }
@@ -207,7 +209,8 @@ fn read_group(
     Ok(())
 }
 
-/// Reads one consumer. Appends the entries of the [`PLACEHOLDER_CONSUMER`] to `released`.
+/// Reads one consumer. If it is the [`PLACEHOLDER_CONSUMER`], no consumer is created, and its pending ids are appended
+/// to `released` instead.
 fn read_consumer(
     input: &mut impl RdbInput,
     group: &mut ConsumerGroup,

@@ -112,7 +112,7 @@ impl Dialect {
     }
 }
 
-/// Precedes the type byte if a Redis module has attached metadata to the key.
+/// The opcode that precedes the type byte if a Redis module has attached metadata to the key.
 const KEY_METADATA: u8 = 0xF3;
 
 /// The lowest RDB version that belongs to Valkey.

@@ -33,7 +33,7 @@ pub struct EncodingLimits {
     pub zset: ZsetLimits,
 }
 
-/// Returns the RDB type used to write a value. `format` must cover the features of the value.
+/// Returns the RDB type used to write a value. `format` must be new enough to represent the value.
 pub fn type_of(value: ValueRef<'_>, format: RdbFormat) -> Type {
     match value {
         ValueRef::Int(_) | ValueRef::Str { .. } | ValueRef::Heap(_) => Type::String,

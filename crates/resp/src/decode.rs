@@ -83,7 +83,7 @@ pub struct DecodeScratch {
     /// Positions of the arguments of the most recently decoded command or batch.
     slots: Vec<Slot>,
     /// Commands of a batch.
-    batch: Vec<Whole>,
+    batch: Vec<BatchedCommandEnd>,
     /// A reusable decoder state for commands that arrive in several reads.
     spare: Option<Box<Partial>>,
 }
@@ -91,7 +91,7 @@ pub struct DecodeScratch {
 /// The position where one command of a batch ends. `end` is an offset in the input, and `slots_end` is an index into
 /// `slots`.
 #[derive(Clone, Copy, Debug)]
-struct Whole {
+struct BatchedCommandEnd {
     end: usize,
     slots_end: usize,
 }
@@ -104,7 +104,7 @@ impl DecodeScratch {
     /// Panics if there is no such command.
     #[inline]
     pub fn frame<'f>(&'f self, input: &'f [u8], i: usize) -> (Frame<'f>, usize) {
-        let Whole { end, slots_end } = self.batch[i];
+        let BatchedCommandEnd { end, slots_end } = self.batch[i];
         let (start, slots_start) = match i.checked_sub(1) {
             None => (0, 0),
             Some(before) => (self.batch[before].end, self.batch[before].slots_end),
@@ -145,7 +145,8 @@ const MAX_RETAINED_SLOTS: usize = 16 << 10;
 /// ```
 #[derive(Debug, Default)]
 pub struct CommandDecoder {
-    /// The command being reassembled, or the one returned by the previous call.
+    /// The state of a command that is still being received. Once the command is complete, the state is kept until the
+    /// next call, because the returned frame borrows from it.
     partial: Option<Box<Partial>>,
 }
 
@@ -192,7 +193,7 @@ impl CommandDecoder {
                 }
             }
             match self.assemble(input, scratch, limits)? {
-                DecodeProgress::Starved => return Ok(None),
+                DecodeProgress::NeedMoreInput => return Ok(None),
                 DecodeProgress::Complete => break,
                 DecodeProgress::Empty => self.recycle(scratch),
             }
@@ -230,7 +231,7 @@ impl CommandDecoder {
                 break;
             };
             at += len;
-            scratch.batch.push(Whole {
+            scratch.batch.push(BatchedCommandEnd {
                 end: at,
                 slots_end: scratch.slots.len(),
             });

@@ -34,12 +34,12 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Appends `value` as Redis 8 and Valkey format a score. Whole numbers up to 2^62 are written as integers, and all other
-/// values by [`grisu::push`].
+/// Appends `value` in the format that Redis 8 and Valkey use for scores. Whole numbers up to 2^62 are written as
+/// integers. All other values are formatted by [`grisu::push`].
 pub fn format_double(value: f64, out: &mut Vec<u8>) {
-    const MAX_INTEGER_BYTES: f64 = (1u64 << 62) as f64;
-    // Zero is excluded because an integer would lose the sign of -0.
-    if value != 0.0 && value.abs() <= MAX_INTEGER_BYTES && value.trunc() == value {
+    const MAX_WHOLE_NUMBER: f64 = (1u64 << 62) as f64;
+    // Do not format zero as an integer, because -0 would lose its sign.
+    if value != 0.0 && value.abs() <= MAX_WHOLE_NUMBER && value.trunc() == value {
         out.extend_from_slice(itoa::Buffer::new().format(value as i64).as_bytes());
     } else {
         grisu::push(value, out);

@@ -84,7 +84,7 @@ pub fn decode_value(input: &[u8]) -> Result<Option<(RespValue, usize)>, RespValu
     let mut reader = RespParser { rest: input };
     match reader.value(0) {
         Ok(value) => Ok(Some((value, input.len() - reader.rest.len()))),
-        Err(Stop::Starved) => Ok(None),
+        Err(Stop::NeedMoreInput) => Ok(None),
         Err(Stop::Invalid(error)) => Err(error),
     }
 }
@@ -138,7 +138,7 @@ fn write_pairs(pairs: &[(RespValue, RespValue)], reply: &mut Reply) {
 
 /// Why reading stopped.
 enum Stop {
-    Starved,
+    NeedMoreInput,
     Invalid(RespValueError),
 }
 
@@ -158,7 +158,7 @@ impl<'i> RespParser<'i> {
             return Err(RespValueError::TooDeep.into());
         }
         let [kind, rest @ ..] = self.rest else {
-            return Err(Stop::Starved);
+            return Err(Stop::NeedMoreInput);
         };
         self.rest = rest;
         Ok(match kind {
@@ -248,7 +248,7 @@ impl<'i> RespParser<'i> {
     }
 
     fn line(&mut self) -> Result<&'i [u8], Stop> {
-        let end = memchr(b'\n', self.rest).ok_or(Stop::Starved)?;
+        let end = memchr(b'\n', self.rest).ok_or(Stop::NeedMoreInput)?;
         let line = self.rest[..end]
             .strip_suffix(b"\r")
             .ok_or(RespValueError::MissingCrlf)?;
@@ -260,13 +260,13 @@ impl<'i> RespParser<'i> {
     }
 
     fn bytes(&mut self, len: usize) -> Result<&'i [u8], Stop> {
-        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(Stop::Starved)?;
+        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(Stop::NeedMoreInput)?;
         match rest {
             [b'\r', b'\n', rest @ ..] => {
                 self.rest = rest;
                 Ok(bytes)
             }
-            [] | [b'\r'] => Err(Stop::Starved),
+            [] | [b'\r'] => Err(Stop::NeedMoreInput),
             _ => Err(RespValueError::MissingCrlf.into()),
         }
     }

@@ -1,4 +1,5 @@
-//! The long double operations that AROP needs: sums that may be infinite, truncation, and `%.17Lg` formatting.
+//! The long double operations for AROP, the command that aggregates array elements. They are addition with infinite
+//! results, truncation to an integer, and `%.17Lg` formatting.
 
 use super::{BigNatural, Finite, LongDouble, add};
 
@@ -65,7 +66,8 @@ fn rounded_digits(value: Finite) -> (String, i64) {
     } else {
         exact.multiply_by_power_of_five(value.exponent.unsigned_abs());
     }
-    // There are at least 19 digits, because the mantissa is normalized or was multiplied by a large power of five.
+    // `exact` has at least 19 digits. A normal mantissa is at least 2^63, and a subnormal one has been multiplied by a
+    // large power of five.
     let digits = exact.into_digits();
     let (kept, dropped) = digits.split_at(SIGNIFICANT_DIGITS);
     let kept = kept

@@ -21,8 +21,8 @@ impl LongDouble {
         }
     }
 
-    /// Returns a sort key for the value. Comparing exponents before mantissas is correct because mantissas are
-    /// normalized, except at the lowest exponent.
+    /// Returns a sort key that compares the exponent before the mantissa. A larger exponent always means a larger
+    /// magnitude, because only numbers with the lowest exponent can have leading zeros in their mantissa.
     fn rank(self) -> (i8, i64, i128) {
         match self {
             LongDouble::Infinite { negative: true } => (-2, 0, 0),

@@ -13,7 +13,7 @@ use crate::types::Type;
 use crate::value::{EncodingLimits, read_value};
 
 /// Maximum size in bytes of a key plus its value in a batch. A larger value is decoded immediately instead, so that
-/// only one is buffered at a time.
+/// large values cannot pile up in memory while they wait to be decoded.
 const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
 /// The result of one call to [`FileReader::next_raw`].

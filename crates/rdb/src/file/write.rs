@@ -15,7 +15,7 @@ use crate::types::{Dialect, Type};
 use crate::value::{type_of, write_value};
 use crate::write::RdbWriter;
 
-/// Settings for interpreting and writing a key's access clock.
+/// Settings for converting a key's LRU/LFU clock to the idle time or access frequency that the RDB stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
     /// Current time in milliseconds, from the clock used to record key accesses.
@@ -44,8 +44,8 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// Starts a new RDB file. `format` must cover the features of all values. If `checked` is set, the file ends with a
-    /// checksum.
+    /// Starts a new RDB file. `format` must be able to represent every value that will be written. If `checked` is set,
+    /// the file ends with a checksum.
     pub fn new(compress: bool, checked: bool, format: RdbFormat, clocks: Clocks) -> Self {
         Self {
             w: RdbWriter::new(format.signature().into_bytes(), compress),
@@ -93,7 +93,7 @@ impl FileWriter {
 
     /// Ends the file.
     pub fn finish(&mut self) {
-        self.settle();
+        self.encode_staged();
         self.put(|w| w.byte(op::END));
         let sum = match &mut self.crc {
             Some(crc) => {
@@ -108,7 +108,7 @@ impl FileWriter {
 
     /// Passes the bytes written since the last call to `f`, then discards them.
     pub fn drain<R>(&mut self, f: impl FnOnce(&[u8]) -> R) -> R {
-        self.settle();
+        self.encode_staged();
         if let Some(crc) = &mut self.crc {
             crc.update(self.w.get_ref());
         }
@@ -131,7 +131,7 @@ impl FileWriter {
     }
 
     /// Encodes the staged keys. This is deferred until the shard locks are released.
-    fn settle(&mut self) {
+    fn encode_staged(&mut self) {
         if self.stage.is_empty() {
             return;
         }
@@ -204,7 +204,7 @@ impl SnapshotSink for FileWriter {
     }
 
     fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
-        self.settle();
+        self.encode_staged();
         self.keys += 1;
         let ty = match kind {
             Kind::Set => Type::Set,
@@ -222,8 +222,8 @@ impl SnapshotSink for FileWriter {
         self.key(meta, ty);
         self.put(|w| {
             if ty == Type::HashMetadata {
-                // Field expiry times are stored as offsets from a base time. Redis uses the earliest expiry, but the
-                // fields have not been read yet, so use 1 ms.
+                // Field expiry times are stored as offsets from a base time. Redis uses the earliest expiry as the
+                // base. That time is not known until the fields have been read, so use Unix time 1 ms instead.
                 w.millis(1)?;
             }
             w.len(len as u64)

@@ -148,8 +148,8 @@ fn mutate(data: &mut Vec<u8>, rng: &mut SmallRng) {
     }
 }
 
-/// Returns seed files that cover all current types and encodings in each dialect, as well as the legacy types and
-/// encodings.
+/// Returns the seed files. They cover all current types and encodings, in both Redis's and Valkey's variant of RDB.
+/// They also cover the legacy types and encodings.
 fn file_seeds(bodies: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let clocks = Clocks {
         now_ms: 1_000_000,

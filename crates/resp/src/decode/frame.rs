@@ -70,8 +70,8 @@ impl<'d> Frame<'d> {
     #[inline]
     pub fn raw(&self) -> Option<&'d [u8]> {
         let first = self.slots.first()?;
-        // If `base` holds the original RESP bytes, at least 8 header bytes (`*1\r\n$4\r\n`) precede the first argument.
-        // If the arguments were copied, the first one starts at offset 0.
+        // Detect whether `base` holds the original RESP bytes. If it does, at least 8 header bytes (`*1\r\n$4\r\n`)
+        // precede the first argument. If the arguments were copied, the first argument starts at offset 0.
         let in_place = self.shared.is_empty() && first.start >= 8 && first.start != Slot::SHARED;
         let ended = |at: usize| self.base.get(at..at + 2) == Some(b"\r\n");
         let canonical = in_place

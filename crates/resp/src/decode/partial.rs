@@ -24,8 +24,8 @@ use crate::number::parse_i64;
 pub(super) const BIG_ARG_BYTES: usize = 32 << 10;
 /// Initial buffer capacity for a big argument, in bytes. The capacity quadruples whenever the buffer is full.
 const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
-/// Threshold for direct reads, in bytes. If at least this much of a big argument is missing, data is read directly into
-/// the argument's buffer. Otherwise the shared read buffer is used.
+/// If at least this many bytes of a big argument are still missing, the socket is read directly into the argument's
+/// buffer. Otherwise the shared read buffer is used.
 const MIN_DIRECT_READ_BYTES: usize = 16 << 10;
 /// Maximum capacity that each buffer retains between commands, in bytes.
 const MAX_RETAINED_BYTES: usize = 64 << 10;
@@ -34,7 +34,7 @@ const MAX_RETAINED_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DecodeProgress {
     /// The input is exhausted and the command is incomplete.
-    Starved,
+    NeedMoreInput,
     /// The command is complete.
     Complete,
     /// An empty command was skipped.
@@ -134,12 +134,12 @@ impl Partial {
         loop {
             match self.stage {
                 DecodeStage::Start => match input.first() {
-                    None => return Ok(DecodeProgress::Starved),
+                    None => return Ok(DecodeProgress::NeedMoreInput),
                     Some(b'*') => self.stage = DecodeStage::Count,
                     Some(_) => self.stage = DecodeStage::Inline,
                 },
                 DecodeStage::Count => match take_line(&mut self.line, input, limits.max_inline_len) {
-                    Taken::More => return Ok(DecodeProgress::Starved),
+                    Taken::More => return Ok(DecodeProgress::NeedMoreInput),
                     Taken::TooLong => return Err(ProtocolError::TooBigMultibulkCount),
                     Taken::Line(line) => {
                         let wire_len = line.len() + 2;
@@ -154,7 +154,7 @@ impl Partial {
                     }
                 },
                 DecodeStage::Length => match take_line(&mut self.line, input, limits.max_inline_len) {
-                    Taken::More => return Ok(DecodeProgress::Starved),
+                    Taken::More => return Ok(DecodeProgress::NeedMoreInput),
                     Taken::TooLong => return Err(ProtocolError::TooBigBulkCount),
                     Taken::Line(line) => {
                         let header_len = line.len() + 2;
@@ -169,7 +169,7 @@ impl Partial {
                     self.text.extend_from_slice(now);
                     self.missing_bytes -= now.len();
                     if self.missing_bytes > 0 {
-                        return Ok(DecodeProgress::Starved);
+                        return Ok(DecodeProgress::NeedMoreInput);
                     }
                     self.slots
                         .push(Slot::new(self.text.len() - self.arg_len - 2, self.arg_len));
@@ -178,7 +178,7 @@ impl Partial {
                 DecodeStage::BigBody => {
                     while self.big.len() < self.arg_len + 2 {
                         if input.is_empty() {
-                            return Ok(DecodeProgress::Starved);
+                            return Ok(DecodeProgress::NeedMoreInput);
                         }
                         let room = self.grow_big();
                         let (now, rest) = input.split_at(room.min(input.len()));
@@ -192,7 +192,7 @@ impl Partial {
                 }
                 DecodeStage::Inline => {
                     return match take_inline(&mut self.line, input, limits.max_inline_len) {
-                        Taken::More => Ok(DecodeProgress::Starved),
+                        Taken::More => Ok(DecodeProgress::NeedMoreInput),
                         Taken::TooLong => Err(ProtocolError::TooBigInline),
                         Taken::Line(line) => {
                             split_into(line, &mut self.text, &mut self.slots)

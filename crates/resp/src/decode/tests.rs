@@ -446,7 +446,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Splits `stream` at pseudo-random positions derived from `seed`.
-fn cut(stream: &[u8], mut seed: u64) -> Vec<&[u8]> {
+fn split_into_reads(stream: &[u8], mut seed: u64) -> Vec<&[u8]> {
     let (mut rest, mut reads) = (stream, Vec::new());
     while !rest.is_empty() {
         seed = seed
@@ -468,13 +468,13 @@ proptest! {
         stream in stream(), seed: u64, authenticated: bool, max_query_buffer in 20usize..100_000,
     ) {
         let limits = DecodeLimits { authenticated, max_query_buffer, max_inline_len: 100, ..DecodeLimits::default() };
-        prop_assert_eq!(drive([&stream[..]], &limits), drive(cut(&stream, seed), &limits));
+        prop_assert_eq!(drive([&stream[..]], &limits), drive(split_into_reads(&stream, seed), &limits));
     }
 
     #[test]
     fn arbitrary_bytes_never_panic(stream in proptest::collection::vec(any::<u8>(), 0..300), seed: u64) {
         let limits = DecodeLimits { max_inline_len: 50, ..DecodeLimits::default() };
-        prop_assert_eq!(drive([&stream[..]], &limits), drive(cut(&stream, seed), &limits));
+        prop_assert_eq!(drive([&stream[..]], &limits), drive(split_into_reads(&stream, seed), &limits));
     }
 
     #[test]
@@ -488,7 +488,7 @@ proptest! {
             encode_command(&mut stream, &command.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
         prop_assert_eq!(decode(&stream), (commands.clone(), None));
-        prop_assert_eq!(drive(cut(&stream, seed), &DecodeLimits::default()), (commands, None));
+        prop_assert_eq!(drive(split_into_reads(&stream, seed), &DecodeLimits::default()), (commands, None));
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub fn commands(data: &[u8]) {
         max_bulk_len: if flags & 8 == 0 { 100_000 } else { 512 << 20 },
     };
     let whole = decode(&[stream], &limits);
-    let pieces = cut(stream, u32::from_le_bytes(seed));
+    let pieces = split_into_reads(stream, u32::from_le_bytes(seed));
     assert_eq!(
         whole,
         decode(&pieces, &limits),
@@ -117,7 +117,7 @@ fn decode(reads: &[&[u8]], limits: &DecodeLimits) -> (Commands, Option<ProtocolE
 
 /// Splits `stream` into chunks that simulate socket reads. The chunk sizes are derived from `seed`. Most chunks are
 /// short, and a few are long.
-fn cut(stream: &[u8], seed: u32) -> Vec<&[u8]> {
+fn split_into_reads(stream: &[u8], seed: u32) -> Vec<&[u8]> {
     let (mut rest, mut reads, mut state) = (stream, Vec::new(), u64::from(seed));
     while !rest.is_empty() {
         state = state
