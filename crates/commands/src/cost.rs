@@ -10,7 +10,7 @@ use crate::spec::Spec;
 
 /// A command that may visit this many elements is treated as slow.
 pub const MIN_SLOW_ELEMENTS: usize = 4096;
-/// Number of bytes of a string that count as one element.
+/// For the cost estimate, this many bytes of a string are equivalent to one collection element.
 const STRING_BYTES_PER_ELEMENT: usize = 256;
 
 /// Which elements of a value a command may visit.
@@ -20,7 +20,7 @@ pub enum Traversal {
     Whole,
     /// The index range in arguments 2 and 3.
     IndexRange,
-    /// All elements, unless the command ends with `COUNT n` or `LIMIT offset n`.
+    /// The command visits all elements, unless it ends with `COUNT n` or `LIMIT offset n`.
     Limited,
 }
 

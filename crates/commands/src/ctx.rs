@@ -45,11 +45,11 @@ pub struct KeyWait {
     pub timeout_ms: Option<u64>,
     /// The reply sent on timeout.
     pub on_timeout: TimeoutReply,
-    /// Arguments to replace when the command is retried, as (index, value) in index order. For example, XREAD replaces
-    /// `$` with the ID that was last when it blocked.
+    /// Arguments to replace when the command is retried, as (index, value) pairs sorted by index. For example, XREAD
+    /// replaces `$` with the stream's last ID at the time of blocking.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// Identifies the condition that the command waits for. If one blocked command cannot be served, the server skips
-    /// the others that have the same `needs` and value type.
+    /// A number that identifies the condition that the command waits for. It avoids useless retries: if one blocked
+    /// command cannot be served, the server skips all others with the same `needs` and value type.
     pub needs: u64,
     /// If set, the command is retried after this many ms even if no key has changed. XREADGROUP with CLAIM uses this to
     /// wait for entries to become idle.
@@ -95,8 +95,9 @@ impl Ctx<'_, '_> {
         self.reply.proto() == Proto::Resp3
     }
 
-    /// Returns `true` if the command is replayed from the AOF or a primary's stream. The handler must then apply it as
-    /// closely as possible, even if it exceeds this server's limits, because it has already been accepted once.
+    /// Returns `true` if the command is replayed from the AOF or a primary's stream. Such a command has already
+    /// succeeded once. The handler must reproduce its effect as closely as possible, even if that exceeds this server's
+    /// limits.
     pub fn is_replaying(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }

@@ -251,7 +251,8 @@ pub enum CommandGroup {
 }
 
 impl CommandGroup {
-    /// Returns the name that COMMAND DOCS uses for the group, or for the module if Redis implements the group as one.
+    /// Returns the group name shown by COMMAND DOCS. If Redis implements these commands in a module, returns the
+    /// module's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Array => "array",
@@ -559,7 +560,8 @@ impl Spec {
         self.flags.has(Flags::MODULE).then(|| self.group.name())
     }
 
-    /// Returns the error for a wrong number of arguments. Redis spells the commands of modules in upper case.
+    /// Returns the error for a wrong number of arguments. As in Redis, the name of a module command is shown in upper
+    /// case.
     pub fn arity_error(&self) -> String {
         let mut name = self.name.to_owned();
         if self.module().is_some() {

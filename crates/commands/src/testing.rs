@@ -302,7 +302,7 @@ fn shards_of(keyspace: &Keyspace, spec: &Spec, frame: &holdfast_resp::Frame<'_>)
     if spec.flags.has(Flags::ROAM) {
         set.add(0);
     }
-    let _misfit = find_keys(spec, frame, &mut keys);
+    let _malformed = find_keys(spec, frame, &mut keys);
     for key in keys {
         set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
     }

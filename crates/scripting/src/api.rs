@@ -174,7 +174,7 @@ fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> 
 
 fn number_text(number: f64) -> Vec<u8> {
     let mut text = Vec::new();
-    // Adding zero turns -0 into 0, which is valid where a command expects an integer.
+    // Adding zero turns -0 into 0. Commands that expect an integer would reject `-0`.
     format_double(number + 0.0, &mut text);
     text
 }

@@ -5,8 +5,8 @@
 //! - Every key argument is `KEYS[...]`, a local variable that holds such a key, or `unpack(KEYS)`.
 //! - Nothing in the script could call a command indirectly or modify `KEYS`.
 //!
-//! When in doubt, the check fails. Wrongly failing a script only makes it run more slowly. Wrongly passing a script
-//! could cause it to be aborted partway through.
+//! When in doubt, the check fails. A safe script that fails the check only runs more slowly. An unsafe script that
+//! passed could be aborted partway through.
 //!
 //! Must not know: which commands exist.
 

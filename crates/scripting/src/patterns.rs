@@ -103,7 +103,7 @@ fn gmatch(args: &LuaArgs<'_>) -> Result<Value> {
 }
 
 /// Returns the position at which `gsub` continues after a match, or `None` at the end of the text.
-fn behind(found: MatchSpan, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
+fn position_after_match(found: MatchSpan, text: &[u8], kept: &mut Vec<u8>) -> Option<usize> {
     if found.end > found.begin {
         return Some(found.end);
     }
@@ -141,7 +141,7 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
         if out.len() > MAX_OUTPUT_BYTES {
             return Err(Error::MemoryError("not enough memory".to_owned()));
         }
-        at = behind(found, &text, &mut out);
+        at = position_after_match(found, &text, &mut out);
         if is_anchored {
             break;
         }

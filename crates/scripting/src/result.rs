@@ -19,8 +19,8 @@ const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
 const TABLE_STEPS: usize = 8;
 /// Work charged against `MAX_STEPS` for each member of a map or set, which is buffered before it is written.
 const BUFFERED_MEMBER_STEPS: usize = 8;
-/// Moving this many bytes counts as one step toward `MAX_STEPS`. Bytes move when an array's length is inserted in front
-/// of its elements.
+/// Number of copied bytes that count as one step toward `MAX_STEPS`. An array's length is inserted after its elements
+/// are written, so the elements must be shifted in the buffer.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.

@@ -40,7 +40,7 @@ end
 
 ---- errors ----
 
--- A Lua built-in called from here reports this chunk as the error location. Replaces that location with `place`.
+-- Replaces the location in an error message with `place`. Errors from Lua built-ins would otherwise point to this file.
 local function placed(e, place)
   if type(e) ~= "string" or sub(e, 1, 8) ~= "sandbox:" then return e end
   return place .. (match(e, "^sandbox:%d+: (.*)$") or e)
@@ -98,7 +98,7 @@ local base = {
   select = select, tonumber = tonumber, tostring = tostring, type = type,
 }
 
--- Lua computes the number of values in 32 bits and writes beyond its stack if that overflows.
+-- Guard against huge ranges. Lua counts the values in 32 bits, and an overflow would make it write beyond its stack.
 local MOST_VALUES = 8000
 base.unpack = function(...)
   local t, i, j = ...
@@ -187,8 +187,8 @@ base.collectgarbage = function(what, n)
   return collectgarbage(what, n)
 end
 
--- Lua's compiler has no hook, and takes quadratic time on chains of `or` and `elseif`. Long sources are therefore
--- fed to it in pieces.
+-- The Lua compiler cannot be interrupted, and takes quadratic time on chains of `or` and `elseif`. Long sources are
+-- therefore compiled in pieces, so that the time limit can be checked between pieces.
 local LONG_SOURCE, PIECE, COMPILE_SECONDS = 64 * 1024, 4096, 5
 local function pieces(text)
   local at, stop = 1, clock() + COMPILE_SECONDS
@@ -267,7 +267,7 @@ tables.insert = function(...)
   return insert(...)
 end
 
--- Sorting takes quadratic time in the worst case. Large sorts compare in Lua, so that the hook runs.
+-- Sorting can take quadratic time. Large sorts use a comparison function written in Lua, so the hook can abort them.
 local LONG_TABLE = 10000
 local function is_less(a, b) return a < b end
 tables.sort = function(...)

@@ -7,7 +7,7 @@ use mlua::{Lua, Result};
 
 use crate::api::ApiState;
 
-/// Units of work (steps) between checks for whether the script must be aborted: about 1 ms of pattern matching.
+/// Number of steps (units of work) between checks for an abort request. This is about 1 ms of pattern matching.
 const STEPS_PER_CHECK: usize = 1 << 17;
 /// Reading or writing one Lua value counts as this many steps toward `STEPS_PER_CHECK`.
 pub(crate) const STEPS_PER_VALUE: usize = 16;

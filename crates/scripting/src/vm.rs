@@ -18,8 +18,8 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// Number of Lua instructions between clock checks. They normally take a few microseconds in total, but a single
-/// concatenation of long strings can take milliseconds.
+/// Number of Lua instructions between clock checks. That many instructions normally take a few microseconds in total,
+/// but a single concatenation of long strings can take milliseconds.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
 /// is collected immediately.

@@ -174,8 +174,8 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
         .fetch_add(u64::from(!complete), Ordering::Relaxed);
 }
 
-/// Removes expired keys, shard by shard. A chunk of a table is skipped unless its earliest expiry time has passed, so
-/// the scan is cheap when no key has expired. Returns `false` if time ran out before all shards were scanned.
+/// Removes expired keys, shard by shard. Each chunk of a hash table records its earliest expiry time, so chunks without
+/// expired keys are skipped cheaply. Returns `false` if time ran out before all shards were scanned.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     let engine = Arc::clone(&w.engine);
     let effort = engine.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
@@ -201,8 +201,8 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     cron.expire_pace.note(true)
 }
 
-/// Removes expired hash fields. Each shard's earliest field expiry time shows whether the shard has any fields to
-/// remove. Does nothing if no hash has expiring fields.
+/// Removes expired hash fields. Skips a shard if its earliest field expiry time is still in the future. Does nothing if
+/// no hash has expiring fields.
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
@@ -306,7 +306,7 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             tracing::debug!(client = client.id, "closing an idle client");
             client.kill();
         }
-        // A separate job enforces the limits of replicas.
+        // Skip replicas, because a separate job enforces their output limits.
         if client.class() != ClientClass::Replica && engine.over_soft_limit(&client, w.steady_ms) {
             tracing::warn!(
                 client = client.id,

@@ -39,7 +39,7 @@ fn report(panic: &PanicHookInfo<'_>) {
     let payload = panic.payload();
     let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
         (Some(text), _) => (*text).to_owned(),
-        // A formatted message may contain keys or values.
+        // Redact a panic message that was formatted at run time, because it may contain keys or values.
         (_, Some(text)) => user_data::redact(text.as_str()),
         (None, None) => "no message".to_owned(),
     };

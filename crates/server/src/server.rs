@@ -51,8 +51,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server for `threads` workers, without starting any thread. Also returns the receiver for the `reclaim`
-    /// thread.
+    /// Creates a server for `threads` workers, without starting any thread. Also returns the channel from which the
+    /// `reclaim` thread receives values to free.
     ///
     /// # Panics
     /// Panics unless [`crate::parse_command_line`] has registered the commands.

@@ -72,9 +72,9 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// Whether to exit even if the save fails.
     pub force: bool,
-    /// Whether to keep running if this node is the primary for any slot. `force` overrides this.
+    /// SHUTDOWN SAFE: refuse to shut down if this node is the primary for any slot. `force` overrides this option.
     pub safe: bool,
-    /// Whether to hand the slots over to a replica even with `now` or `safe`.
+    /// SHUTDOWN FAILOVER: fail over to a replica before exiting, even if `now` or `safe` is set.
     pub failover: bool,
 }
 
@@ -149,16 +149,16 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
 pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
     // Do not wait for replicas if this is a SHUTDOWN NOSAVE during a busy script. Operators use that command to stop a
     // runaway script, and the wait would block on the script's locks.
-    let is_way_out = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
+    let stops_busy_script = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let must_have_no_slots = options.safe && !options.force;
     let may_hand_over = options.failover || !(options.now || must_have_no_slots && serves_slots(server));
-    let is_replaced = may_hand_over && !is_way_out && hand_over(server, options);
+    let is_replaced = may_hand_over && !stops_busy_script && hand_over(server, options);
     if must_have_no_slots && serves_slots(server) {
         tracing::warn!("This node is a primary with slots, so a safe shutdown is not possible. Can't exit.");
         server.shutdown.give_up(server);
         return false;
     }
-    if !options.now && !is_way_out && !is_replaced && !wait_for_replicas(server) {
+    if !options.now && !stops_busy_script && !is_replaced && !wait_for_replicas(server) {
         return false;
     }
     let saved = save_before_shutdown(server, options.save);
@@ -224,7 +224,8 @@ fn wait_for_replicas(server: &Server) -> bool {
     server.replication.primary.request_acks(&server.replication, end);
     let mut state = shutdown.state.lock();
     loop {
-        // Stop if this shutdown was aborted. Comparing `waits` detects this even if a new shutdown has started since.
+        // Stop if this shutdown was aborted. If a new shutdown has started since the abort, the `waits` counter has
+        // changed.
         if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
             return false;
         }

@@ -47,7 +47,7 @@ pub enum ExitReason {
 pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let dir = text(&config, Param::Dir);
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
-    // A service manager tracks the process that it started, so that process must not fork.
+    // Do not daemonize under a service manager, because the manager would lose track of the forked process.
     if config.flag(Param::Daemonize) && Supervisor::detect(&config) == Supervisor::None {
         daemonize::Daemonize::new()
             .working_directory(&dir)
@@ -429,7 +429,8 @@ fn report_ignored(config: &Config) {
             list.join(", ")
         );
         tracing::warn!("{warning}");
-        // Show the warning even without a log, because a directive such as `tls-ciphers` affects security.
+        // Print the warning even if logging is off, because ignoring a directive such as `tls-ciphers` affects
+        // security.
         if config.int(Param::Loglevel) == LogLevel::Nothing as i64 {
             eprintln!("{warning}");
         }

@@ -29,8 +29,8 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
 const SLOW_BATCH_THRESHOLD: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for a stuck worker if all acknowledged writes are safe. This is below the ten seconds
-/// after which a stopping container is killed.
+/// How long a shutdown waits for a stuck worker if exiting would lose no acknowledged write. The value is below ten
+/// seconds, because Docker kills a stopping container after that time.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a shutdown waits for a stuck worker if exiting would lose unsaved data.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ impl ThreadWatch {
     }
 
     /// Checks the thread. If its batch is slow, returns the duration so far and whether a report is due.
-    fn look(&mut self, server: &Server) -> Option<(Duration, bool)> {
+    fn check_thread(&mut self, server: &Server) -> Option<(Duration, bool)> {
         let batch = server.engine.activity.batch(self.row);
         let busy = &server.engine.scripts.busy;
         if batch == 0 || batch != self.batch {
@@ -113,10 +113,10 @@ pub fn run(server: &Arc<Server>) {
         std::thread::sleep(CHECK_INTERVAL);
         let long: Vec<_> = seen
             .iter_mut()
-            .filter_map(|seen| Some((seen.look(server)?, seen.row)))
+            .filter_map(|seen| Some((seen.check_thread(server)?, seen.row)))
             .collect();
-        // Report a stalled worker in preference to the cron thread, because the cron thread is usually just waiting for
-        // that worker's locks.
+        // Prefer to report a stalled worker. If the cron thread is stalled too, it is usually just waiting for that
+        // worker's locks.
         let is_job = |row: usize| row == server.engine.rows.of(RowOwner::Cron);
         let first = long.iter().max_by_key(|((took, _), row)| (!is_job(*row), *took));
         let workers_respond = long.iter().all(|(_, row)| is_job(*row));

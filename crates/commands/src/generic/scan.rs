@@ -126,8 +126,8 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Parses a cursor like C's `strtoul`: leading whitespace and a sign are allowed. As in Redis, a canonical negative
-/// integer is rejected.
+/// Parses a cursor like C's `strtoul`: leading whitespace and a sign are allowed. As in Redis, a plain negative integer
+/// such as `-1` is rejected.
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CmdError> {
     if let Some(cursor) = numeric::parse_i64(text) {
         return u64::try_from(cursor).map_err(|_| CmdError::InvalidCursor);

@@ -446,10 +446,10 @@ fn georadiusbymember_ro(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     search(ctx, args, GeoCommand::ByMember { store: false })
 }
 
-fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult {
+fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, command: GeoCommand) -> CmdResult {
     let limits = ctx.limits.zset;
-    let set = ctx.data.read::<Zset>(args.get(asker.key_at()))?;
-    let search = GeoQuery::parse(args, asker, set)?;
+    let set = ctx.data.read::<Zset>(args.get(command.key_at()))?;
+    let search = GeoQuery::parse(args, command, set)?;
     let hits = set.map(|set| search.run(set)).unwrap_or_default();
     let Some(destination) = search.destination else {
         ctx.reply.array(hits.len());
@@ -467,9 +467,9 @@ fn search(ctx: &mut Ctx<'_, '_>, args: Args<'_>, asker: GeoCommand) -> CmdResult
         (hit.member.to_cow(), score)
     });
     let result = Zset::from_unsorted(scored, &limits);
-    // Add one to the dirty counter per stored member. `store` adds 1 itself, so add one less here.
+    // Each stored member counts as one change. Subtract 1, because `store` below also counts one change.
     ctx.data.effects.dirty += result.len().saturating_sub(1) as u64;
-    let event = match asker {
+    let event = match command {
         GeoCommand::Search | GeoCommand::SearchStore => "geosearchstore",
         GeoCommand::Radius { .. } | GeoCommand::ByMember { .. } => "georadiusstore",
     };

@@ -135,7 +135,7 @@ pub(super) struct Hit<'s> {
 
 impl<'a> GeoQuery<'a> {
     /// Parses a command that searches `set`.
-    pub fn parse(args: Args<'a>, asker: GeoCommand, set: Option<&Zset>) -> Result<Self, CmdError> {
+    pub fn parse(args: Args<'a>, command: GeoCommand, set: Option<&Zset>) -> Result<Self, CmdError> {
         let mut search = Self {
             centre: None,
             area: None,
@@ -149,7 +149,7 @@ impl<'a> GeoQuery<'a> {
             destination: None,
             store_dist: false,
         };
-        let base = match asker {
+        let base = match command {
             GeoCommand::Radius { .. } => {
                 search.centre = Some(Centre::At(words::point(args.get(2), args.get(3))?));
                 search.circle(args.get(4), args.get(5))?;
@@ -169,8 +169,8 @@ impl<'a> GeoQuery<'a> {
                 3
             }
         };
-        search.options(args.cursor(base), asker, set)?;
-        search.check(args.get(0), asker)?;
+        search.options(args.cursor(base), command, set)?;
+        search.check(args.get(0), command)?;
         Ok(search)
     }
 
@@ -183,7 +183,7 @@ impl<'a> GeoQuery<'a> {
     fn options(
         &mut self,
         mut rest: ArgCursor<'a>,
-        asker: GeoCommand,
+        command: GeoCommand,
         set: Option<&Zset>,
     ) -> Result<(), CmdError> {
         // If two options are mutually exclusive, the second is rejected. Repeating an option is allowed.
@@ -209,25 +209,30 @@ impl<'a> GeoQuery<'a> {
                     return Err(CmdError::msg("ERR COUNT must be > 0"));
                 }
                 self.count = Some(usize::try_from(count).unwrap_or(usize::MAX));
-            } else if left >= 1 && asker.may_store() && rest.accept("STORE") {
+            } else if left >= 1 && command.may_store() && rest.accept("STORE") {
                 (self.destination, self.store_dist) = (Some(rest.word()?), false);
-            } else if left >= 1 && asker.may_store() && rest.accept("STOREDIST") {
+            } else if left >= 1 && command.may_store() && rest.accept("STOREDIST") {
                 (self.destination, self.store_dist) = (Some(rest.word()?), true);
-            } else if asker.is_search() && left >= 1 && !from_point && !polygon && rest.accept("FROMMEMBER") {
+            } else if command.is_search() && left >= 1 && !from_point && !polygon && rest.accept("FROMMEMBER")
+            {
                 self.centre = Some(centre_of(set, rest.word()?)?);
                 from_member = true;
-            } else if asker.is_search() && left >= 2 && !from_member && !polygon && rest.accept("FROMLONLAT")
+            } else if command.is_search()
+                && left >= 2
+                && !from_member
+                && !polygon
+                && rest.accept("FROMLONLAT")
             {
                 self.centre = Some(Centre::At(words::point(rest.word()?, rest.word()?)?));
                 from_point = true;
-            } else if asker.is_search() && left >= 2 && !rectangle && !polygon && rest.accept("BYRADIUS") {
+            } else if command.is_search() && left >= 2 && !rectangle && !polygon && rest.accept("BYRADIUS") {
                 self.circle(rest.word()?, rest.word()?)?;
                 radius = true;
-            } else if asker.is_search() && left >= 3 && !radius && !polygon && rest.accept("BYBOX") {
+            } else if command.is_search() && left >= 3 && !radius && !polygon && rest.accept("BYBOX") {
                 let (shape, unit) = words::rectangle(rest.word()?, rest.word()?, rest.word()?)?;
                 (self.area, self.unit) = (Some(SearchArea::Around(shape)), unit);
                 rectangle = true;
-            } else if asker.is_search()
+            } else if command.is_search()
                 && left >= 1
                 && (polygon || (self.centre.is_none() && self.area.is_none()))
                 && rest.accept("BYPOLYGON")
@@ -236,7 +241,7 @@ impl<'a> GeoQuery<'a> {
                 self.centre = Some(Centre::At(shape.centre()));
                 self.area = Some(SearchArea::Polygon(shape));
                 polygon = true;
-            } else if asker == GeoCommand::SearchStore && rest.accept("STOREDIST") {
+            } else if command == GeoCommand::SearchStore && rest.accept("STOREDIST") {
                 self.store_dist = true;
             } else {
                 return Err(CmdError::Syntax);
@@ -245,11 +250,11 @@ impl<'a> GeoQuery<'a> {
         Ok(())
     }
 
-    fn check(&mut self, name: &[u8], asker: GeoCommand) -> Result<(), CmdError> {
+    fn check(&mut self, name: &[u8], command: GeoCommand) -> Result<(), CmdError> {
         if self.destination.is_some() && (self.with_dist || self.with_hash || self.with_coord) {
             return Err(CmdError::msg(format!(
                 "ERR {} is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
-                match asker {
+                match command {
                     GeoCommand::SearchStore => "GEOSEARCHSTORE",
                     GeoCommand::Search | GeoCommand::Radius { .. } | GeoCommand::ByMember { .. } =>
                         "STORE option in GEORADIUS",
@@ -257,13 +262,13 @@ impl<'a> GeoQuery<'a> {
             )));
         }
         let name = || String::from_utf8_lossy(name).into_owned();
-        if asker.is_search() && self.centre.is_none() {
+        if command.is_search() && self.centre.is_none() {
             return Err(CmdError::msg(format!(
                 "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {}",
                 name()
             )));
         }
-        if asker.is_search() && self.area.is_none() {
+        if command.is_search() && self.area.is_none() {
             return Err(CmdError::msg(format!(
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for {}",
                 name()

@@ -168,7 +168,7 @@ struct HashExArgs {
 impl HashExArgs {
     fn parse(ctx: &Ctx<'_, '_>, args: Args<'_>, syntax: &Syntax) -> Result<Self, CmdError> {
         let now_ms = ctx.data.now_ms;
-        // Each entry is an option name, its unit in ms, and the time that it is relative to.
+        // Each entry has an option name, its unit in ms, and its base time (now or the Unix epoch).
         let units = [
             ("EX", 1000, now_ms),
             ("PX", 1, now_ms),
@@ -241,7 +241,7 @@ impl HashExArgs {
 
     /// Returns `true` if the fields must be removed because their new expiry time has already passed. Always returns
     /// `false` while loading or replicating, because the primary decides when fields expire.
-    fn is_over(&self, ctx: &Ctx<'_, '_>) -> bool {
+    fn is_expiry_past(&self, ctx: &Ctx<'_, '_>) -> bool {
         matches!(self.times, Times::At(at_ms) if at_ms <= ctx.data.now_ms)
             && ctx.data.on_expired == OnExpired::Remove
     }
@@ -250,7 +250,7 @@ impl HashExArgs {
 fn hsetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
     let parsed = HashExArgs::parse(ctx, args, &SET_SYNTAX)?;
-    let over = parsed.is_over(ctx);
+    let over = parsed.is_expiry_past(ctx);
     let pairs = args.pairs(parsed.first).take(parsed.count);
     if parsed
         .key_must_be_new
@@ -312,7 +312,7 @@ fn hgetex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
     check_type(ctx, key)?;
     let parsed = HashExArgs::parse(ctx, args, &GET_SYNTAX)?;
-    let over = parsed.is_over(ctx);
+    let over = parsed.is_expiry_past(ctx);
     let fields = args.from(parsed.first).take(parsed.count);
     let Some(mut hash) = ctx.data.edit::<Hash>(key)? else {
         ctx.reply.array(parsed.count);

@@ -177,8 +177,9 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // Put `elements`, now in pop order, into their destination order. BULK keeps the source order, so it reverses pops
-    // from the back. OBO (one by one) reverses pushes to the front.
+    // `elements` is in pop order, but must be in the order of the destination list. BULK keeps the source order, so
+    // reverse the elements if they were popped from the back. OBO pushes them one by one, so reverse them if they go to
+    // the front.
     let reversed = match what.bulk {
         true => what.from == ListEnd::Back,
         false => what.to == ListEnd::Front,

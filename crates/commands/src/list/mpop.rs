@@ -58,8 +58,8 @@ pub(crate) const BLMPOP: Command = Command {
 };
 
 fn lmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let what = What::parse(args.cursor(1))?;
-    if !pop_first(ctx, args, &what)? {
+    let request = LmpopRequest::parse(args.cursor(1))?;
+    if !pop_first(ctx, args, &request)? {
         ctx.reply.null_array();
     }
     Ok(Outcome::Done)
@@ -67,14 +67,14 @@ fn lmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     // The timeout is the first argument but is validated last.
-    let what = What::parse(args.cursor(2))?;
+    let request = LmpopRequest::parse(args.cursor(2))?;
     let timeout_ms = timeout::parse(args.get(1), ctx.data.now_ms)?;
-    if pop_first(ctx, args, &what)? {
+    if pop_first(ctx, args, &request)? {
         return Ok(Outcome::Done);
     }
     if ctx.may_block {
         return Ok(Outcome::Block(KeyWait {
-            keys: what.keys,
+            keys: request.keys,
             timeout_ms,
             on_timeout: TimeoutReply::NullArray,
             resolved: Vec::new(),
@@ -87,14 +87,14 @@ fn blmpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 /// The parsed arguments of LMPOP and BLMPOP.
-struct What {
+struct LmpopRequest {
     /// Indices of the keys.
     keys: std::ops::Range<usize>,
     end: ListEnd,
     count: usize,
 }
 
-impl What {
+impl LmpopRequest {
     /// Parses `numkeys key [key ...] <LEFT|RIGHT> [COUNT count]`.
     fn parse(mut rest: ArgCursor<'_>) -> Result<Self, CmdError> {
         let number = at_least_one(rest.word()?, "ERR numkeys should be greater than 0")?;
@@ -124,22 +124,22 @@ pub(super) fn at_least_one(text: &[u8], error: &'static str) -> Result<usize, Cm
 }
 
 /// Pops from the first non-empty list. Returns `false` without replying if all are empty.
-fn pop_first(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: &What) -> Result<bool, CmdError> {
+fn pop_first(ctx: &mut Ctx<'_, '_>, args: Args<'_>, request: &LmpopRequest) -> Result<bool, CmdError> {
     let limits = &ctx.limits.list;
-    for i in what.keys.clone() {
+    for i in request.keys.clone() {
         let key = args.get(i);
         let Some(mut list) = ctx.data.edit::<List>(key)? else {
             continue;
         };
-        let count = what.count.min(list.len());
+        let count = request.count.min(list.len());
         ctx.reply.array(2);
         ctx.reply.bulk(key);
         ctx.reply.array(count);
-        list.pop_many(what.end, count, limits, |item| write(ctx.reply, item));
-        list.finish(popped(what.end), count as u64);
+        list.pop_many(request.end, count, limits, |item| write(ctx.reply, item));
+        list.finish(popped(request.end), count as u64);
         let mut text = itoa::Buffer::new();
         ctx.log
-            .rewrite(&[pop_word(what.end), key, text.format(count).as_bytes()]);
+            .rewrite(&[pop_word(request.end), key, text.format(count).as_bytes()]);
         return Ok(true);
     }
     Ok(false)

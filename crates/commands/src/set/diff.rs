@@ -73,8 +73,8 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// SDIFF looks up each member of the first set in at least this many of the other sets, largest first. The remaining
-/// sets are scanned instead if they are smaller than the first set.
+/// Minimum number of subtracted sets that SDIFF checks with one lookup per member of the first set. The largest sets
+/// are chosen for this. Any further set is scanned instead, if it is smaller than the first set.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.

@@ -275,8 +275,8 @@ fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name
 fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name: &'static str) -> CmdResult {
     let mut request = CombineRequest::parse(ctx, args, 2, operation, CombineOutput::Store, name)?;
     let mut members = sorted(request.result(ctx));
-    // If a member is too long for a listpack, insert it first, so that the result never uses a listpack. A listpack
-    // would turn a score of -0 into 0, which Redis does not do here.
+    // If a member is too long for a listpack, insert it first, so that the result never uses a listpack. Starting with
+    // a listpack would turn a score of -0 into 0, but Redis keeps -0 in this case.
     let longest = ctx.limits.zset.max_listpack_value;
     if let Some(long) = members.iter().position(|(member, _)| member.len() > longest) {
         members.swap(0, long);

@@ -396,13 +396,13 @@ impl<'a> Query<'a> {
                     range
                 }
             }
-            Bounds::Score(range) => self.cut(set.score_range(&range)),
-            Bounds::Lex(min, max) => self.cut(set.lex_range(min, max)),
+            Bounds::Score(range) => self.apply_limit(set.score_range(&range)),
+            Bounds::Lex(min, max) => self.apply_limit(set.lex_range(min, max)),
         }
     }
 
     /// Applies LIMIT to a range of ranks. With REV, the offset counts from the highest rank.
-    fn cut(&self, range: Range<usize>) -> Range<usize> {
+    fn apply_limit(&self, range: Range<usize>) -> Range<usize> {
         let Some((offset, count)) = self.limit else {
             return range;
         };

@@ -138,7 +138,7 @@ fn xackdel(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
                     removals.delete(id);
                     Deleted::Gone
                 }
-                // The entry was deleted while it was pending.
+                // The entry was still pending, but had already been deleted from the stream. Report it as deleted.
                 Deleted::Missing => Deleted::Gone,
                 Deleted::Referenced => Deleted::Referenced,
             }

@@ -202,7 +202,8 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let duplicate = message
         .as_ref()
         .and_then(|(producer, message)| match is_replaying {
-            // Redis logs a duplicate with the ID `*`. It must not be added, even if its idempotent ID has expired since.
+            // Redis also logs an XADD that it detected as a duplicate, and leaves its entry ID as `*`. Always treat
+            // such a command as a duplicate, even if the deduplication record has expired since.
             true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
             false => stream.dedup().find(producer, message, now_ms),
         });
@@ -268,8 +269,9 @@ type MessageName<'a> = (&'a [u8], &'a [u8]);
 
 /// Logs XADD in a deterministic form, with an explicit entry ID and an exact trim.
 ///
-/// The idempotent ID follows in a separate XIDMPRECORD. Redis applies deduplication to a replayed XADD IDMP, so it would
-/// drop the entry if it still remembered an ID that had expired here.
+/// The IDMP option is logged as a separate XIDMPRECORD command, because Redis checks for duplicates even when it
+/// replays XADD IDMP. A Redis replica might still remember a message that this server has forgotten, and would then
+/// wrongly drop the entry.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,

@@ -201,8 +201,8 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes the edit after XCLAIM or XAUTOCLAIM. Logs a new consumer or a changed last-delivered ID, unless a logged
-/// XCLAIM already implies that change.
+/// Finishes the edit after XCLAIM or XAUTOCLAIM. Also logs the creation of the consumer and any change to the
+/// last-delivered ID. These are skipped if replaying a logged XCLAIM has the same effect.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
@@ -333,7 +333,8 @@ const MAX_COUNT: i64 = i64::MAX / 16;
 
 fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (place, name) = place_of(args);
-    // The lookup counts as a hit or miss even if an argument is invalid, but argument errors take precedence.
+    // Look up the key first, so that a keyspace hit or miss is counted even if an argument is invalid. Report a failed
+    // lookup only after the arguments have been checked.
     let found = require_group(ctx, place);
     let min_idle_ms = option(args.get(4), "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = id::interval(args.get(5), IntervalEnd::Start)?;

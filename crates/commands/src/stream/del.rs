@@ -98,7 +98,8 @@ pub(super) fn references_and_ids(mut rest: ArgCursor<'_>) -> Result<(References,
     Ok((references.unwrap_or_default(), found.ok_or(CmdError::Syntax)?))
 }
 
-/// Consumes `numids id [id ...]`. The errors are for an invalid count and for too few IDs.
+/// Consumes `numids id [id ...]`. `invalid_count` and `too_few` are the error messages for a bad `numids` and for
+/// missing IDs.
 pub(super) fn counted_ids<'a>(
     rest: &mut ArgCursor<'a>,
     invalid_count: &'static str,
@@ -116,7 +117,8 @@ pub(super) fn counted_ids<'a>(
     Ok(rest.by_ref().take(count).collect())
 }
 
-/// Returns the stream at `key` for the checks that precede an edit. A missing key does not count as a keyspace miss.
+/// Looks up the stream at `key`, so that a write command can validate it first. A missing key does not count as a
+/// keyspace miss.
 pub(super) fn lookup<'c>(ctx: &'c mut Ctx<'_, '_>, key: &[u8]) -> Result<Option<&'c Stream>, WrongType> {
     ctx.data
         .peek(key)

@@ -111,8 +111,8 @@ impl<'a> IdempotencyKey<'a> {
     }
 }
 
-/// Derives a message name from the fields and values, regardless of their order. The result equals the name in a DUMP
-/// payload of Redis 8.8, so a duplicate is still detected after a migration.
+/// Derives a message name from the fields and values, regardless of their order. Redis 8.8 derives the same name, so
+/// duplicates are still detected after a stream moves between Redis and Holdfast.
 fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8> {
     let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
     for (field, value) in fields {
@@ -189,7 +189,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let (now_ms, is_replaying) = (ctx.data.now_ms, ctx.is_replaying());
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    // A log may name an entry that has been trimmed, or reuse an idempotent ID that had expired on the primary.
+    // Skip these checks when replaying a log. The entry may have been trimmed since. The primary may also have reused
+    // an idempotent ID after it expired there.
     if !is_replaying && !stream.contains(id) {
         stream.unchanged();
         return Err(CmdError::msg("ERR No such message in stream"));
@@ -212,7 +213,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Returns the time at which a message arrived. For a command from a log (`is_replaying`), that is the time in the entry ID.
+/// Returns the arrival time of a message in Unix ms. This is normally the current time. When replaying a log, the
+/// timestamp in the entry ID is used if it is earlier.
 pub(super) fn arrival_ms(id: StreamId, now_ms: i64, is_replaying: bool) -> i64 {
     match i64::try_from(id.ms) {
         Ok(ms) if is_replaying => ms.min(now_ms),

@@ -167,7 +167,7 @@ struct GroupReader<'a, 'd> {
     name: &'a [u8],
     consumer: ConsumerId,
     /// True if the consumer is new and its creation has not been logged yet.
-    untold: bool,
+    must_log_consumer: bool,
     now_ms: i64,
     changes: u64,
     /// Milliseconds until the next pending entry can be claimed.
@@ -191,8 +191,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
             return Err(stream);
         };
         group.consumer_mut(consumer).seen_ms = now_ms;
-        let untold = created.is_some();
-        if untold {
+        let must_log_consumer = created.is_some();
+        if must_log_consumer {
             stream.note(events::CREATE_CONSUMER);
         }
         Ok(Self {
@@ -200,15 +200,15 @@ impl<'a, 'd> GroupReader<'a, 'd> {
             place,
             name,
             consumer,
-            untold,
+            must_log_consumer,
             now_ms,
-            changes: u64::from(untold),
+            changes: u64::from(must_log_consumer),
             claimable_after_ms: None,
         })
     }
 
     fn finish(self, log: &mut Propagation) {
-        if self.untold {
+        if self.must_log_consumer {
             self.place.log_consumer(log, self.name);
         }
         if self.changes > 0 {
@@ -218,8 +218,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         }
     }
 
-    /// Writes the consumer's pending entries to the reply and increments their delivery counts. The new counts are not
-    /// replicated until another command changes those entries.
+    /// Writes the consumer's pending entries to the reply and increments their delivery counts. Replicas receive the
+    /// new counts only when another command changes those entries.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {
@@ -356,11 +356,11 @@ impl<'a, 'd> GroupReader<'a, 'd> {
                 };
                 self.place.log_delivery(log, delivery);
             }
-            self.untold = false;
+            self.must_log_consumer = false;
         }
-        if self.untold {
+        if self.must_log_consumer {
             self.place.log_consumer(log, self.name);
-            self.untold = false;
+            self.must_log_consumer = false;
         }
         self.place.log_position(log, last, read);
         self.changes += ids.len() as u64;
@@ -434,7 +434,7 @@ impl<'a, 'd> GroupReader<'a, 'd> {
                 last_id: group.last_id,
             };
             self.place.log_delivery(log, delivery);
-            self.untold = false;
+            self.must_log_consumer = false;
             self.changes += 1;
         }
         written

@@ -32,7 +32,7 @@ struct TrimArgPositions {
     limit: Option<usize>,
 }
 
-/// The arguments of an exact trim that removes the same entries on a replica.
+/// The MAXLEN or MINID arguments to log for a trim. They make a replica remove exactly the same entries.
 #[derive(Debug)]
 pub(super) struct ExactBound {
     strategy: &'static [u8],
@@ -142,8 +142,8 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// Trims `stream` if the options ask for it. Returns the number of removed entries. Also returns the bound to log if
-    /// the command must be rewritten.
+    /// Trims `stream` if the options ask for it. Returns the number of removed entries. If the command must be
+    /// rewritten for the log, also returns the exact MAXLEN or MINID threshold.
     pub(super) fn apply(
         &self,
         stream: &mut Stream,
@@ -155,7 +155,8 @@ impl TrimArgs {
             .trim(limits, is_replaying)
             .map_or(0, |trim| stream.trim_with(&trim, |id| last_removed = id));
         let exact = (self.depends_on_nodes() || self.has_redundant_ref_option()).then(|| match self.bound {
-            // ACKED skips entries, so neither the length nor the first ID shows where the trim ended.
+            // ACKED leaves unacknowledged entries in place, so the stream's length and first ID do not show where
+            // trimming stopped. Use the last removed ID instead.
             _ if self.references == Some(References::Acknowledged) => {
                 last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
             }
@@ -222,7 +223,8 @@ impl TrimArgs {
         }
     }
 
-    /// Returns `true` if the result depends on node boundaries, which may differ on a replica.
+    /// Returns `true` if the trim's result depends on how the entries are split into listpack nodes. A replica may
+    /// split them differently.
     fn depends_on_nodes(&self) -> bool {
         self.bound.is_some() && (self.approximate || self.references == Some(References::Acknowledged))
     }

@@ -39,7 +39,8 @@ impl<'a> ValueCondition<'a> {
         }))
     }
 
-    /// Returns `true` if the stored value meets the condition. A digest is validated only if there is a value.
+    /// Returns `true` if the stored value meets the condition. A malformed digest argument is an error only if the key
+    /// exists.
     pub(crate) fn holds(self, stored: Option<StrRef<'_>>) -> Result<bool, CmdError> {
         let equals = |text: &[u8]| stored.is_some_and(|stored| stored.with(|stored| stored == text));
         let has = |wanted| stored.map_or(Ok(false), |stored| has_digest(stored, wanted));

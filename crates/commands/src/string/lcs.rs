@@ -55,7 +55,7 @@ fn lcs(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         .peek(args.get(1))
         .is_some_and(|value| value.kind() != Kind::String)
     {
-        // The lookup of the second key counts even if the first key has the wrong type.
+        // Look up the second key even if the first has the wrong type, so that its keyspace hit or miss is counted.
         ctx.data.get(args.get(2));
     }
     let texts = ctx.data.strings(args.from(1).take(2));
@@ -136,8 +136,8 @@ struct LcsTable<'t> {
 impl<'t> LcsTable<'t> {
     /// Computes the table row by row, 64 cells at a time. The rows are stored only if `keep` is true.
     ///
-    /// Returns an error if Redis would need more than `max_bytes` of memory for these strings, even though this
-    /// implementation needs only 1/32 as much.
+    /// Returns an error if Redis would need more than `max_bytes` of memory for these strings. This implementation
+    /// needs only 1/32 as much, but applies the same limit.
     ///
     /// Source: H. Hyyrö, "Bit-parallel LCS-length computation revisited" (2004).
     fn fill(a: &'t [u8], b: &'t [u8], keep: bool, max_bytes: usize) -> Result<Self, CmdError> {

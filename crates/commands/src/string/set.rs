@@ -101,7 +101,7 @@ struct SetOptions<'a> {
     get: bool,
     keep: bool,
     expiry: ExpiryArg<'a>,
-    /// A value condition such as IFEQ. As in Redis, NX or XX may follow it, but not precede it.
+    /// A value condition such as IFEQ. As in Redis, NX and XX are accepted only if they come after the condition.
     condition: Option<ValueCondition<'a>>,
 }
 

@@ -89,8 +89,8 @@ enum JsonShape {
 
 /// State of one `encode` call.
 ///
-/// Errors from these methods have no script location, and `encode` adds the location afterwards. The methods cannot
-/// determine it, because the calling Lua function is not visible while mlua iterates over a table.
+/// The methods return errors without a script line number, because the calling Lua function is not visible while mlua
+/// iterates over a table. `encode` adds the line number afterwards.
 struct JsonEncoder<'a> {
     next: &'a Function,
     out: Vec<u8>,

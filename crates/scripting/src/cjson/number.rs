@@ -132,7 +132,7 @@ fn scale(mantissa: u64, exponent: i64) -> f64 {
     if top < MIN_EXPONENT - 1 {
         return 0.0;
     }
-    // A double has 53 significant bits. `last` is the exponent of the lowest one.
+    // A double has 53 significant bits. `last` is the exponent of the least significant bit.
     let last = (top - 52).max(MIN_EXPONENT);
     let dropped = last - exponent;
     let kept = match u32::try_from(dropped) {

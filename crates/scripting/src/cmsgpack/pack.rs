@@ -34,8 +34,8 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
 
 /// State of one `pack` call.
 ///
-/// Errors from these methods have no script location, and `pack` adds the location afterwards. The methods cannot
-/// determine it, because the calling Lua function is not visible while mlua iterates over a table.
+/// The methods return errors without a script line number, because the calling Lua function is not visible while mlua
+/// iterates over a table. `pack` adds the line number afterwards.
 struct Packer<'a> {
     out: Vec<u8>,
     pace: StepCounter<'a>,

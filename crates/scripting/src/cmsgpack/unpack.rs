@@ -66,7 +66,8 @@ fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),
-            // Too many tables or strings were returned. Each needs an mlua reference, and their number is limited.
+            // The result has too many tables or strings. Each needs an mlua reference, and mlua has run out of
+            // references.
             Err(UnpackError::Lua(mlua::Error::StackError)) => {
                 return Err(args.raise(MalformedMsgpack::TooManyResults.text()));
             }

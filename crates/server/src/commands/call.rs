@@ -94,9 +94,9 @@ impl<'k> Call<'_, 'k> {
         Ok(Flow::Continue)
     }
 
-    /// Inserts the messages from the client's mailbox into the reply buffer at `at`. Pending Pub/Sub messages must
-    /// precede the reply that ends the subscription. Otherwise the client would mistake them for replies to later
-    /// commands.
+    /// Inserts the messages from the client's mailbox into the reply buffer at byte offset `at`. Pending Pub/Sub
+    /// messages must precede the reply that ends the subscription. Otherwise the client would mistake them for replies
+    /// to later commands.
     pub fn deliver_mail(&mut self, at: usize) {
         if self.session.client.has_mail() && self.session.replies == Replies::On {
             let mut reply = self.w.reply.take();

@@ -113,7 +113,7 @@ struct Test<'a> {
     wanted: Wanted<'a>,
 }
 
-/// The differences in how CLIENT LIST and CLIENT KILL parse filters.
+/// Selects the parsing rules for filters, which differ slightly between CLIENT LIST and CLIENT KILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
     /// A non-numeric id is an error. An out-of-range id matches no client.

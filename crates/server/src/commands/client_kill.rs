@@ -65,7 +65,7 @@ fn kill_all(call: &mut Call<'_, '_>, filter: &ClientFilter<'_>) -> (i64, Flow) {
         }
         killed += 1;
         if client.id == me {
-            // The caller still gets its reply.
+            // The caller has killed its own connection. Close the connection only after the reply is sent.
             flow = Flow::Close;
             continue;
         }

@@ -137,7 +137,7 @@ fn tracking(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         session.engine.tracking.disable(&session.client);
     }
     call.session.tracks = on;
-    // Update the worker now, so that the next read is tracked even if it is part of the same EXEC.
+    // Update the worker's tracking state now, so that the client's next read is tracked even inside the same EXEC.
     call.session.note_tracker(call.w);
     call.ok()
 }

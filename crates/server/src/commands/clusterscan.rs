@@ -11,10 +11,11 @@
 //! If a slot moves to another node during the scan, the current range ends just before that slot. The next range starts
 //! at that slot, on the new owner.
 //!
-//! The fingerprint identifies the process that issued the cursor. Any other process restarts the range at the tag's
-//! slot. A key may therefore be returned twice, but a key that exists throughout the scan is never missed.
+//! The fingerprint identifies the process that issued the cursor. If a different process receives the cursor, it scans
+//! the current range again from the start. A key may therefore be returned twice, but a key that exists throughout the
+//! scan is never missed.
 //!
-//! Must not know: how nodes agree.
+//! Must not know: how Raft commits changes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -192,8 +193,8 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         options: &options,
         db: call.session.db as usize,
         now_ms: call.w.now_ms,
-        alone: slot.is_some(),
-        mine: fingerprint(&server.engine.keyspace),
+        is_single_slot: slot.is_some(),
+        own_fingerprint: fingerprint(&server.engine.keyspace),
         at: cursor,
         found: 0,
         steps: options.count.saturating_mul(10),
@@ -241,12 +242,12 @@ struct Walk<'a> {
     db: usize,
     now_ms: i64,
     /// True if the SLOT option limits the range to one slot.
-    alone: bool,
+    is_single_slot: bool,
     /// The number that identifies this server process in cursors.
-    mine: u64,
+    own_fingerprint: u64,
     at: Cursor,
     found: usize,
-    /// Number of buckets that this call may still visit.
+    /// Number of hash table buckets that this call may still visit.
     steps: usize,
 }
 
@@ -272,11 +273,11 @@ impl Walk<'_> {
                 "TRYAGAIN Keys of the slot are migrating to another node",
             ));
         }
-        if self.at.fingerprint != self.mine {
+        if self.at.fingerprint != self.own_fingerprint {
             let first = self.at.slot;
             self.at = Cursor {
-                fingerprint: self.mine,
-                last: if self.alone { first } else { SLOTS - 1 },
+                fingerprint: self.own_fingerprint,
+                last: if self.is_single_slot { first } else { SLOTS - 1 },
                 ..Cursor::begin(first)
             };
         }
@@ -288,7 +289,7 @@ impl Walk<'_> {
             if !locked.holds(shard) {
                 return Ok(Visited::More);
             }
-            self.look(shard, locked, keys);
+            self.scan_shard(shard, locked, keys);
             if self.at.within != 0 || self.found >= self.options.count || self.steps == 0 {
                 break;
             }
@@ -297,12 +298,12 @@ impl Walk<'_> {
             return Ok(Visited::Enough(Some(self.at)));
         }
         let next = self.at.last + 1;
-        let ends = self.alone || next == SLOTS;
+        let ends = self.is_single_slot || next == SLOTS;
         Ok(Visited::Enough((!ends).then(|| Cursor::begin(next))))
     }
 
     /// Continues scanning a shard. Stops at the end of the shard, or when this call reaches its key or bucket limit.
-    fn look(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
+    fn scan_shard(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
         let table = &locked.look(shard).dbs[self.db].table;
         let (options, now_ms, row) = (self.options, self.now_ms, self.at.slot..=self.at.last);
         while !table.is_empty() && self.steps > 0 && self.found < options.count {

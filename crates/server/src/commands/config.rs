@@ -179,8 +179,8 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return agreed::settings::set(call, wide, own.iter().any(|(name, _)| password(name)));
     }
     // A snapshot cannot start inside EXEC, because it needs the shard locks that EXEC holds.
-    let may_cut = call.locked.is_none();
-    set_locally(&server, &pairs, local, may_cut)?;
+    let may_snapshot = call.locked.is_none();
+    set_locally(&server, &pairs, local, may_snapshot)?;
     // Reload the worker's settings, so that the client's next command sees the change even within the same pipeline.
     call.w.refresh();
     call.ok()
@@ -191,23 +191,22 @@ fn set_locally(
     server: &Arc<Server>,
     pairs: &[(&[u8], &[u8])],
     local: bool,
-    may_cut: bool,
+    may_snapshot: bool,
 ) -> Result<(), ServerError> {
     let before = values_of(server, pairs);
     let set = |pairs: &[(&[u8], &[u8])]| -> Result<(), ServerError> {
-        let changed = server
-            .engine
-            .config
-            .set_and_apply(pairs, local, |changed| apply_fallible(server, changed, may_cut));
+        let changed = server.engine.config.set_and_apply(pairs, local, |changed| {
+            apply_fallible(server, changed, may_snapshot)
+        });
         for param in changed.map_err(ServerError::new)? {
             apply(server, param);
         }
         Ok(())
     };
     set(pairs)?;
-    // Wait for the AOF to start, now that the configuration lock is released. Inside EXEC (`may_cut` is false), waiting
-    // would deadlock, because the AOF's first snapshot needs the locks that EXEC holds.
-    if may_cut
+    // Wait for the AOF to start, now that the configuration lock is released. Skip the wait inside EXEC, where it would
+    // deadlock: the AOF's first snapshot needs the shard locks that EXEC holds.
+    if may_snapshot
         && !before.is_empty()
         && let Err(reason) = server.persistence.aof.wait_until_started()
     {
@@ -231,8 +230,13 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     params.into_iter().map(value).collect()
 }
 
-/// Applies the changed directives whose side effects can fail. If one fails, the configuration is left unchanged.
-fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Result<(), (Param, String)> {
+/// Performs the side effects of CONFIG SET that can fail, such as starting the AOF. On failure, the configuration is
+/// left unchanged.
+fn apply_fallible(
+    server: &Arc<Server>,
+    changed: &[Param],
+    may_snapshot: bool,
+) -> Result<(), (Param, String)> {
     for &param in changed {
         match param {
             Param::Maxclients => startup::allow_clients(&server.engine.config).map_err(|e| (param, e))?,
@@ -240,7 +244,7 @@ fn apply_fallible(server: &Arc<Server>, changed: &[Param], may_cut: bool) -> Res
             Param::Appendonly => server
                 .persistence
                 .aof
-                .apply_appendonly(&server.persistence, may_cut)
+                .apply_appendonly(&server.persistence, may_snapshot)
                 .map_err(|e| (param, e))?,
             Param::EncryptionKeyFile => {
                 encryption::read_keys(&server.persistence).map_err(|e| (param, e.to_string()))?
@@ -292,8 +296,8 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
     })
 }
 
-/// Applies those side effects of a changed directive that cannot fail. Settings that workers cache need no action here,
-/// because workers reload them automatically.
+/// Puts a changed directive into effect. Side effects that can fail are in `apply_fallible` instead. Settings that
+/// workers cache need no action here, because workers reload them automatically.
 fn apply(server: &Server, param: Param) {
     if let Some(reason) = server.engine.config.why_ignored(param) {
         tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());

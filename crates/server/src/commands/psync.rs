@@ -86,8 +86,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > to_psync_offset(has))
         {
-            // Postpone the promotion until the link to the old primary has closed. Only then has its whole stream
-            // arrived.
+            // This replica has not received the old primary's whole stream yet. Postpone the promotion and retry the
+            // command later.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;
@@ -127,7 +127,7 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 /// Returns `true` if this cluster node acts as a primary but cannot be sure that it is one. This is the case if the
-/// node has no lease or has not learned its role yet.
+/// node has no lease from the Raft leader, or has not learned its role yet.
 ///
 /// A replica must not sync from such a node. The node may have restarted without its data, and the replica may be about
 /// to be promoted in its place.
@@ -139,8 +139,8 @@ fn is_unconfirmed_primary(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// Checks that this node has the node id that the replica expects, if the replica sent one. The replica may be looking
-/// for another node that used to have this address.
+/// Checks that the replica has connected to the right node, if the replica sent an expected node id. This node's
+/// address may previously have belonged to a different node.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());
@@ -158,9 +158,10 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     let session = &mut *call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
-    // A client that only wants an RDB copy gets the current data even if this node's role is uncertain.
-    let keeps_it = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
-    if !keeps_it && is_unconfirmed_primary(&server) {
+    // Replicas must wait until this node is confirmed as the primary. Clients that only download an RDB file do not
+    // have to wait.
+    let is_rdb_only = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
+    if !is_rdb_only && is_unconfirmed_primary(&server) {
         return Ok(Flow::Paused(args.frame().to_owned()));
     }
     let replication = &server.replication;

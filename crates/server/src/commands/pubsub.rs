@@ -282,8 +282,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check the permissions again after subscribing. A concurrent ACL change may have revoked access and
-        // disconnected the existing subscribers just before this subscription was added.
+        // Check the permissions again after subscribing. An ACL change that revokes access disconnects only existing
+        // subscribers, so a concurrent change could have missed this client.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_subscribe(name, is_pattern)) {
@@ -327,8 +327,8 @@ pub(super) fn unsubscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscr
 
 /// The Sentinel discovery channel. Its messages need no replication, because sentinels publish to each server directly.
 ///
-/// Replicating them would also be harmful during a failover. The messages could advance the other replicas' offsets
-/// past the offset of the promoted replica, which would force full syncs.
+/// Replicating them would also be harmful during a failover. Each message advances the replication offset, so other
+/// replicas could get ahead of the promoted replica. They would then need a full sync.
 const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 fn publish(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {

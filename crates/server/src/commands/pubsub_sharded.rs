@@ -41,7 +41,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
     },
     run: Action::Server(|call, args| {
         if call.locked.is_some() {
-            // As in Redis, this is the only kind of subscription not allowed in a transaction.
+            // As in Redis, SSUBSCRIBE is not allowed in a transaction, although SUBSCRIBE and PSUBSCRIBE are.
             return Err(ServerError::new(
                 "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
             ));

@@ -228,7 +228,8 @@ fn is_saving(server: &Server) -> bool {
     server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
-/// Adds this pipeline's changes to the statistics before a save, so that they do not count as unsaved afterwards.
+/// Publishes this worker's change counter before a save. Otherwise, earlier writes in the same pipeline would be
+/// counted as unsaved after the save.
 fn count_changes(call: &mut Call<'_, '_>) {
     let server = Arc::clone(call.server);
     server.engine.stats.add(call.w.id, &mut call.w.counters);

@@ -113,7 +113,8 @@ fn wait_for(
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
     let need = AckCondition {
-        // `seen_to` can lie beyond the end of the log, for example if a role change has reset the log.
+        // Limit the client's offset to the end of the log. The offset can be too large if, for example, a role change
+        // has reset the log.
         offset: session.seen_to.min(engine.log.end_offset()),
         replicas,
         local,
@@ -134,8 +135,8 @@ fn wait_for(
         muted: session.replies != Replies::On,
     };
     let waiter = engine.blocking.block_on_acks(&engine, &session.client, &blocked);
-    // Check the role and `appendonly` again. A change to either unblocks the waiting clients, but it would have missed
-    // this client if it happened just before the client blocked.
+    // Check the role and `appendonly` again to avoid a race. Changing either one wakes only the clients that are
+    // already blocked, so a change made a moment ago would have missed this client.
     let gone = if engine.role.is_replica() {
         Some(WAIT_ON_REPLICA_ERROR)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {

@@ -1,6 +1,6 @@
 //! The fields of INFO, with one file per section and one typed [`row::InfoRow`] per field. The fields are named as in
-//! Redis 7.2 and computed from a [`Snapshot`]. Fields for features that this server lacks show the values that Redis
-//! reports when the feature is disabled.
+//! Redis 7.2 and computed from a [`Snapshot`]. If Holdfast lacks a feature, its fields look as they do in Redis with
+//! that feature disabled.
 //!
 //! Names and formats follow <https://redis.io/commands/info> and the replies of Redis 7.0.15.
 

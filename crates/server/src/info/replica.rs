@@ -18,7 +18,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let state = link.as_ref().map_or(LinkState::Connect, |link| link.state());
     let up = state == LinkState::Connected;
     let ago = |at: Option<i64>| at.map_or(-1, |at| (s.steady_ms - at).max(0) / 1000);
-    let heard = link.as_ref().and_then(|link| link.last_io_ms());
+    let last_io_at_ms = link.as_ref().and_then(|link| link.last_io_ms());
     // Report offset 0 if this replica needs a full sync. Its stale offset could mislead Sentinel, which promotes the
     // replica with the highest offset.
     let offset = match link.as_ref().is_some_and(|link| link.needs_full_sync()) {
@@ -32,8 +32,12 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge("master_port", Number, port).help("Port of the primary."),
         text("master_link_status", if up { "up" } else { "down" })
             .help("State of the link to the primary: up or down."),
-        gauge("master_last_io_seconds_ago", Seconds, ago(heard.filter(|_| up)))
-            .help("Time since the primary last sent data, or -1."),
+        gauge(
+            "master_last_io_seconds_ago",
+            Seconds,
+            ago(last_io_at_ms.filter(|_| up)),
+        )
+        .help("Time since the primary last sent data, or -1."),
         gauge("master_sync_in_progress", Flag, state == LinkState::Transfer)
             .help("Whether a snapshot is being received."),
         gauge("slave_read_repl_offset", Bytes, offset + waiting)
@@ -50,7 +54,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             gauge("master_sync_left_bytes", Bytes, total as i64 - read as i64)
                 .help("Rest of the snapshot; negative if its size is unknown."),
             gauge("master_sync_perc", Percent, fixed2(percent)).help("Progress of the snapshot transfer."),
-            gauge("master_sync_last_io_seconds_ago", Seconds, ago(heard))
+            gauge("master_sync_last_io_seconds_ago", Seconds, ago(last_io_at_ms))
                 .help("Time since snapshot data last arrived."),
         ]);
     }

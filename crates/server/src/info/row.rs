@@ -102,7 +102,7 @@ impl InfoLines {
     }
 }
 
-/// A row that has no help text yet. It is a separate type, so that forgetting the help text causes a compile error.
+/// An INFO field that has no help text yet. A separate type turns a forgotten help text into a compile error.
 pub(super) struct UndescribedRow(InfoRow);
 
 impl UndescribedRow {

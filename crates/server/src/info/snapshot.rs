@@ -85,7 +85,7 @@ impl<'a> Snapshot<'a> {
         let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];
         let mut interest = (0, 0);
         let now_ms = w.now_ms;
-        let mut look = |shard: &Shard| {
+        let mut visit = |shard: &Shard| {
             let (watched, awaited) = shard.interest();
             interest.0 += watched;
             interest.1 += awaited;
@@ -98,8 +98,8 @@ impl<'a> Snapshot<'a> {
             }
         };
         match locked {
-            Some(locked) => locked.each().for_each(|(_, shard)| look(shard)),
-            None => for_each_shard(&server.engine.keyspace, look),
+            Some(locked) => locked.each().for_each(|(_, shard)| visit(shard)),
+            None => for_each_shard(&server.engine.keyspace, visit),
         }
         let used = memory::used();
         Self {
@@ -147,9 +147,9 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-fn for_each_shard(keyspace: &Keyspace, mut look: impl FnMut(&Shard)) {
+fn for_each_shard(keyspace: &Keyspace, mut visit: impl FnMut(&Shard)) {
     for i in 0..keyspace.shard_count() as u16 {
-        look(keyspace.lock_one(i).shard(i));
+        visit(keyspace.lock_one(i).shard(i));
     }
 }
 

@@ -53,10 +53,11 @@ pub struct Connection {
     session: Session,
     /// Output not yet written to the socket.
     out: Output,
-    /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. `Some(true)` if those
-    /// messages may reveal a write.
+    /// Describes the messages from other threads (such as Pub/Sub messages) in the reply buffer. `None` if there are no
+    /// such messages. `Some(true)` if a message may report a write, and `Some(false)` otherwise.
     mail: Option<bool>,
-    /// The server's count of role changes when the delayed replies were produced. Used to detect a later role change.
+    /// The value of the server's role change counter when the delayed replies were produced. If the counter differs
+    /// later, the role has changed in the meantime.
     era: u64,
     /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
@@ -147,8 +148,8 @@ impl Connection {
             }
             if self.session.client.has_flag(flag::SHARD_CHANNELS_MOVED) {
                 self.session.client.set_flag(flag::SHARD_CHANNELS_MOVED, false);
-                let told = self.session.leave_foreign_channels();
-                self.out.buffer().extend_from_slice(&told);
+                let notifications = self.session.leave_foreign_channels();
+                self.out.buffer().extend_from_slice(&notifications);
                 self.hold(true);
             }
             match self.poll_flush(cx) {
@@ -165,8 +166,8 @@ impl Connection {
                 return Poll::Ready(());
             }
             if self.closing {
-                // The last reply is still being sent. If the peer never reads it, the connection stays open until
-                // shutdown or CLIENT KILL.
+                // Discard input while the last reply is being sent. If the client never reads that reply, the
+                // connection stays open until shutdown or CLIENT KILL.
                 let mut sink = [0u8; 1024];
                 let mut buf = ReadBuf::new(&mut sink);
                 return match ready!(self.stream.poll_read(cx, &mut buf)) {
@@ -364,8 +365,8 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Adds a closing connection's counters directly to the server's statistics. In the worker's local counters, they
-    /// would stay invisible for as long as the worker is idle.
+    /// Adds a closing connection's counters directly to the server's statistics. The worker's local counters are
+    /// bypassed, because an idle worker does not publish them.
     fn count(&self, mut counters: Counters) {
         let engine = &self.session.engine;
         engine.stats.add(engine.rows.of(RowOwner::Shared), &mut counters);

@@ -1,4 +1,5 @@
-//! A connection's unsent output: bytes that may be sent, followed by bytes waiting for the reply gate.
+//! A connection's unsent output. The first part of the buffer is ready to send. The rest is delayed by the *reply gate*
+//! until the AOF or the replicas confirm the relevant writes.
 //!
 //! ```text
 //! bytes   sent | may be sent | waits for offset 70 | waits for offset 95 |
@@ -29,7 +30,7 @@ pub struct Output {
     /// The position in `bytes` up to which output may be sent.
     free: usize,
     marks: VecDeque<Mark>,
-    /// The log offset at which this connection has asked to be woken, if any.
+    /// The log offset for which a wakeup has been requested, if any. The wakeup comes when that offset is durable.
     asked: Option<u64>,
     /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
@@ -123,7 +124,8 @@ impl Output {
         self.asked = None;
     }
 
-    /// Returns the log offset that the next delayed reply waits for, or `None` if it has been returned before.
+    /// Returns the log offset that the next delayed reply is waiting for. Repeated calls return `None` for the same
+    /// offset, so that the caller requests only one wakeup.
     pub fn take_offset_to_await(&mut self) -> Option<u64> {
         let next = self.marks.front().map(|mark| mark.offset);
         if self.asked == next {

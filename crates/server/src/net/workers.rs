@@ -23,7 +23,8 @@ const WORKER_STACK_BYTES: usize = 8 << 20;
 pub struct Workers {
     pub pool: Arc<LoopPool>,
     loops: Vec<Arc<EventLoop>>,
-    /// An extra loop for new connections. It is started when all other loops may be blocked.
+    /// An extra event loop for new connections. It is started on demand, when a busy script may be blocking all other
+    /// loops.
     spare: OnceLock<Arc<EventLoop>>,
 }
 
@@ -116,7 +117,7 @@ impl Workers {
     }
 }
 
-/// A guard that counts one connection of an event loop. The count stays correct even if a command panics.
+/// A guard that decrements an event loop's connection count when dropped, even if a command panics.
 struct ConnectionCount(Arc<EventLoop>);
 
 impl ConnectionCount {

@@ -386,8 +386,8 @@ fn disabling_an_aof_without_a_base_allows_writes() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
-/// A role change updates the configuration while it holds all shard locks. To avoid a deadlock, turning on the AOF must
-/// not hold the configuration lock while it waits for the shards.
+/// A role change updates the configuration while it holds all shard locks. Enabling the AOF must therefore release the
+/// configuration lock before it waits for the shards. Otherwise the two would deadlock.
 #[test]
 fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");

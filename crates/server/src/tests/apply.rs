@@ -146,7 +146,7 @@ fn failed_command_is_reported_and_replay_continues() {
 
 #[test]
 fn mirror_notifies_clients_but_replay_does_not() {
-    for (source, told) in [(Source::Mirror, true), (Source::Replay, false)] {
+    for (source, is_notified) in [(Source::Mirror, true), (Source::Replay, false)] {
         let mut desk = Desk::new();
         let (mut watcher, mut listener, mut waiter) = (desk.session(), desk.session(), desk.session());
         desk.run(
@@ -157,7 +157,7 @@ fn mirror_notifies_clients_but_replay_does_not() {
         desk.run(&mut waiter, "XREAD BLOCK 0 STREAMS x 0");
         let mut a = applier(&desk, source);
         assert_eq!(apply(&mut a, "SET k v\nXADD x 1-1 a b"), []);
-        assert_eq!(desk.run(&mut listener, "").contains("message"), told);
+        assert_eq!(desk.run(&mut listener, "").contains("message"), is_notified);
         assert_eq!(desk.run(&mut watcher, "EXEC"), "*-1 ");
         assert!(desk.run(&mut waiter, "").contains("1-1"));
     }

@@ -118,7 +118,7 @@ fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
     ack(&desk, 101, written, 0);
     assert!(!writer.client.has_flag(flag::BLOCKED));
     assert_eq!(desk.run(&mut writer, ""), ":2 ");
-    // A client that has seen no data has nothing to wait for.
+    // WAIT returns immediately for a client that has not read or written any data.
     assert_eq!(desk.run(&mut other, "WAIT 2 0"), ":2 ");
     let mut third = desk.session();
     assert_eq!(desk.run(&mut third, "WAITAOF 0 2 0"), "*2 :0 :2 ");

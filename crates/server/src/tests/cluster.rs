@@ -271,8 +271,8 @@ fn importing_slot_is_served_after_asking() {
         slot: B,
         importer: Some(node.me),
     });
-    // Without ASKING, the command first waits in case this node has just become the slot's owner. Then the client is
-    // redirected.
+    // Without ASKING, the client is redirected. The redirect is delayed briefly, in case this node is about to learn
+    // that it owns the slot.
     assert_eq!(node.desk.run(&mut s, "GET b"), "");
     assert_eq!(node.run_until_answered(&mut s, "GET b"), MOVED_B);
     node.check(
@@ -482,8 +482,8 @@ fn subscribers_of_moved_channels_are_unsubscribed() {
     );
     node.give(A, node.other);
     assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
-    let told = String::from_utf8(s.leave_foreign_channels()).expect("text");
-    assert_eq!(told.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :1 ");
+    let output = String::from_utf8(s.leave_foreign_channels()).expect("text");
+    assert_eq!(output.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :1 ");
     node.check(&mut s, &[("SUNSUBSCRIBE", "*3 $12 sunsubscribe $4 {d}1 :0 ")]);
 }
 

@@ -157,8 +157,8 @@ fn many_scripts_on_many_threads_count_right() {
         let reply = eval(desk, s, &script, &["0"]);
         reply.trim().trim_start_matches(':').parse().unwrap()
     };
-    // Each script accesses the undeclared key only after a write, so it runs to completion instead of being restarted.
-    // No INCR is lost or repeated.
+    // Each script writes before it accesses the undeclared key. A script that has written cannot be restarted, so it
+    // must run to completion. No INCR is lost or repeated.
     assert_eq!(failed, 0);
     assert_eq!(sum(&mut desk, &mut s, "own*"), THREADS * RUNS);
     assert_eq!(sum(&mut desk, &mut s, "o[0-9]"), THREADS * (RUNS - 50));

@@ -151,7 +151,7 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> C
             order::by_pattern(ctx, loaded.elements, pattern, &options, &range, number)?
         }
     };
-    let chosen = if loaded.is_cut {
+    let chosen = if loaded.is_limit_applied {
         &sorted[..]
     } else {
         &sorted[range]
@@ -166,7 +166,7 @@ fn run(ctx: &mut Ctx<'_, '_>, args: Args<'_>, mut options: SortOptions<'_>) -> C
 struct SortInput {
     elements: Vec<Vec<u8>>,
     /// True if LIMIT has already been applied.
-    is_cut: bool,
+    is_limit_applied: bool,
 }
 
 fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Result<SortInput, CmdError> {
@@ -174,13 +174,13 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
     let whole = |elements| {
         Ok(SortInput {
             elements,
-            is_cut: false,
+            is_limit_applied: false,
         })
     };
-    let cut = |elements| {
+    let already_limited = |elements| {
         Ok(SortInput {
             elements,
-            is_cut: true,
+            is_limit_applied: true,
         })
     };
     let in_script = ctx.in_script;
@@ -194,12 +194,13 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
                 } else {
                     ListEnd::Front
                 };
-                cut(list
-                    .iter_end(from_end)
-                    .skip(start)
-                    .take(end - start)
-                    .map(text)
-                    .collect())
+                already_limited(
+                    list.iter_end(from_end)
+                        .skip(start)
+                        .take(end - start)
+                        .map(text)
+                        .collect(),
+                )
             }
             SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
@@ -224,7 +225,7 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
                 } else {
                     zset.range(start..end).map(|(m, _)| text(m)).collect()
                 };
-                cut(members)
+                already_limited(members)
             }
             SortBy::Element | SortBy::Pattern(_) => whole(zset.iter().map(|(m, _)| text(m)).collect()),
         },

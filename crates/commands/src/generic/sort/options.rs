@@ -95,7 +95,7 @@ impl<'a> SortOptions<'a> {
     }
 }
 
-/// Checks that every key that `pattern` can form is in `slot`. A hash tag before the `*` guarantees that.
+/// Checks that `pattern` can expand only to keys in `slot`. This requires a hash tag before the `*`.
 fn check_slot(option: &str, pattern: &[u8], slot: Option<u16>) -> Result<(), CmdError> {
     let Some(slot) = slot else { return Ok(()) };
     let prefix = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();

@@ -18,8 +18,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// If the input has duplicate elements, they share one copy of their BY weight when it is at least this many bytes
-/// long. This saves memory.
+/// Size threshold for sharing BY weights, in bytes. To save memory, duplicate elements share one copy of a weight of at
+/// least this size.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.

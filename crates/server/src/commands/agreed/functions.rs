@@ -1,7 +1,8 @@
 //! FUNCTION LOAD, DELETE, FLUSH and RESTORE in a cluster.
 //!
 //! Cluster clients send the same FUNCTION LOAD or FUNCTION DELETE to every node, but the first command already changes
-//! the whole cluster. To avoid errors, each of the other nodes accepts the repeated command once.
+//! the whole cluster. The repeated commands would normally fail, for example because the library already exists. Each
+//! of the other nodes therefore treats one repetition as a success.
 //!
 //! Must not know: what a library does.
 
@@ -120,7 +121,8 @@ fn put(library: Library) -> ClusterEntry {
     }
 }
 
-/// Returns `true` if the library must be added, or `false` if an identical one was loaded through another node.
+/// Returns `true` if the library must be added. Returns `false` if a client has already loaded the same library through
+/// another node.
 fn is_new(server: &Server, library: &Library, replace: bool) -> Result<bool, AddError> {
     let set = server.engine.scripts.libraries.get();
     if let Some(here) = set.library(&library.name)
@@ -148,7 +150,8 @@ fn memory(server: &Server) -> Option<&LibrarySync> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
 }
 
-/// Uploads this node's function libraries to the cluster state, unless the cluster's functions have ever been changed.
+/// Uploads this node's function libraries to the cluster state. Does nothing once any change to functions has been
+/// committed in this cluster.
 async fn share_local_libraries(server: &Server) -> Result<(), String> {
     match server.cluster.get() {
         Some(cluster) => adopt(cluster).await.map_err(|error| error.to_string()),

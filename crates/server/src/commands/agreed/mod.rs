@@ -8,7 +8,7 @@
 //! users   ACL SETUSER, DELUSER, LOAD      functions   FUNCTION LOAD, DELETE, FLUSH, RESTORE      settings   CONFIG SET
 //! ```
 //!
-//! Must not know: how nodes agree.
+//! Must not know: how Raft commits changes.
 
 pub(super) mod functions;
 pub(super) mod settings;
@@ -72,13 +72,13 @@ where
 {
     let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
     let work: Work = Box::pin(work);
-    let in_turn = in_turn(Arc::clone(&server), client.id, work);
+    let serialized_work = serialized_work(Arc::clone(&server), client.id, work);
     if tokio::runtime::Handle::try_current().is_err() {
-        return at_once(call, in_turn);
+        return run_without_runtime(call, serialized_work);
     }
     let (job, blocked) = call.wait_for_job();
     holdfast_threads::event_loop::spawn(async move {
-        let (outcome, ends) = in_turn.await;
+        let (outcome, ends) = serialized_work.await;
         let mut reply = Reply::new(Vec::new(), job.proto);
         write(&mut reply, outcome);
         blocking::unblock(&server.engine, None, &job, reply.as_bytes());
@@ -89,16 +89,19 @@ where
     Ok(blocked)
 }
 
-/// Completes the work without waiting, for tests that have no runtime.
-fn at_once(call: &mut Call<'_, '_>, in_turn: impl Future<Output = (Outcome, bool)>) -> ServerResult {
-    let Some((outcome, ends)) = in_turn.now_or_never() else {
+/// Polls the future once and replies with its result. Used in tests that have no async runtime.
+fn run_without_runtime(
+    call: &mut Call<'_, '_>,
+    serialized_work: impl Future<Output = (Outcome, bool)>,
+) -> ServerResult {
+    let Some((outcome, ends)) = serialized_work.now_or_never() else {
         return Err(ServerError::new("ERR blocking is not allowed in this context"));
     };
     write(&mut call.w.reply, outcome);
     Ok(if ends { Flow::Close } else { Flow::Continue })
 }
 
-async fn in_turn(server: Arc<Server>, client: u64, work: Work) -> (Outcome, bool) {
+async fn serialized_work(server: Arc<Server>, client: u64, work: Work) -> (Outcome, bool) {
     let Some(cluster) = server.cluster.get() else {
         return (
             Err("ERR This instance has cluster support disabled".to_owned()),

@@ -73,8 +73,8 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     Ok(Answer::Ok)
 }
 
-/// Sends a `requirepass` change to all nodes if the `default` user is stored in the cluster state. Otherwise the
-/// password stays local to this node.
+/// Propagates a `requirepass` change to all nodes. This happens only if the `default` user is stored in the cluster
+/// state. Otherwise the password stays local to this node.
 ///
 /// # Errors
 /// Returns the error reply if the proposal fails.

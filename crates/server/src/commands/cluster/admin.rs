@@ -1,5 +1,5 @@
-//! The CLUSTER subcommands that change the cluster. Each subcommand first checks the request against this node's view,
-//! so that it returns the same errors as Redis. The control plane makes the final decision.
+//! The CLUSTER subcommands that change the cluster. Each subcommand first checks the request against this node's copy
+//! of the cluster state, so that it returns the same errors as Redis. The control plane makes the final decision.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<Stri
     Ok("OK".to_owned())
 }
 
-/// Replies OK without changing the cluster state.
+/// Returns a deferred OK reply that commits no change to the cluster state.
 fn deferred_ok() -> ClusterReply {
     ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
@@ -143,8 +143,8 @@ pub(super) fn expand_ranges(words: &[&[u8]]) -> Result<Vec<u16>, ServerError> {
                 "start slot number {first} is greater than end slot number {last}"
             )));
         }
-        // Stop expanding ranges once the list has more entries than there are slots. It must then contain a duplicate,
-        // which the caller rejects.
+        // Stop early if the list has more than 16,384 entries. Such a list must contain a duplicate slot, so the caller
+        // will reject it.
         if all.len() > usize::from(SLOTS) {
             break;
         }
@@ -168,8 +168,8 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
         // just assigned the slot to another node.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
-        // Skip slots that this node is importing from another owner. The caller only wants this node not to own them,
-        // and unassigning them would take them away from the real owner.
+        // Skip slots that this node is only importing. DELSLOTS takes effect on all nodes here, so it would take these
+        // slots away from the node that still owns them.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -498,7 +498,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Waits for the pending flush, if any. A replica flushes its data after it has left its node group.
+/// Waits until this node has finished any pending deletion of its data. A replica deletes its data after it is detached
+/// from its primary.
 async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
     let followed = holdfast_threads::blocking(move || react::on_view_change(&following)).await;

@@ -51,7 +51,7 @@ pub struct ClusterCall<'a, 'k> {
 pub enum ClusterReply {
     /// The reply has been written.
     Answered,
-    /// The reply is the simple string that this future returns.
+    /// The reply is not ready yet. The future returns its text, which is sent as a simple string.
     Later(Pending<String>),
     /// A future that produces the encoded reply. The bytes must be valid in both RESP2 and RESP3.
     LaterReply(Pending<Vec<u8>>),
@@ -168,7 +168,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         return Ok(Flow::Continue);
     };
     if tokio::runtime::Handle::try_current().is_err() {
-        return at_once(call, cluster, pending);
+        return run_without_runtime(call, cluster, pending);
     }
     let proto = call.session.proto;
     call.reply_later(async move {
@@ -183,7 +183,8 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Returns the changes of a reshard that must be committed before the subcommand runs.
+/// Returns what the subcommand must wait for during resharding, if anything. Earlier CLUSTER SETSLOT changes may not be
+/// committed yet, and some subcommands depend on them.
 fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
     match entry.short_name() {
         "nodes" | "shards" | "slots" => ReshardWait::for_owners(cluster),
@@ -195,8 +196,12 @@ fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Opti
     }
 }
 
-/// Completes the job without waiting, for tests that have no runtime.
-fn at_once(call: &mut Call<'_, '_>, cluster: &Arc<Cluster>, pending: Pending<Vec<u8>>) -> ServerResult {
+/// Runs the job synchronously. Used in tests that have no async runtime.
+fn run_without_runtime(
+    call: &mut Call<'_, '_>,
+    cluster: &Arc<Cluster>,
+    pending: Pending<Vec<u8>>,
+) -> ServerResult {
     match pending.now_or_never() {
         None => Err(ServerError::new("ERR blocking is not allowed in this context")),
         Some(Err(error)) => Err(ServerError::new(error)),
@@ -213,7 +218,8 @@ fn refuse(reply: &mut Reply, text: &str) {
     reply.error(text);
 }
 
-/// Returns `true` if a transaction has only CLUSTER subcommands and changes the cluster. EXEC runs it as a job.
+/// Returns `true` if a transaction has only CLUSTER subcommands and changes the cluster. EXEC runs such a transaction
+/// as one background job.
 pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
         && tokio::runtime::Handle::try_current().is_ok()

@@ -183,7 +183,7 @@ fn order_options(args: Args<'_>) -> Result<(usize, bool), ServerError> {
     Ok((limit.unwrap_or(usize::from(SLOTS)), ascending.unwrap_or(false)))
 }
 
-/// Returns the metrics of the slots in `range` that this node group owns.
+/// Returns the metrics of the slots in `range`. Includes only slots owned by this node or its primary.
 fn figures(ask: &ClusterCall<'_, '_>, range: std::ops::RangeInclusive<u16>) -> Vec<Figures> {
     let keyspace = &ask.server.engine.keyspace;
     let counts = match ask.locked {

@@ -235,7 +235,7 @@ pub fn migrate_slots(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Validates a target node and returns its node group.
+/// Validates the target of a migration and returns its node group (a primary and its replicas).
 fn target<'a>(ask: &'a ClusterCall<'_, '_>, name: &[u8]) -> Result<&'a NodeGroup, ServerError> {
     let shown = String::from_utf8_lossy(name).into_owned();
     let id = NodeId::parse(&shown).filter(|id| ask.view.state.nodes.contains_key(id));
@@ -371,7 +371,8 @@ fn import(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Returns the migrations selected by `ID id` or `ALL`, among those to or from this node or its primary.
+/// Returns the migrations selected by `ID id` or `ALL`. Only migrations that involve this node or its primary are
+/// considered.
 fn named(ask: &ClusterCall<'_, '_>) -> Result<Vec<Migration>, ServerError> {
     let state = &ask.view.state;
     let all = state.migrations.values().chain(&state.finished_migrations);

@@ -41,7 +41,8 @@ pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
 
 /// TRIMSLOTS RANGES numranges first last...
 fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    // A logged command was checked when it first ran. The slots may have another owner by now.
+    // Skip the ownership check when replaying a log. The command was checked when it first ran, and the slots may have
+    // changed owner since.
     let cluster = match call.w.source {
         Source::Clients => Some(call.server.cluster.get().cloned().ok_or_else(super::off)?),
         Source::Replay | Source::Mirror => None,
@@ -84,7 +85,8 @@ fn parse(args: Args<'_>) -> Result<SlotSet, ServerError> {
 
 /// Fails if this node owns or imports one of the slots.
 fn ensure_unserved(cluster: &holdfast_cluster::Cluster, slots: &SlotSet) -> Result<(), ServerError> {
-    // Read the view last, so that a migration that finishes in between is not missed.
+    // Read the importing slots before the slot owners. If an import finishes between the two reads, its slots then
+    // still appear in at least one of the results.
     let incoming = cluster.routing.incoming_slots().unwrap_or_default();
     let view = cluster.view();
     slots.iter().try_for_each(|slot| match view.route(slot) {

@@ -69,8 +69,7 @@ pub(super) fn error(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Handles DEBUG QUICKLIST-PACKED-THRESHOLD. Accepts any size below 4 GB and ignores it. This includes 0, which
-/// restores the default in Redis.
+/// Handles DEBUG QUICKLIST-PACKED-THRESHOLD. Accepts any size below 4 GB, including 0, but ignores the value.
 pub(super) fn packed_threshold(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     match holdfast_config::parse_memory(args.get(2)) {
         Some(size) if size < 4 << 30 => call.ok(),

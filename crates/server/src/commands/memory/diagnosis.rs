@@ -20,7 +20,7 @@ pub(super) struct MemoryState {
 
 /// Minimum memory usage needed for a diagnosis, in bytes.
 const MIN_USED_BYTES: u64 = 5 << 20;
-/// Memory overhead is reported only if it exceeds this many bytes, no matter how high the ratio is.
+/// Threshold for reporting memory overhead, in bytes. Smaller amounts are ignored, even if the ratio is high.
 const MIN_DIFFERENCE_BYTES: u64 = 10 << 20;
 /// Threshold for high memory usage per client, in bytes.
 const BIG_CLIENT_BYTES: u64 = 200 << 10;

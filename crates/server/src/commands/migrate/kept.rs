@@ -45,7 +45,8 @@ fn with_cached_connections<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
 /// Returns the same errors as [`MigrateTarget::open`].
 pub async fn connect(address: &Address) -> Result<MigrateTarget, TargetError> {
     let open = with_cached_connections(|kept| {
-        // Use only this event loop's sockets, because another loop may be too busy to poll its own.
+        // Reuse only connections that belong to the current event loop. A socket is polled by the loop that opened it,
+        // and another loop may be too busy to do that.
         let here = Handle::current().id();
         let same = |(other, _, runtime, _): &(Address, MigrateTarget, RuntimeId, Instant)| {
             *runtime == here && other.is_same(address)

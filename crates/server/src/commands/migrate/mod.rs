@@ -183,8 +183,8 @@ impl MigrateRequest {
 
     /// Checks that this server is still responsible for the keys. Their shards must be locked.
     ///
-    /// While the shards were unlocked, this server may have become a replica or lost the slot. The migration must not
-    /// continue then, because clients may already have modified the keys on the target.
+    /// While the shards were unlocked, this server may have become a replica or lost the slot. In that case the
+    /// migration must stop, because clients may already have modified the keys on the target.
     fn permit(&self, engine: &Engine) -> Result<(), MigrateError> {
         if engine.is_read_only() {
             return Err(MigrateError::Replica);
@@ -281,7 +281,8 @@ fn check_and_serialize(
     Ok(dumps)
 }
 
-/// Returns `true` if the key's slot has only a reserved MIGRATING mark. No client would be redirected to the moved key.
+/// Returns `true` if the key's slot was marked as MIGRATING in advance, but CLUSTER SETSLOT has not been called for it
+/// yet. Such a slot sends no ASK redirects, so clients could not find a key that was moved.
 fn is_reserved(engine: &Engine, key: &[u8]) -> bool {
     engine.routing.get().is_some_and(|cluster| {
         let (view, slot) = (cluster.view(), engine.keyspace.hash(key).slot);

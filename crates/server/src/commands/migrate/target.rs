@@ -1,6 +1,6 @@
 //! The connection to a MIGRATE target, used to send keys with RESTORE and to delete them.
 //!
-//! Must not know: our data.
+//! Must not know: the local keyspace.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use tokio_util::either::Either;
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// The desired state of one key on the target.
+/// A serialized key to restore on the target, or a key to delete there.
 #[derive(Debug)]
 pub struct DumpedKey {
     /// The key.
@@ -36,7 +36,8 @@ pub struct DumpedKey {
 }
 
 impl DumpedKey {
-    /// Converts the target's error reply. If the target cannot read the payload, the error names the data that it lacks.
+    /// Converts the target's error reply to a `TargetError`. If the target could not parse a non-portable payload, the
+    /// message also says which RDB format the payload uses.
     pub fn refusal(&self, reply: String) -> TargetError {
         let is_unreadable = reply.contains("payload version") || reply.contains("Bad data format");
         if is_unreadable && !self.format.is_portable() {

@@ -1,5 +1,5 @@
-//! Sends replies and mailbox messages, and enforces the output limits. Output is buffered until the reply gate releases
-//! it and the socket accepts it.
+//! Sends replies and mailbox messages, and enforces the output limits. Output is buffered while the socket is full. The
+//! *reply gate* can also delay output until the AOF or the replicas have confirmed the relevant writes.
 //!
 //! Must not know: which commands produced the replies.
 
@@ -56,7 +56,7 @@ impl Awaits {
 impl Connection {
     /// Sends the worker's reply buffer and keeps any bytes that the socket does not accept.
     pub(super) fn send_reply(&mut self, w: &mut Worker, cx: &mut Context<'_>) {
-        let saw = w.take_read_dependency();
+        let dependency_offset = w.take_read_dependency();
         if let Some(tells_of_writes) = self.session.early_mail.take() {
             self.note_mail(tells_of_writes);
         }
@@ -69,7 +69,7 @@ impl Connection {
         if w.reply.is_empty() {
             return;
         }
-        let reply_dependency = self.reply_dependency(w, saw);
+        let reply_dependency = self.reply_dependency(w, dependency_offset);
         if reply_dependency == Awaits::Void {
             self.close_without_reply();
             w.reply.clear();
@@ -114,17 +114,19 @@ impl Connection {
     }
 
     /// Determines when the replies in the worker's buffer may be sent. The AOF and the replicas must first confirm
-    /// every write that this client made or read. `saw` is the log offset of the last such write (see [`Worker::saw`]).
+    /// every write that this client made or read. `dependency_offset` is the log offset of the last such write (see
+    /// [`Worker::saw`]).
     #[inline]
-    fn reply_dependency(&mut self, w: &Worker, saw: Option<u64>) -> Awaits {
+    fn reply_dependency(&mut self, w: &Worker, dependency_offset: Option<u64>) -> Awaits {
         let mail = self.mail.take();
         let engine = &self.session.engine;
         if engine.gate.is_fully_open(w.era) {
             return Awaits::Nothing;
         }
-        let offset = match saw {
-            // Wait for the latest write in the log, because the exact offset is unknown. A message from another thread
-            // may depend on any write, and a replica does not record write offsets per shard.
+        let offset = match dependency_offset {
+            // Wait for the latest write in the log, because the exact offset is unknown in these two cases. A message
+            // from another thread may depend on any write. A replica does not track the offset of each shard's last
+            // write.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.last_change_offset(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -164,7 +166,8 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// Delays output from other threads, such as Pub/Sub messages, until the writes that it may reveal are durable.
+    /// Delays output from other threads, such as Pub/Sub messages. Such output may report a write, so it must wait
+    /// until that write is durable.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -214,13 +217,13 @@ impl Connection {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
-                // The gate has woken this client and removed it from its wait list. Output is still waiting, so
-                // register again.
+                // Waking this client also removed it from the reply gate's wait list. Some output is still delayed, so
+                // register for another wakeup.
                 self.out.reset_awaited_offset();
             }
             match self.out.take_offset_to_await() {
-                // Register first and check for a role change (`era`) second, because a role change wakes only
-                // registered clients.
+                // Register for a wakeup before checking for a role change (`era`). A role change wakes only registered
+                // clients, so the opposite order could miss it.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -300,7 +303,7 @@ pub fn before_sleep(server: &Server, lane: usize) {
         lane,
         2 * server.persistence.aof.average_sync_time(&server.persistence),
     ) {
-        // Yield the CPU, because clients on this machine may need it to send their next writes.
+        // Yield the CPU, so that client processes on the same machine can send their next writes.
         std::thread::yield_now();
     } else {
         commit_requested(server, lane);

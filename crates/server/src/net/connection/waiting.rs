@@ -47,7 +47,7 @@ impl Connection {
             .set_flag(flag::BLOCKED, held && engine.is_paused());
         let ms = match engine.pause_left_ms() {
             _ if !held => 1,
-            // A throttled client is woken when throttling ends, but it also polls.
+            // A throttled client retries periodically, in addition to being woken when throttling ends.
             0 if engine.throttle.is_on() => engine.throttle.tick_ms(),
             ms => ms.max(1),
         };

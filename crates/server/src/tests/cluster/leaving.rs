@@ -251,10 +251,10 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     let mut node = Node::new();
     let (mut s, mut writes) = (node.desk.session(), node.desk.session());
     let line = format!("CLUSTER SETSLOT {A} NODE {}", node.other);
-    let told = node.run_job(&mut s, &line, |node| {
+    let output = node.run_job(&mut s, &line, |node| {
         node.check(&mut writes, &[("SET a 1", ""), ("SET {d}1 1", "+OK ")]);
     });
-    assert_eq!(told, "+OK ");
+    assert_eq!(output, "+OK ");
     node.check(&mut writes, &[("SET a 1", MOVED_A)]);
     assert!(!node.slot_pause().is_on());
 }
@@ -301,7 +301,7 @@ fn only_in_sync_replica_offsets_are_checked() {
 fn client_subscribing_during_slot_move_is_unsubscribed() {
     let mut node = Node::new();
     let mut s = node.desk.session();
-    // The admission check passes, and then the slot moves away.
+    // Simulate a race: SSUBSCRIBE passes the routing check, but the slot moves away before the handler runs.
     node.check(&mut s, &[("GET a", "$-1 ")]);
     node.give(A, node.other);
     let entry = Registry::get().find(b"ssubscribe").expect("it is there");
@@ -312,6 +312,6 @@ fn client_subscribing_during_slot_move_is_unsubscribed() {
     let args = Args::new(frame.frame().expect("a whole one"));
     s.run_server(entry, handler, args, &mut node.desk.w, None);
     assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
-    let told = String::from_utf8(s.leave_foreign_channels()).expect("text");
-    assert_eq!(told.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");
+    let output = String::from_utf8(s.leave_foreign_channels()).expect("text");
+    assert_eq!(output.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");
 }

@@ -27,14 +27,14 @@ pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     let view = Arc::clone(&ask.view);
     let reply = &mut *ask.reply;
     reply.array(rows.len());
-    for (m, told, from, to) in rows {
+    for (m, stats, from, to) in rows {
         let operation = if is_outgoing(&view, m) {
             "migrate"
         } else {
             "import"
         };
         let (state, why) = match &m.phase {
-            MigrationPhase::Running => ("in_progress", told.last_error.as_str()),
+            MigrationPhase::Running => ("in_progress", stats.last_error.as_str()),
             MigrationPhase::Committed => ("completed", ""),
             MigrationPhase::Cancelled(why) if why == CANCELLED_BY_OPERATOR => ("canceled", why.as_str()),
             MigrationPhase::Cancelled(why) => ("failed", why.as_str()),
@@ -47,11 +47,11 @@ pub(super) fn status(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         text(reply, "operation", operation);
         text(reply, "state", state);
         text(reply, "last_error", why);
-        int(reply, "retries", told.retries as i64);
-        int(reply, "create_time", told.created_ms);
-        int(reply, "start_time", told.started_ms);
-        int(reply, "end_time", told.ended_ms);
-        int(reply, "write_pause_ms", told.pause_ms as i64);
+        int(reply, "retries", stats.retries as i64);
+        int(reply, "create_time", stats.created_ms);
+        int(reply, "start_time", stats.started_ms);
+        int(reply, "end_time", stats.ended_ms);
+        int(reply, "write_pause_ms", stats.pause_ms as i64);
     }
     Ok(ClusterReply::Answered)
 }
@@ -78,25 +78,25 @@ pub fn get_slot_migrations(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         .collect();
     let reply = &mut *ask.reply;
     reply.array(rows.len());
-    for (m, told, from, to) in rows {
+    for (m, stats, from, to) in rows {
         let operation = if is_outgoing(&ask.view, m) {
             "EXPORT"
         } else {
             "IMPORT"
         };
-        let (state, message) = table::ended(m).unwrap_or((told.stage.name(), &told.last_error));
+        let (state, message) = table::ended(m).unwrap_or((stats.stage.name(), &stats.last_error));
         reply.map(11);
         text(reply, "name", m.id.as_str());
         text(reply, "operation", operation);
         text(reply, "slot_ranges", &ranges(&m.slots));
         text(reply, "target_node", &to);
         text(reply, "source_node", &from);
-        int(reply, "create_time", told.created_ms / 1000);
-        int(reply, "last_update_time", told.updated_ms / 1000);
-        int(reply, "last_ack_time", told.ack_ms / 1000);
+        int(reply, "create_time", stats.created_ms / 1000);
+        int(reply, "last_update_time", stats.updated_ms / 1000);
+        int(reply, "last_ack_time", stats.ack_ms / 1000);
         text(reply, "state", state);
         text(reply, "message", message);
-        int(reply, "cow_size", told.images as i64);
+        int(reply, "cow_size", stats.images as i64);
     }
     Ok(ClusterReply::Answered)
 }

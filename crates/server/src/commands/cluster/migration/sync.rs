@@ -26,7 +26,8 @@ const ACK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|syncslots",
-        // Valkey logs longer forms. They change no keys, and are skipped when its log is applied.
+        // Allow extra arguments, because Valkey writes longer SYNCSLOTS commands to its log. Those commands change no
+        // keys, so Holdfast skips them during replay.
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
         group: CommandGroup::Cluster,
@@ -105,8 +106,8 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
     })
 }
 
-/// Prepares this connection to receive the slots of migration `id`. Replies once the keys left by earlier attempts are
-/// removed.
+/// Prepares this connection to receive the slots of migration `id`. Before replying, removes any keys left over from
+/// earlier attempts.
 fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> ServerResult {
     let cluster = server.cluster.get().ok_or_else(off)?;
     if call.session.importing.is_some() || tokio::runtime::Handle::try_current().is_err() {
