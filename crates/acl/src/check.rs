@@ -90,9 +90,9 @@ impl Keys {
     fn get<V: Argv + ?Sized>(&mut self, spec: &Spec, argv: &V) -> &[KeyRef] {
         if matches!(self, Self::Unknown) {
             let mut found = KeyRefs::new();
-            // Ignore malformed arguments, which the handler will report. This is safe, because `found` still holds
-            // every key that the handler can access before it fails.
-            let _misfit = find_keys(spec, argv, &mut found);
+            // Ignore malformed arguments, because the handler will report them. This is safe: even after an error,
+            // `found` contains every key that the handler can access.
+            let _malformed = find_keys(spec, argv, &mut found);
             *self = Self::Found(found);
         }
         match self {
@@ -139,7 +139,7 @@ impl Selector {
     /// Checks that the selector allows every database given in the command's arguments. If the command accesses data in
     /// the currently selected database, that database must be allowed too.
     fn check_databases<V: Argv + ?Sized>(&self, spec: &Spec, argv: &V, db: u32) -> Result<(), Denied> {
-        // The command itself rejects an invalid database number.
+        // Ignore an invalid database number here, because the command's handler rejects it.
         let number = |at: usize| {
             let word = (at < argv.argc()).then(|| argv.arg(at))?;
             u32::try_from(parse_i64(word)?).ok()

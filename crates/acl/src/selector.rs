@@ -129,7 +129,7 @@ impl Selector {
             .is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
-    /// Returns the first arguments that are allowed for a command that is otherwise denied. For example, the rule
+    /// Returns the exceptions for a denied command, as a list of allowed first arguments. For example, the rule
     /// `+select|0` allows SELECT only with the argument `0`.
     pub(crate) fn first_args(&self, id: usize) -> &[Box<[u8]>] {
         self.first_args.get(&id).map_or(&[], Vec::as_slice)
@@ -331,11 +331,11 @@ impl Selector {
 
     fn command_words(&self) -> Vec<Vec<u8>> {
         let base = if self.base_all { b"+@all" } else { b"-@all" };
-        let said = self.rules.iter().map(|rule| {
+        let rule_texts = self.rules.iter().map(|rule| {
             let sign = if rule.allow { b"+" } else { b"-" };
             [sign, &*rule.name].concat()
         });
-        std::iter::once(base.to_vec()).chain(said).collect()
+        std::iter::once(base.to_vec()).chain(rule_texts).collect()
     }
 
     fn key_words(&self) -> Vec<Vec<u8>> {

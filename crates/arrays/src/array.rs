@@ -14,7 +14,7 @@ use crate::chunk::ArrayChunk;
 /// The highest valid index. With this limit, the length of an array fits into a `u64`.
 pub(crate) const MAX_INDEX: u64 = u64::MAX - 1;
 
-/// An ordered map from indexes to strings. A clone shares each chunk with the original until one of them changes it.
+/// An ordered map from indexes to strings. The elements are stored in chunks, which clones share copy-on-write.
 ///
 /// Adjacent chunks are merged whenever their elements fit into one chunk, so the array stays compact.
 #[derive(Clone, Debug, Default)]
@@ -123,8 +123,8 @@ impl SparseArray {
         removed
     }
 
-    /// Iterates backward from index `end - 1`, yielding `None` for empty slots. Wraps around from index 0 to the
-    /// highest index, so it never ends unless the array is empty.
+    /// Iterates backward from index `end - 1`, yielding `None` for empty slots. After index 0, the iterator wraps
+    /// around to the highest index. It is therefore infinite for a non-empty array.
     pub(crate) fn slots_before(&self, end: u64) -> impl Iterator<Item = Option<&[u8]>> {
         (0..end)
             .rev()
@@ -135,7 +135,8 @@ impl SparseArray {
     /// Prepares the array for use as a ring buffer with `size` slots.
     ///
     /// The array is rebuilt if the ring shrinks, or if it grows after wrapping around. The rebuild keeps up to `size`
-    /// consecutive elements just before the cursor, and renumbers them from 0, oldest first.
+    /// of the newest elements, which are the consecutive elements just before the cursor. The oldest of them moves to
+    /// index 0.
     pub(crate) fn resize_ring(&mut self, size: u64) {
         let len = self.len();
         let has_wrapped = (1..len).contains(&self.cursor);
@@ -154,7 +155,7 @@ impl SparseArray {
         *self = ring;
     }
 
-    /// Returns the keys of the chunks that may have elements in `range`.
+    /// Returns the range of keys in the `chunks` map that may cover elements in `range`.
     fn keys_for(&self, range: &RangeInclusive<u64>) -> RangeInclusive<u64> {
         let first = self.chunks.range(..=*range.start()).next_back();
         first.map_or(0, |(&key, _)| key)..=*range.end()

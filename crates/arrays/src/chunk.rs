@@ -1,4 +1,4 @@
-//! A small sorted run of array elements, with their values packed into one buffer.
+//! A chunk of an array: a few elements sorted by index, with their values packed into one buffer.
 //!
 //! Must not know: other chunks.
 
@@ -102,7 +102,7 @@ impl ArrayChunk {
         }
     }
 
-    /// Sets an element and returns the size of its old value. Requires [`Self::can_set`].
+    /// Sets an element and returns the size of its old value. [`Self::can_set`] must have returned `true`.
     pub(crate) fn set(&mut self, index: u64, value: &[u8]) -> Option<usize> {
         let found = self.find(index);
         let (Ok(position) | Err(position)) = found;
@@ -140,7 +140,7 @@ impl ArrayChunk {
         self.len() + next.len() <= MAX_ELEMENTS && self.bytes.len() + next.bytes.len() <= MAX_BYTES
     }
 
-    /// Appends the elements of a chunk with higher indexes. Requires [`Self::can_append`].
+    /// Appends the elements of a chunk with higher indexes. [`Self::can_append`] must have returned `true`.
     pub(crate) fn append(&mut self, next: &Self) {
         self.edit_indexes(|indexes| indexes.extend((0..next.len()).map(|position| next.index(position))));
         let offset = self.bytes.len() as u16;
@@ -167,7 +167,8 @@ impl ArrayChunk {
         old.len()
     }
 
-    /// Passes the full list of indexes to `edit`. Drops the list afterwards if the indexes are consecutive.
+    /// Passes the full list of indexes to `edit`. If the edited indexes are consecutive, only the first index is
+    /// stored.
     fn edit_indexes(&mut self, edit: impl FnOnce(&mut Vec<u64>)) {
         if self.is_dense() {
             self.indexes = (self.first..=self.last()).collect();

@@ -154,7 +154,8 @@ impl<'a> RegexTranslator<'a> {
     }
 
     fn repetition(&mut self, operator: u8) -> Result<(), RegexError> {
-        // An operator at the start of a pattern, group or alternative repeats the empty string.
+        // A repetition operator has no operand at the start of a pattern, group or alternative. Apply it to the empty
+        // string.
         if self.out.is_empty() || self.out.ends_with([':', '|']) {
             self.out.push_str("(?:)");
         }
@@ -166,8 +167,8 @@ impl<'a> RegexTranslator<'a> {
         if matches!(self.rest, [b'*' | b'+', ..]) {
             return Err(RegexError::Syntax("Invalid use of repetition operators"));
         }
-        // Always emit the lazy form, such as `*?`, which matches the same values. Otherwise, `regex-lite` could mistake
-        // a following `?` operator for the lazy suffix.
+        // Always emit the lazy form of the operator, such as `*?`. Laziness does not affect whether a value matches.
+        // After a plain `*`, `regex-lite` would misread a separate `?` operator as the lazy suffix.
         self.accept(b"?");
         self.out.push('?');
         Ok(())

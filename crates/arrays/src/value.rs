@@ -1,4 +1,4 @@
-//! Makes the sparse array a value of the keyspace.
+//! Implements the interface that lets the keyspace store a sparse array.
 //!
 //! Must not know: commands, RDB.
 

@@ -145,7 +145,8 @@ impl Graph {
         sorted
     }
 
-    /// Moves the search entry point to a candidate with a higher level, if any. On a tie, the lowest ID wins.
+    /// Makes the candidate with the highest level the search entry point, unless the current entry point has a higher
+    /// level. On a tie, the lowest ID wins.
     fn update_entry(&mut self, candidates: impl IntoIterator<Item = u32>) {
         self.entry = candidates
             .into_iter()

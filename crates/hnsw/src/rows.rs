@@ -3,8 +3,8 @@
 use std::ops::{Index, IndexMut, Range};
 use std::sync::Arc;
 
-/// A table of rows of equal width, stored in chunks. A clone copies one pointer per chunk. A write copies the chunk
-/// that it changes if a clone shares it.
+/// A table of rows of equal width, stored in chunks. A clone copies one pointer per chunk. A shared chunk is copied
+/// before it is modified.
 ///
 /// Indexing returns the first item of a row, which is convenient for a width of 1. All methods panic if a row does not
 /// exist.

@@ -55,7 +55,7 @@ impl VectorStore {
             .push(header.as_flattened().iter().chain(&*vector.bytes).copied());
     }
 
-    /// Removes a vector and gives its ID to the last vector.
+    /// Removes a vector. The last vector takes over the freed ID, as in `Vec::swap_remove`.
     pub fn swap_remove(&mut self, id: u32) {
         self.rows.swap_remove(id);
     }

@@ -21,7 +21,7 @@ pub enum Quantization {
     Binary,
 }
 
-/// The properties that vectors must share to be compared.
+/// The format of a vector. Two vectors can be compared only if they have the same format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VectorFormat {
     /// The number of components.

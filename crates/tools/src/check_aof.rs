@@ -87,7 +87,7 @@ macro_rules! say {
     };
 }
 
-/// A problem that marks the end of the valid part of a file.
+/// A problem found in an AOF file. The valid part of the file ends there.
 struct AofFault {
     what: String,
     /// True if truncating the file repairs it, because all data before the problem is known to be valid.

@@ -56,7 +56,7 @@ fn convert(options: &Convert, to: To, out: &mut dyn Write) -> Result<bool, Strin
         ));
     }
     let is_dir = fs::metadata(from).map_err(at(from))?.is_dir();
-    let said = if is_dir {
+    let report_lines = if is_dir {
         convert_dir(from, target, to, &keys)
     } else {
         if to == To::Plain && !starts_encrypted(from).map_err(at(from))? {
@@ -64,7 +64,7 @@ fn convert(options: &Convert, to: To, out: &mut dyn Write) -> Result<bool, Strin
         }
         convert_file(from, target, to, &keys).map(|done| vec![done.say(from, to)])
     }?;
-    for line in said {
+    for line in report_lines {
         writeln!(out, "{line}").map_err(|error| error.to_string())?;
     }
     Ok(true)
@@ -92,18 +92,18 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
         .create(&temporary)
         .map_err(at(&temporary))?;
     let made = (|| {
-        let mut said = Vec::new();
+        let mut report_lines = Vec::new();
         for path in &manifests {
             let manifest = Manifest::parse(&read_small(path)?)
                 .map_err(|error| format!("{}: {error}", path.display()))?;
-            // History files may already have been removed.
+            // The manifest may list history files (replaced by an AOF rewrite) that have already been deleted.
             let history = manifest
                 .history
                 .iter()
                 .filter(|part| from.join(&part.name).exists());
             for part in manifest.parts().chain(history) {
                 let (old, new) = (from.join(&part.name), temporary.join(&part.name));
-                said.push(convert_file(&old, &new, to, keys)?.say(&old, to));
+                report_lines.push(convert_file(&old, &new, to, keys)?.say(&old, to));
             }
             let new = temporary.join(path.file_name().unwrap_or_default());
             copy(path, &new)?;
@@ -115,7 +115,7 @@ fn convert_dir(from: &Path, target: &Path, to: To, keys: &KeyRing) -> Result<Vec
         }
         fs::rename(&temporary, target).map_err(at(target))?;
         sync_dir(directory_of(target))?;
-        Ok(said)
+        Ok(report_lines)
     })();
     if made.is_err() {
         // Ignore cleanup errors and report the original one.

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 const MAX_LISTED_KEYS: usize = 10;
 /// Maximum number of bytes shown per key.
 const MAX_KEY_SHOWN_BYTES: usize = 64;
-/// Number of keys kept in the statistics. When twice as many have accumulated, the smallest are dropped.
+/// Number of keys kept in the statistics. When the table grows to twice this size, the smallest keys are dropped.
 const RETAINED_KEYS: usize = if cfg!(test) { 100 } else { 50_000 };
 /// Commands without a key.
 const KEYLESS: [&[u8]; 11] = [
@@ -138,7 +138,7 @@ mod tests {
         keys.add(&args[0].clone(), &args, line.len() as u64);
     }
 
-    fn told(keys: &LogKeys) -> Vec<String> {
+    fn report_lines(keys: &LogKeys) -> Vec<String> {
         let mut out = Vec::new();
         keys.write(&mut out).unwrap();
         let text = String::from_utf8(out).unwrap();
@@ -161,10 +161,13 @@ mod tests {
         ] {
             add(&mut keys, line);
         }
-        assert_eq!(told(&keys), ["21 2 0 a", "19 1 3 s", "14 2 3 a", "3 1 3 b"]);
+        assert_eq!(
+            report_lines(&keys),
+            ["21 2 0 a", "19 1 3 s", "14 2 3 a", "3 1 3 b"]
+        );
         keys.begin_part();
         add(&mut keys, "SET c 1");
-        assert!(told(&keys).contains(&"7 1 0 c".to_owned()));
+        assert!(report_lines(&keys).contains(&"7 1 0 c".to_owned()));
     }
 
     #[test]
@@ -177,6 +180,6 @@ mod tests {
             }
             assert!(keys.keys.len() < 2 * RETAINED_KEYS);
         }
-        assert_eq!(told(&keys)[0], "20000 1000 0 big");
+        assert_eq!(report_lines(&keys)[0], "20000 1000 0 big");
     }
 }

@@ -1,6 +1,7 @@
 //! The RDB encoding: Redis's module type `vectorset`, inferred from the DUMP payloads of Redis 8.8.
 //!
-//! Each field is an unsigned integer or a "string", preceded by an opcode that says which.
+//! Each field is an unsigned integer or a string, and starts with an opcode that gives its type. Strings are shown in
+//! quotes below.
 //!
 //! ```text
 //! set:      dimensions, count, M << 8 | quantization, flags, [input dimensions, "matrix"], element..., end opcode

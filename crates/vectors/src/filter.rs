@@ -78,8 +78,8 @@ impl<'a> AttributeFilter<'a> {
         }
     }
 
-    /// Evaluates the expression on the JSON `attributes`. Returns `false` if a field that it uses is missing or
-    /// invalid.
+    /// Evaluates the expression on the JSON `attributes`. Returns `false` if the expression uses a missing or invalid
+    /// field.
     pub(crate) fn matches(&self, attributes: &[u8]) -> bool {
         self.evaluate(attributes).unwrap_or(false)
     }

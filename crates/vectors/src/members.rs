@@ -6,7 +6,7 @@ use holdfast_hnsw::SharedRows;
 
 const CHUNK_BYTES: usize = 4 << 10;
 
-/// Number of IDs at which a leaf of the name index is split.
+/// A leaf of the name index is split when it reaches this many IDs.
 const LEAF_CAPACITY: usize = 512;
 
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl VectorMembers {
         }
     }
 
-    /// Removes an element and gives its ID to the last element.
+    /// Removes an element. The last element takes over the freed ID, as in `Vec::swap_remove`.
     pub(crate) fn swap_remove(&mut self, id: u32) {
         let (leaf, offset) = self.locate(self.name(id));
         let (last_leaf, last_offset) = self.locate(self.name(self.len() - 1));

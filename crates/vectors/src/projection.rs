@@ -1,8 +1,8 @@
-//! The linear map with which REDUCE lowers the number of dimensions.
+//! The projection matrix that the REDUCE option uses to lower a vector's number of dimensions.
 
 use std::sync::Arc;
 
-/// Maximum number of entries in a new matrix (64 MiB). Without it, one VADD of 256 KiB could allocate 16 GiB.
+/// Maximum number of entries in a new matrix (64 MiB). Without this limit, one VADD of 256 KiB could allocate 16 GiB.
 const MAX_ENTRIES: usize = 1 << 24;
 
 /// A matrix with one row per output dimension.
@@ -13,8 +13,8 @@ pub(crate) struct Projection {
 }
 
 impl Projection {
-    /// Creates the scaled upper left corner of a Hadamard matrix, which is what Redis 8.8 stores in its payloads.
-    /// Returns `None` if the matrix would be too large.
+    /// Creates the same projection as Redis 8.8: the upper left corner of a Hadamard matrix, multiplied by a scale
+    /// factor. Returns `None` if the matrix would be too large.
     pub(crate) fn hadamard(input_dimensions: usize, output_dimensions: usize) -> Option<Self> {
         let entries = input_dimensions
             .checked_mul(output_dimensions)

@@ -15,7 +15,7 @@ use twox_hash::XxHash3_64;
 use crate::members::VectorMembers;
 use crate::projection::Projection;
 
-/// The valid numbers of components of a vector.
+/// The allowed range for a vector's number of dimensions.
 pub(crate) const DIMENSIONS: RangeInclusive<usize> = 1..=65_536;
 /// The valid values of the M option.
 pub(crate) const M_RANGE: RangeInclusive<usize> = 4..=4096;
@@ -82,7 +82,7 @@ impl VectorSet {
         old.is_none()
     }
 
-    /// Removes an element and gives its ID to the last element.
+    /// Removes an element. The last element takes over the freed ID, as in `Vec::swap_remove`.
     pub(crate) fn remove(&mut self, id: u32) {
         self.graph.swap_remove(id, &|a, b| self.vectors.distance(a, b));
         self.vectors.swap_remove(id);
@@ -131,7 +131,7 @@ impl ExtensionValue for VectorSet {
     }
 
     fn duplicate_bytes(&self) -> usize {
-        /// The approximate size of the chunks that the next write copies.
+        /// Approximate number of bytes that the first write to a cloned set must copy (copy-on-write).
         const FIRST_WRITE_BYTES: usize = 1 << 20;
         // The pointers to the shared chunks take about one byte per element.
         self.memory_usage(1).min(FIRST_WRITE_BYTES + self.elements())

@@ -44,7 +44,7 @@ pub(super) const AROP: Command = Command {
 };
 
 enum Reduction<'a> {
-    /// Combines numbers. The function returns `None` for NaN.
+    /// Combines the elements as numbers. The function returns `None` if the result is NaN.
     Arithmetic(fn(LongDouble, LongDouble) -> Option<LongDouble>),
     /// Combines the integer parts of numbers.
     Bitwise(fn(i64, i64) -> i64),

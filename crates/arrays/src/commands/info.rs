@@ -64,7 +64,8 @@ fn arlen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Replies with Redis's field names. What Redis calls a slice is a chunk here, and its directory is the chunk map.
+/// Handles ARINFO, using Redis's field names. The "slice" fields describe Holdfast's chunks, and the "directory" fields
+/// describe the map of chunks.
 fn arinfo(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut options = args.cursor(2);
     let full = options.accept("FULL");

@@ -6,7 +6,7 @@ use super::{Graph, GraphFilter, MAX_LEVEL, Neighbor, NodeLinks, PairDistance};
 const BITS_PER_LEVEL: u32 = 3;
 
 impl Graph {
-    /// Adds a node with the next free ID. `distance` must already accept that ID.
+    /// Adds a node with the next free ID. The `distance` callback must already work for the new ID.
     ///
     /// `hash` determines the node's level and must be uniformly distributed. `ef` is the number of candidates from
     /// which the neighbors are chosen.
@@ -32,8 +32,9 @@ impl Graph {
         self.update_entry([id]);
     }
 
-    /// Selects neighbors in different directions from sorted `candidates`. A candidate is skipped if it is nearer to a
-    /// selected neighbor than to the new node. Skipped candidates are used if too few others remain.
+    /// Selects a new node's neighbors from the sorted `candidates`, preferring nodes that lie in different directions.
+    /// A candidate is skipped if it is nearer to a selected neighbor than to the new node. Skipped candidates are used
+    /// if too few others remain.
     fn select_neighbors(
         &self,
         candidates: &[Neighbor],

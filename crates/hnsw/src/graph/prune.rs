@@ -27,8 +27,8 @@ impl Graph {
         }
     }
 
-    /// Finds the farthest neighbor that is also reachable over two shorter links, through another neighbor. The direct
-    /// link to it can be removed.
+    /// Finds the longest redundant link of a node. A link is redundant if its target can also be reached through
+    /// another neighbor, over two shorter links.
     fn redundant_link(
         &self,
         neighbors: &[Neighbor],
@@ -50,8 +50,8 @@ impl Graph {
             })
     }
 
-    /// Returns two neighbors `(far, target)`, such that the link from the node to `far` can be replaced by a link from
-    /// `target` to `far`.
+    /// Finds a link that the node can hand over to one of its neighbors. Returns `(far, target)`: the link between the
+    /// node and `far` can be replaced by a link between `target` and `far`.
     fn movable_link(
         &self,
         neighbors: &[Neighbor],

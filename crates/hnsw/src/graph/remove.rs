@@ -6,7 +6,8 @@ use super::{Graph, PairDistance};
 const PARTNER_LIMIT: usize = 32;
 
 impl Graph {
-    /// Removes a node and gives its ID to the last node. `distance` is called with the IDs from before the removal.
+    /// Removes a node. The last node takes over the freed ID. `distance` is called with the IDs from before the
+    /// removal.
     pub fn swap_remove(&mut self, id: u32, distance: PairDistance<'_>) {
         for layer in 0..=self.level(id) {
             let neighbors: Vec<_> = self
@@ -31,8 +32,9 @@ impl Graph {
         }
     }
 
-    /// Links the former neighbors of a removed node, nearest pairs first, until they are connected (Kruskal's
-    /// algorithm). Adds extra links to replace the lost ones, so that repeated removals do not leave only a tree.
+    /// Reconnects the former neighbors of a removed node. The nearest pairs are linked first, until all neighbors are
+    /// connected (Kruskal's algorithm). Extra links are also added, because repeated removals would otherwise reduce
+    /// the graph to a tree.
     fn reconnect(&mut self, nodes: &[u32], layer: usize, distance: PairDistance<'_>) {
         let mut components = DisjointSets((0..nodes.len()).collect());
         let mut pairs = Vec::new();

@@ -19,7 +19,8 @@ pub struct Neighbor {
 pub struct GraphFilter<'a> {
     /// Returns `true` if a node may be a result.
     pub accepts: &'a dyn Fn(u32) -> bool,
-    /// Maximum number of nodes whose links are followed. It ends an approximate search that finds few matches.
+    /// Maximum number of nodes whose links are followed. This limit stops an approximate search if the filter rejects
+    /// most nodes.
     pub max_expansions: usize,
 }
 
@@ -129,8 +130,9 @@ impl<'a> NearestNodes<'a> {
         self.heap.len() < self.limit || self.heap.peek().is_some_and(|farthest| node <= *farthest)
     }
 
-    /// Returns `true` if `node` is near enough to be a result, and keeps it if the filter accepts it. A tie does not
-    /// replace a result, because the search would then visit every copy of a repeated vector.
+    /// Adds `node` to the results if it is near enough and passes the filter. Returns `true` if it is near enough,
+    /// regardless of the filter. A node never replaces a result at the same distance. Otherwise the search would visit
+    /// every copy of a duplicated vector.
     fn offer(&mut self, node: Neighbor) -> bool {
         let is_full = self.heap.len() == self.limit;
         if is_full

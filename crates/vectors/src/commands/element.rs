@@ -150,7 +150,8 @@ fn write_raw(reply: &mut Reply, set: &VectorSet, id: u32) {
     }
 }
 
-/// Calls `write` for the element that the arguments name, or replies with null if it does not exist.
+/// Looks up the element given in the arguments and calls `write` on it. Replies with null if the element does not
+/// exist.
 fn read_element(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,
@@ -165,7 +166,7 @@ fn read_element(
     ctx.done_null()
 }
 
-/// Calls `change` for the element that the arguments name, and replies whether it existed.
+/// Looks up the element given in the arguments and calls `change` on it. The reply says whether the element existed.
 fn edit_element(
     ctx: &mut Ctx<'_, '_>,
     args: Args<'_>,

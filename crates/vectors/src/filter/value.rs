@@ -25,7 +25,8 @@ impl FilterValue<'_> {
 
     /// Converts the value to a number. Anything that is not numeric becomes 0.
     fn number(&self) -> f64 {
-        /// Longest string that is parsed as a number. It bounds the cost of `in`, which parses once per list item.
+        /// Maximum length of a string that is parsed as a number, in bytes. The limit keeps the `in` operator fast,
+        /// because `in` parses the string again for each list item.
         const MAX_NUMBER_BYTES: usize = 255;
         match self {
             Self::Number(number) => *number,
