@@ -51,7 +51,7 @@ pub struct AckCondition {
     pub local: Option<i64>,
 }
 
-/// Number of local append-only files and of replicas that have reached an offset.
+/// How many copies of the log have reached an offset: the local append-only file (0 or 1) and the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckCount {
     local: i64,
@@ -62,8 +62,8 @@ pub struct AckCount {
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// Replaces `replicas` in cluster mode. A failover may promote any in-sync replica, so a write is safe only when
-    /// all in-sync replicas have received it.
+    /// In cluster mode, this field is used instead of `replicas`. A failover may promote any in-sync replica, so a
+    /// write is safe only when all of them have received it.
     in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,

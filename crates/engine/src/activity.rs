@@ -20,7 +20,7 @@ struct ThreadActivity {
     batch: AtomicU64,
     /// Id of the client that sent the batch.
     client: AtomicU64,
-    /// Id of the command that `key` belongs to, plus 1. The value 0 means that no key is recorded.
+    /// The registry id of the recorded command, plus 1. The value 0 means that no command and key are recorded.
     command: AtomicUsize,
     /// Length of the key in bytes.
     len: AtomicUsize,
@@ -45,7 +45,8 @@ impl Activity {
         }
     }
 
-    /// Records the sequence number of the batch of commands that thread `row` is starting. Pass 0 when the batch ends.
+    /// Records that a thread is starting a batch of commands. `row` is the thread's index. Pass the batch's sequence
+    /// number, or 0 when the batch ends.
     #[inline]
     pub fn note_batch(&self, row: usize, batch: u64) {
         self.rows[row].batch.store(batch, Relaxed);

@@ -148,7 +148,7 @@ pub fn admit(
 }
 
 /// Runs the checks that follow a command ([`Moment::Done`]). If a check fails, the command's reply is replaced with an
-/// error. `mark` is the start of that reply.
+/// error. `mark` is the position in the reply buffer at which that reply starts.
 pub fn confirm_reply(
     w: &mut Worker,
     entry: &'static CommandEntry,

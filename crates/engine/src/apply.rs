@@ -222,7 +222,8 @@ impl Applier {
             .is_some_and(|stop| stop.load(Ordering::Acquire))
     }
 
-    /// Replaces the server's data with the keyspace `twin`, and notifies affected clients. All shards must be locked.
+    /// Swaps in `twin`, a separately loaded keyspace, as the server's data. Notifies the affected clients. All shards
+    /// must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
         locked.exchange(twin, &mut self.w.effects);
@@ -273,8 +274,8 @@ impl Applier {
         }
     }
 
-    /// Skips a command that is not allowed in an AOF or replication stream. Skipping a write command returns an error,
-    /// because this server then misses a change.
+    /// Skips a command that is not allowed in an AOF or replication stream. Returns an error if it is a write command,
+    /// because the data on this server then lacks that write.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.skip_command(wrong_arity(entry), raw),
@@ -447,7 +448,7 @@ impl Applier {
         w.client_id = 0;
         w.tracker = None;
         let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(frame), locked);
-        self.judge(entry)
+        self.check_reply(entry)
     }
 
     fn run_server(
@@ -494,11 +495,11 @@ impl Applier {
         let _its_own = self
             .session
             .run_server(entry, handler, Args::new(frame), &mut self.w, locked);
-        self.judge(entry)
+        self.check_reply(entry)
     }
 
     /// Clears the reply buffer. Returns an error if the command replied with one.
-    fn judge(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
+    fn check_reply(&mut self, entry: &CommandEntry) -> Result<(), ApplyError> {
         let reply = self.w.reply.as_bytes();
         let result = match reply.first() {
             Some(b'-' | b'!') => {

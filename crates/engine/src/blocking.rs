@@ -3,8 +3,8 @@
 //! A waiter is queued on each of its keys. The queue lives in the key's shard and is protected by the shard's lock, so
 //! clients blocked on different keys are independent. The `serve` module answers waiters when their keys change.
 //!
-//! Lock order: shards, then a waiter's `wait_state`, then the acknowledgement and alarm tables. Only the thread that holds a
-//! waiter's `wait_state` lock may run its command or answer it.
+//! Lock order: shards, then a waiter's `wait_state`, then the tables of WAIT clients and of scheduled retries. A thread
+//! must hold a waiter's `wait_state` lock to run the waiter's command or to answer it.
 
 mod alarms;
 mod serve;
@@ -60,7 +60,7 @@ pub struct Waiter {
     place: WaitTicket,
     /// Shards of all keys of the command.
     shards: ShardSet,
-    /// Monotonic clock time at which to retry the command even if no key changes, in ms. 0 means never.
+    /// When to retry the command even if no key changes, in ms on the monotonic clock. 0 means never.
     alarm_ms: AtomicI64,
     /// Whether the waiter can still get a reply. A thread must hold this lock to run the waiter's command or to end the
     /// wait.
@@ -247,9 +247,9 @@ impl Blocking {
         })
     }
 
-    /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the caller's lock on the waiter. If
-    /// `locked` is `Some`, it must cover the shards of the waiter's keys. Otherwise the caller must hold no shard
-    /// locks.
+    /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the caller's lock on the waiter.
+    ///
+    /// The caller must either pass the locked shards of the waiter's keys in `locked`, or hold no shard locks at all.
     fn finish(
         &self,
         waiter: &Waiter,
@@ -332,8 +332,10 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns a number, the *class*, that is equal for blocked commands that need the same thing from a key. If a key
-/// cannot serve one waiter, its whole class is skipped. For `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
+/// Returns the *class* of a blocked command, a number that groups waiters with the same requirements.
+///
+/// If a key cannot serve one waiter, the other waiters of that class are skipped too. For `needs`, see
+/// [`holdfast_commands::ctx::KeyWait::needs`].
 fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,

@@ -65,7 +65,7 @@ impl Listeners {
         self.all.write().push(Arc::<L>::downgrade(listener));
     }
 
-    /// Returns the counter that a listener must increment, with `register`, to be told which keys have changed.
+    /// Returns the shared [`KeyInterest`]. A listener that needs the names of changed keys must call `register` on it.
     pub fn key_interest(&self) -> KeyInterest {
         self.key_interest.clone()
     }

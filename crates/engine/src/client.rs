@@ -52,7 +52,7 @@ pub mod flag {
     pub const IMPORT_SOURCE: u32 = 1 << 15;
     /// `t`: tracks keys for client-side caching.
     pub const TRACKING: u32 = 1 << 8;
-    /// `R`: this client's invalidations are redirected to a client that has disconnected.
+    /// `R`: the target of CLIENT TRACKING REDIRECT has disconnected.
     pub const TRACKING_BROKEN: u32 = 1 << 9;
     /// `B`: tracks by prefix.
     pub const TRACKING_BCAST: u32 = 1 << 10;
@@ -70,7 +70,7 @@ pub mod flag {
     pub const TLS: u32 = 1 << 16;
     /// Subscribed to shard channels whose slots have moved to another node.
     pub const SHARD_CHANNELS_MOVED: u32 = 1 << 17;
-    /// `a`: its replies do not wait for replicas.
+    /// `a`: replies to this client are sent without waiting for replicas to acknowledge the writes.
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
     /// The messages in the mailbox must not be delivered, because they depend on writes that may be lost.
     pub const MAILBOX_INVALID: u32 = 1 << 23;
@@ -142,8 +142,8 @@ pub struct Client {
     pub fd: i32,
     /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
-    /// Identifies the group of clients with which the [reply gate](crate::gate) last woke this client. Reset to 0 when
-    /// the client waits again.
+    /// Used for group commit. The [reply gate](crate::gate) wakes clients in numbered groups, and this is the number of
+    /// the client's last group. Reset to 0 when the client waits again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -296,8 +296,7 @@ impl Client {
         }
     }
 
-    /// Returns `Some(self)` if CLIENT TRACKING is on without BCAST, which is the mode that records the keys a client
-    /// reads.
+    /// Returns `Some(self)` if the server tracks the keys that this client reads (CLIENT TRACKING without BCAST).
     pub fn tracker(self: &Arc<Self>) -> Option<Arc<Self>> {
         (self.has_flag(flag::TRACKING) && !self.has_flag(flag::TRACKING_BCAST)).then(|| Arc::clone(self))
     }
@@ -354,8 +353,9 @@ impl Client {
             + self.names.lock().memory()
     }
 
-    /// Adds the memory of a subscription name or tracked prefix to the client's total, or subtracts it if `more` is
-    /// false. The name counts twice, because both the connection and the server's tables store it.
+    /// Updates the client's memory use for a subscription name or tracked prefix. `more` is true if the name was added,
+    /// and false if it was removed. The name counts twice, because both the connection and the server's tables store
+    /// it.
     pub fn note_interest(&self, name: &[u8], more: bool) {
         const ENTRY_OVERHEAD_BYTES: usize = 64;
         let bytes = 2 * name.len() + ENTRY_OVERHEAD_BYTES;

@@ -79,7 +79,7 @@ impl ClientMemory {
         }
         let now = client.memory();
         let before = client.counted_memory.swap(now, Ordering::Relaxed);
-        // If memory use has shrunk, the difference wraps around, so adding it lowers the total.
+        // This also works if memory use has shrunk: with wrapping arithmetic, the addition acts as a subtraction.
         self.total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 

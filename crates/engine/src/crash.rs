@@ -1,5 +1,5 @@
-//! Per-thread state for the server's panic hook (`panic_report`), which uses it to decide what to terminate. The server
-//! aborts if the data and the replication log may have diverged.
+//! Per-thread state that tells the panic hook (`panic_report`) whether to end a connection, a job or the whole server.
+//! The server aborts if the data and the replication log may have diverged.
 //!
 //! | where the panic happens | what is terminated |
 //! |---|---|

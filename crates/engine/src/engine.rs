@@ -106,7 +106,7 @@ pub struct Engine {
     pub reclaim: Reclaim,
     /// The write throttle.
     pub throttle: Arc<Throttle>,
-    /// Delays replies until the AOF and the in-sync replicas have the writes that the replies depend on.
+    /// Delays each reply until the relevant writes have reached the AOF and the in-sync replicas.
     pub gate: Gate,
     refusals: AtomicU8,
     /// The id of this server run: 40 hex digits, regenerated at every startup.
@@ -121,7 +121,7 @@ pub struct Engine {
     pub startup_memory: u64,
     /// Number of workers.
     pub threads: usize,
-    /// The row of each thread in the per-thread tables.
+    /// Maps each thread to its index in per-thread arrays, such as the statistics.
     pub rows: ThreadRows,
     /// A token whose cancellation shuts the server down.
     pub shutdown: CancellationToken,

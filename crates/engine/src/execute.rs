@@ -60,7 +60,7 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
             let mut keys = KeyRefs::new();
             // Ignore malformed arguments, because the handler reports them. `keys` still contains every key that the
             // handler can access before it fails.
-            let _misfit = find_keys(entry.spec, frame, &mut keys);
+            let _malformed = find_keys(entry.spec, frame, &mut keys);
             for key in keys {
                 set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
             }
@@ -142,8 +142,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // The command visited the shards one by one and no longer holds their locks. Assume that it saw the latest
-        // write to any shard.
+        // The command locked the shards one at a time, so it is unknown which writes it saw. To be safe, make its reply
+        // wait for the latest write to any shard.
         KeyPlan::Roam => w.saw(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
     }
@@ -169,13 +169,13 @@ pub fn run_locked(
 
 #[cold]
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
-    // Send the invalidations for earlier changes before tracking the keys. Otherwise those changes would invalidate
-    // this read, although it already includes them.
+    // Send pending invalidations before tracking the keys of this read. Otherwise the client would get an invalidation
+    // for an older change, and would discard a value that is up to date.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments, because the command has already replied with an error. As in Redis, the keys that
     // precede the malformed argument are still tracked.
-    let _misfit = find_keys(entry.spec, frame, &mut keys);
+    let _malformed = find_keys(entry.spec, frame, &mut keys);
     let keys = keys
         .iter()
         .filter(|key| !key.flags.has(KeyFlags::NOT_KEY))
@@ -456,7 +456,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
         .end_event(LatencyEvent::ExpireDel, began, w.now_ms);
 }
 
-/// Removes up to [`EXPIRE_BATCH`] expired keys from one table chunk. The caller must hold no locks.
+/// Removes up to [`EXPIRE_BATCH`] expired keys from one chunk of a shard's hash table. The caller must hold no locks.
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = w.engine_handle();
     let mut locked = engine.keyspace.lock_one(shard);
@@ -509,8 +509,8 @@ pub enum ChunkState {
     HasMore,
 }
 
-/// Removes the expired keys from the hash table bucket that a command is about to write to. Because writes do this
-/// cleanup, short-lived keys are removed as fast as they are created. The command has already locked the shard.
+/// Removes expired keys from the hash table bucket that a command is about to write to. This lets expiry keep up with
+/// clients that create many short-lived keys. The command has already locked the shard.
 #[cold]
 fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
     // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.

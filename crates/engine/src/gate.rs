@@ -55,10 +55,11 @@ const fn bit(source: GateSource) -> u64 {
 pub struct Open {
     /// A reply to a write may be sent if its log offset is at most this value.
     pub wrote: u64,
-    /// A reply to a read may be sent if its log offset is at most this value. It can exceed `wrote`, because reads do
-    /// not wait for a failing disk or missing replicas.
+    /// A reply to a read may be sent if its log offset is at most this value. The value can exceed `wrote`, because
+    /// reads stop waiting when the disk fails or too few replicas remain.
     pub read: u64,
-    /// True if the server's role has changed since the replies were produced. `wrote` and `read` are then final.
+    /// True if the server's role has changed since the replies were produced. The offsets `wrote` and `read` will then
+    /// never advance again.
     pub is_over: bool,
 }
 
@@ -76,19 +77,20 @@ impl Open {
     }
 }
 
-/// Delays each reply until the writes that it depends on have reached the AOF and the in-sync replicas, where enabled.
+/// Delays each reply until the relevant writes have reached the AOF and the in-sync replicas. Each of these two
+/// conditions can be turned on separately.
 #[derive(Debug)]
 pub struct Gate {
-    /// The low bits say which `GateSource`s replies wait for. The bits from [`ERA_SHIFT`] upward count the role
-    /// changes.
+    /// Two values packed into one atomic. The low bits are a mask of the enabled `GateSource`s. The bits from
+    /// [`ERA_SHIFT`] upward count the role changes.
     state: AtomicU64,
     has: [AtomicU64; SOURCES],
     /// The log offset that the in-sync replicas had reached at the last role change.
     settled: AtomicU64,
     /// Every reply to a data command waits for at least this log offset. See [`Gate::set_floor`].
     floor: AtomicU64,
-    /// One bit per `GateSource`, set while it cannot confirm writes: the disk is failing, or there are too few
-    /// replicas.
+    /// A bit mask of the `GateSource`s that currently cannot confirm writes, because the disk is failing or there are
+    /// too few replicas.
     stuck: AtomicU8,
     /// See [`Gate::set_strict_reads`].
     has_strict_reads: AtomicBool,
@@ -101,12 +103,12 @@ pub struct Gate {
 struct Lane {
     /// The waiting clients, each with the log offset that it waits for.
     waiting: Mutex<Vec<(u64, Arc<Client>)>>,
-    /// Tracks the clients that were woken last, to decide whether the next fsync should wait for their next writes.
+    /// Group commit state. Decides whether to delay the next fsync until recently answered clients have written again.
     round: Mutex<Round>,
     /// True if the thread should poll its sockets again instead of sleeping.
     should_delay_commit: AtomicBool,
-    /// Highest offset that a client has waited for since the last [`Gate::take_requested_offset`], or 0 if no client has waited.
-    /// `times` counts the waits.
+    /// The highest log offset that a client has waited for, or 0 if none has waited. Reset by
+    /// [`Gate::take_requested_offset`]. The next field, `times`, counts these waits.
     asked: AtomicU64,
     times: AtomicU32,
     /// Wakes this thread's `Gate::serve` task, which in turn wakes the waiting clients.
@@ -138,8 +140,8 @@ impl Gate {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Returns `true` if replies wait for neither the AOF nor replicas, and the role has not changed since the caller
-    /// read `era` from `Gate::era`.
+    /// Returns `true` if replies can be sent without further checks. This requires that waiting for the AOF and for
+    /// replicas is off. The role change counter (`Gate::era`) must also still equal `era`.
     #[inline]
     pub fn is_fully_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
@@ -167,8 +169,9 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         if waits && state >> ERA_SHIFT != era {
-            // The replicas' offset is known only for the latest role change. For replies from before an earlier one,
-            // assume 0.
+            // `settled` is the offset that the replicas had confirmed at the latest role change. If the role has
+            // changed more than once since the replies were produced, that offset does not apply. Treat nothing as
+            // confirmed.
             let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
@@ -214,8 +217,10 @@ impl Gate {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Makes every reply to a data command wait for at least `offset`. Needed for data from a file or a former primary,
-    /// because the shards have no log offsets for that data.
+    /// Makes every reply to a data command wait until the log is confirmed up to at least `offset`.
+    ///
+    /// A reply normally waits for the last write to the shards that its command used. Shards do not record that offset
+    /// for data from a file or a former primary, so `offset` is used instead.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
@@ -247,8 +252,9 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Stop waiting for replicas and count the role change in one atomic step. A client that saw only the first
-        // update would acknowledge a write that the replicas lack.
+        // Turn off waiting for replicas and increment the role change counter in one atomic step. Otherwise a
+        // connection could see that waiting is off but miss the role change. It would then acknowledge a write that the
+        // replicas lack.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
@@ -317,25 +323,28 @@ impl Gate {
         self.stuck.load(Ordering::Acquire) != 0
     }
 
-    /// Registers a client to be woken when the log is confirmed up to `offset`, or when the AOF or the replicas fail.
-    /// Returns `false` if either has already happened. `lane` is the calling thread's index. Call this once per wait.
+    /// Registers a client to be woken when the log is confirmed up to `offset`. The client is also woken if the AOF or
+    /// the replicas fail. `lane` is the index of the caller's event loop. Call this once per wait.
+    ///
+    /// Returns `false` if the offset is already confirmed or such a failure has already occurred.
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
         lane.waiting.lock().push((offset, Arc::clone(client)));
         let released_in = client.released_in.swap(0, Ordering::Relaxed);
         if released_in != 0 {
-            lane.round.lock().came(released_in);
+            lane.round.lock().record_write(released_in);
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // Check again, because `offset` may have been reached just before the client was added. No wakeup would follow
-        // then.
+        // Check the offset again. If it was confirmed just before the client was added to the list, nothing would wake
+        // the client.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
     }
 
-    /// Returns how many times a thread's clients have started to wait since the last call to [`Self::take_requested_offset`].
+    /// Returns the number of waits that have started on event loop `lane`. [`Self::take_requested_offset`] resets the
+    /// count.
     pub fn request_count(&self, lane: usize) -> u32 {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
@@ -350,8 +359,8 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if the idle thread `lane` should poll its sockets for more writes before it commits the AOF.
-    /// `longest` is the maximum delay, measured from when the thread last woke its waiting clients.
+    /// Returns `true` if an idle event loop should collect more writes before it commits the AOF (group commit). `lane`
+    /// is the loop's index. `longest` is the maximum delay, measured from when the loop last woke its waiting clients.
     pub fn should_delay_commit(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -418,8 +427,8 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // Writes cannot be confirmed now. Wake all clients so that they can send replies to reads, but keep
-                // them in the list for their replies to writes.
+                // The AOF or the replicas cannot confirm writes now. Wake all clients, so that they can send their
+                // replies to reads. The clients stay in the list, because their replies to writes must keep waiting.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free
@@ -513,7 +522,7 @@ mod tests {
         assert!(!open.allows_reply(6, false));
         assert!(!gate.is_fully_open(0) && gate.is_fully_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
-        // After a second role change, no reply from before the first one may be sent.
+        // After two role changes, all replies that were produced before both changes are blocked.
         gate.end_era();
         assert!(!gate.open_for(&waits, 0).allows_reply(1, true));
     }

@@ -25,13 +25,16 @@ pub(crate) enum LockFailure {
     KeyInUse,
 }
 
-/// Identifies a running slow command: a shard that it has locked, and the result of `Keyspace::narrowing` for it.
+/// Identifies a running slow command as (shard, sequence number). `Keyspace::narrowing` returns the sequence number.
 pub(crate) type SlowCommandId = (u16, u32);
 
 /// Locks the keys of a command.
 ///
-/// If a slow command is using a key, returns `KeyInUse` and records that command in `awaited`. If a retry finds a
-/// different slow command using the key, it blocks, so that a series of slow commands cannot starve the client.
+/// If a slow command is using one of the keys, stores that command's id in `awaited` and returns `KeyInUse`. The caller
+/// then retries later.
+///
+/// If another slow command has taken the key by then, this function blocks until it gets the lock. Otherwise a series
+/// of slow commands could starve the client.
 pub(crate) fn lock<'k>(
     engine: &'k Engine,
     entry: &CommandEntry,
@@ -64,7 +67,8 @@ pub(crate) fn lock<'k>(
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
 }
 
-/// If the command is likely to be slow, makes the other keys of its shards available to other clients.
+/// If the command is likely to be slow, reduces its shard locks to locks on its own keys. Other clients can then use
+/// the rest of those shards.
 pub(crate) fn narrow_if_slow(
     locked: &mut Locked<'_>,
     traversal: Traversal,
@@ -92,6 +96,6 @@ fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4
     }
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments: the handler will report them, and accesses only the keys found before them.
-    let _misfit = find_keys(entry.spec, frame, &mut keys);
+    let _malformed = find_keys(entry.spec, frame, &mut keys);
     keys.iter().map(|key| frame.arg(key.index as usize)).collect()
 }

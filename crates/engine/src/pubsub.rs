@@ -157,11 +157,11 @@ impl PubSub {
         let part = self.channels.part(channel);
         let mut sent = part
             .get(channel)
-            .map_or(0, |all| tell(all, &[b"message", channel, message]));
+            .map_or(0, |all| deliver(all, &[b"message", channel, message]));
         if self.pattern_subscriptions.load(Ordering::Relaxed) > 0 {
             for (pattern, listeners) in self.patterns.read().iter() {
                 if glob::matches(pattern, channel, false) {
-                    sent += tell(listeners, &[b"pmessage", pattern, channel, message]);
+                    sent += deliver(listeners, &[b"pmessage", pattern, channel, message]);
                 }
             }
         }
@@ -176,7 +176,7 @@ impl PubSub {
         }
         let part = self.sharded.part(channel);
         part.get(channel)
-            .map_or(0, |all| tell(all, &[b"smessage", channel, message]))
+            .map_or(0, |all| deliver(all, &[b"smessage", channel, message]))
     }
 
     /// Returns the active channels that match `pattern`, or all of them if it is `None`.
@@ -243,7 +243,7 @@ impl PubSub {
 }
 
 /// Puts a message in each subscriber's mailbox and returns the number of subscribers.
-fn tell(listeners: &Listeners, words: &[&[u8]]) -> usize {
+fn deliver(listeners: &Listeners, words: &[&[u8]]) -> usize {
     let mut texts = Texts::default();
     for client in listeners.values() {
         client.send(texts.get(client, |r| {

@@ -54,8 +54,10 @@ impl Reclaim {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records that `n` objects have been freed. Lowers `used_memory` first and `pending_bytes` second. In the other
-    /// order, the freed bytes would briefly count toward `maxmemory`.
+    /// Records that `n` objects have been freed.
+    ///
+    /// The `maxmemory` check subtracts `pending_bytes` from `used_memory`. `used_memory` is therefore lowered first.
+    /// Otherwise the difference would briefly be too high.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);

@@ -31,7 +31,7 @@ pub enum KeyPlan {
     Specs,
     /// All shards.
     All,
-    /// One shard at a time.
+    /// The command visits the shards in turn and locks only one at a time.
     Roam,
 }
 
@@ -48,7 +48,7 @@ pub struct CommandEntry {
     pub element: Option<u8>,
     /// True if the execution time grows with the size of the data.
     pub may_take_long: bool,
-    /// How much of a large value the command may visit, if that can make it slow.
+    /// How much of a collection the command may scan. Used to predict whether a call will be slow.
     pub traversal: Option<Traversal>,
     /// Dense id for statistics, starting at 0.
     pub id: usize,
@@ -73,8 +73,8 @@ impl CommandEntry {
         }
     }
 
-    /// Returns `true` if the command may be run from an AOF or a replication stream. Other commands are never logged in
-    /// their own name, and running them could block, deadlock or exit the process.
+    /// Returns `true` if the command may be run from an AOF or a replication stream. A valid log never contains any
+    /// other command. Running one could block, deadlock or exit the process.
     pub fn may_be_logged(&self) -> bool {
         match self.run {
             Run::Data(_) => true,
@@ -141,7 +141,8 @@ impl Registry {
         REGISTRY.get().expect("the commands are installed at startup")
     }
 
-    /// Builds the registry of the process from the data commands plus `server_commands`. Later calls return the same registry.
+    /// Builds the process-wide registry from the data commands and `server_commands`. Later calls return the same
+    /// registry.
     pub fn install(server_commands: impl IntoIterator<Item = (&'static Spec, Run)>) -> &'static Self {
         REGISTRY.get_or_init(|| Self::build(server_commands))
     }
@@ -248,7 +249,7 @@ impl Registry {
 
     /// Finds a top-level command by its declared name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static CommandEntry> {
-        look(&self.by_name, name)
+        find_by_name(&self.by_name, name)
     }
 
     /// Finds a command by `name` or `container|sub`.
@@ -292,7 +293,7 @@ fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameEr
 }
 
 #[inline]
-fn look(names: &Names, name: &[u8]) -> Option<&'static CommandEntry> {
+fn find_by_name(names: &Names, name: &[u8]) -> Option<&'static CommandEntry> {
     let mut lower = [0u8; MAX_NAME_BYTES];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -302,7 +303,7 @@ fn look(names: &Names, name: &[u8]) -> Option<&'static CommandEntry> {
 
 #[inline]
 fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static CommandEntry, LookupError> {
-    let entry = look(names, frame.name()).ok_or(LookupError::Unknown)?;
+    let entry = find_by_name(names, frame.name()).ok_or(LookupError::Unknown)?;
     if entry.subs.is_empty() {
         return Ok(entry);
     }
@@ -403,7 +404,7 @@ mod tests {
         );
         registry.rename(lines()).unwrap();
         assert_eq!(registry.rename(lines()), Err(RenameError::Late));
-        let called = |name: &[u8]| look(registry.called(), name).map(|e| e.spec.name);
+        let called = |name: &[u8]| find_by_name(registry.called(), name).map(|e| e.spec.name);
         assert_eq!(called(b"FLUSHALL"), None);
         assert_eq!(called(hidden), Some("keys"));
         assert_eq!(called(b"KEYS"), Some("get"));

@@ -34,20 +34,20 @@ pub trait RoleOwner: Send + Sync {
     /// Appends commands to the log. They must not change any data. Returns the new end offset, or `None` if appending
     /// is currently not allowed.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id under which other servers know this server's data at log offset `end`.
+    /// Returns the replication id to store in a file that contains the data up to log offset `end`.
     fn id_at(&self, end: u64) -> ReplId;
     /// Called when the data has been loaded.
     fn load_finished(&self);
 }
 
 impl Role {
-    /// Returns `true` on a replica. The answer cannot change while the caller holds a shard.
+    /// Returns `true` on a replica. The role cannot change while the caller holds a shard lock.
     #[inline]
     pub fn is_replica(&self) -> bool {
         self.is_replica.load(Ordering::Acquire)
     }
 
-    /// Changes the role. The caller holds all shards.
+    /// Changes the role. The caller must hold all shard locks.
     pub fn set_replica(&self, on: bool) {
         self.is_replica.store(on, Ordering::Release);
     }

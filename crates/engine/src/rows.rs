@@ -20,7 +20,7 @@ pub enum RowOwner {
     Applier,
 }
 
-/// The layout of the per-thread tables: the workers come first, followed by each [`RowOwner`].
+/// Assigns indexes in the arrays of per-thread data. The workers come first, followed by the threads in [`RowOwner`].
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadRows {
     /// Number of event loops: `io-threads`, plus a spare loop that is started on demand.

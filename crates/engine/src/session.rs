@@ -142,9 +142,11 @@ pub struct Session {
     /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
     /// other reason is retried after a short delay.
     pub is_held: bool,
-    /// Set if mailbox messages were added to the reply ahead of a command. Holds `true` if they may reveal a write.
+    /// `Some` if pending mailbox messages were copied to the reply buffer before a command ran. The value is `true` if
+    /// those messages may reveal the result of a write.
     pub early_mail: Option<bool>,
-    /// The slow command that is using a key of the postponed command, if any.
+    /// Set if this client's command was postponed because another client's slow command is using one of its keys.
+    /// Identifies the slow command.
     awaited_command: Option<crate::locking::SlowCommandId>,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
     pub arrival: Arrival,

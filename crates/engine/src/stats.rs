@@ -280,8 +280,7 @@ impl Stats {
         }
     }
 
-    /// Returns two durations in ms: the total time spent over `maxmemory`, and the length of the current period over
-    /// it.
+    /// Returns how long memory use has exceeded `maxmemory`, in ms, as (total time, current period).
     pub fn exceeded_ms(&self, steady_ms: i64) -> (u64, u64) {
         let current = match self.exceeded_since_ms.load(Ordering::Relaxed) {
             0 => 0,

@@ -14,18 +14,18 @@ use crate::client::Clients;
 pub enum Cause {
     /// The append-only file: the disk is slower than the writers.
     AppendOnlyFile,
-    /// A running snapshot's copies of overwritten values fill half of `snapshot-buffer-limit`. Writers are delayed
-    /// briefly.
+    /// The snapshot buffer, which keeps the old values of overwritten keys, has reached half of
+    /// `snapshot-buffer-limit`. Writers are delayed briefly.
     Snapshot,
     /// Too much of the replication log is piling up for a replica that is still in a full sync.
     FullSync,
-    /// A running snapshot's copies of overwritten values have reached `snapshot-buffer-limit`.
+    /// The snapshot buffer, which keeps the old values of overwritten keys, has reached `snapshot-buffer-limit`.
     SnapshotFull,
 }
 
 const CAUSES: usize = 4;
-/// Polling intervals of a throttled connection, in ms. The fast one is for throttling caused by a snapshot, which ends
-/// quickly and does not wake the connection.
+/// How often a throttled connection checks whether it may continue, in ms. The fast interval is used during a snapshot,
+/// because that throttling is brief and sends no wakeup when it ends.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -63,8 +63,8 @@ impl Throttle {
         }
     }
 
-    /// Throttles writers according to how full `snapshot-buffer-limit` is. Throttled clients poll, so they are not
-    /// woken.
+    /// Throttles writers according to how full the snapshot buffer is. No wakeup is needed when this throttling ends,
+    /// because the clients poll.
     pub fn set_snapshot(&self, pressure: Pressure) {
         for (cause, on) in [
             (Cause::Snapshot, pressure >= Pressure::Some),

@@ -60,7 +60,8 @@ pub struct Worker {
     /// The highest log offset that this batch's replies depend on. It is stored as offset + 1, so that 0 can mean "no
     /// dependency". See [`Worker::saw`].
     seen: u64,
-    /// The [reply gate](crate::gate)'s count of role changes when the batch began. Used to detect a role change.
+    /// The value of the role change counter when the batch began. The [reply gate](crate::gate) compares it with the
+    /// current value to detect a role change.
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
@@ -124,7 +125,7 @@ pub struct Worker {
 /// The log entries produced by the commands of an EXEC.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// The Unix time that the first TIME command returned. Later calls return it too.
+    /// The Unix time returned by the first TIME command in this transaction. Later TIME commands return the same value.
     pub frozen_time: Option<std::time::Duration>,
     /// Pairs of database and encoded commands, in order.
     pub commands: Vec<(u32, Vec<u8>)>,
@@ -278,7 +279,7 @@ impl Worker {
         self.seen = self.seen.max(logged_to + 1);
     }
 
-    /// Returns the highest offset [recorded](Self::saw) since the last call.
+    /// Returns and resets the log offset that the pending replies must wait for. See [`Self::saw`].
     #[inline]
     pub fn take_read_dependency(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)

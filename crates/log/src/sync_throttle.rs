@@ -15,7 +15,7 @@
 //!
 //! Must not know: clocks, the written data, the clients.
 
-/// Writers are limited to the rate that would fill the remaining buffer space in this many milliseconds.
+/// Determines the permitted write rate, which is the remaining buffer space divided by this time in ms.
 const TIME_LEFT_MS: u64 = 5_000;
 /// Maximum burst size, expressed as milliseconds of writing at the permitted rate. Unused write allowance accumulates
 /// only up to this amount.
@@ -30,7 +30,7 @@ const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 /// The write rate limiter for full synchronizations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FullSyncThrottle {
-    looked_ms: u64,
+    sampled_ms: u64,
     end: u64,
     /// Remaining write allowance, in bytes. Negative if writers have exceeded the rate.
     room: i64,
@@ -60,11 +60,11 @@ impl ThrottleSample {
 
 impl FullSyncThrottle {
     /// Returns `true` if writers may proceed until the next sample.
-    pub fn is_open(&mut self, look: ThrottleSample) -> bool {
-        let passed_ms = look.now_ms.saturating_sub(self.looked_ms);
-        let grown = i64::try_from(look.end.saturating_sub(self.end)).unwrap_or(i64::MAX);
-        (self.looked_ms, self.end) = (look.now_ms, look.end);
-        if look.held < look.bound / 2 {
+    pub fn is_open(&mut self, sample: ThrottleSample) -> bool {
+        let passed_ms = sample.now_ms.saturating_sub(self.sampled_ms);
+        let grown = i64::try_from(sample.end.saturating_sub(self.end)).unwrap_or(i64::MAX);
+        (self.sampled_ms, self.end) = (sample.now_ms, sample.end);
+        if sample.held < sample.bound / 2 {
             (self.room, self.slow) = (0, false);
             return true;
         }
@@ -73,16 +73,17 @@ impl FullSyncThrottle {
             self.room = 0;
             return false;
         }
-        let left = look.bound.saturating_sub(look.held);
+        let left = sample.bound.saturating_sub(sample.held);
         let rate = |ms: u64| {
             let bytes =
                 (left.saturating_mul(ms) / TIME_LEFT_MS).max(MIN_BYTES_PER_SEC.saturating_mul(ms) / 1000);
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // Cap the writers' debt (negative `room`), so that even a huge command blocks them only for a limited time.
+        // `room` becomes negative when writers exceed the rate. Limit how far it can fall, so that even a huge command
+        // blocks writers only for a limited time.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
-        self.room > 0 && !look.is_full()
+        self.room > 0 && !sample.is_full()
     }
 }
 

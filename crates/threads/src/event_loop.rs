@@ -1,7 +1,8 @@
 //! An event loop that another thread can take over while one of its tasks is still running (ADR 0038).
 //!
-//! A tokio runtime provides the sockets and timers. The tasks run outside that runtime, from a separate queue. A slow
-//! task therefore holds neither the runtime nor the queue, and another thread can continue with both.
+//! A tokio runtime provides the sockets and timers. The tasks are kept in a separate queue and run outside that
+//! runtime. A slow task therefore blocks only its own thread, and another thread can take over the runtime and the
+//! queue.
 //!
 //! Must not know: what the tasks do, which thread takes over.
 
@@ -118,7 +119,7 @@ impl EventLoop {
                     break;
                 };
                 has_yielded |= self.run_task(task, &on_task)?;
-                // Check the sockets before a task that has yielded runs again.
+                // A task has yielded. Poll the sockets before running that task again.
                 if has_yielded && done >= ready {
                     break;
                 }
@@ -154,13 +155,13 @@ impl EventLoop {
         self.claim(ticket).then_some(has_yielded).ok_or(TakenOver)
     }
 
-    /// Returns a number (ticket) that identifies the task poll in progress, or `None` if no task is running.
+    /// Returns a number, the *ticket*, that identifies the current run of a task. Returns `None` if no task is running.
     pub(crate) fn running_ticket(&self) -> Option<u64> {
         Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
     }
 
-    /// Decides which thread runs the loop next. The current thread calls this after a task, and the monitor calls it to
-    /// move the loop. Only the first call with a given `ticket` returns `true`.
+    /// Tries to take ownership of the loop. Two threads can race here: the loop's own thread when its task ends, and
+    /// the monitor thread when it finds the task too slow. Only the first call with a given `ticket` returns `true`.
     pub(crate) fn claim(&self, ticket: u64) -> bool {
         self.progress
             .compare_exchange(ticket, ticket + 1, SeqCst, SeqCst)

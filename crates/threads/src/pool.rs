@@ -36,7 +36,8 @@ pub struct LoopPool {
     state: Mutex<PoolState>,
     work_available: Condvar,
     monitor: OnceLock<Thread>,
-    /// True while the monitor thread sleeps until a task starts. This avoids polling on an idle server.
+    /// True while the monitor thread is parked. The next task to start unparks it. This avoids polling on an idle
+    /// server.
     monitor_is_parked: AtomicBool,
     is_stopped: AtomicBool,
     takeovers: AtomicU64,
@@ -44,7 +45,7 @@ pub struct LoopPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// Each event loop, with the result of its `running_ticket` at the last check.
+    /// The event loops. Each is paired with the id of the task run that was in progress at the last check, if any.
     loops: Vec<(Arc<EventLoop>, Option<u64>)>,
     /// The loops that are waiting for a thread.
     unattended: Vec<Arc<EventLoop>>,
@@ -160,7 +161,8 @@ impl LoopPool {
 
     fn run_monitor(self: &Arc<Self>) {
         while !self.is_stopped.load(SeqCst) {
-            // Set the flag before the check, so that a task that starts after the check unparks this thread.
+            // Set the flag before checking for running tasks. A task that starts just after the check then sees the
+            // flag and unparks this thread.
             self.monitor_is_parked.store(true, SeqCst);
             if self.check_loops() {
                 self.monitor_is_parked.store(false, SeqCst);

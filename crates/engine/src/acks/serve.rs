@@ -72,8 +72,7 @@ impl Acks {
         }
     }
 
-    /// Returns the client that waits for the lowest offset, among those whose `numreplicas` and `numlocal` equal
-    /// `kind`.
+    /// Returns the waiter with the lowest offset in one group. `kind` is the group's `numreplicas` and `numlocal`.
     fn first(&self, kind: Kind) -> Option<Arc<Waiter>> {
         let waiters = self.waiters.lock();
         let (_, waiter) = waiters.get(&kind)?.first_key_value()?;

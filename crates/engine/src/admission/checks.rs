@@ -19,8 +19,8 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// After a throttled client has waited, it is not delayed again for this many ms, so that the rest of its pipeline can
-/// run.
+/// Grace period after a throttled client has waited, in ms. It lets the rest of the client's pipeline run without
+/// another delay.
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
@@ -116,9 +116,11 @@ pub(super) fn slot(
         return Ok(());
     }
     match check::command(session, w, entry, frame, hash) {
-        // Inside MULTI, queue the command instead of replying ASK. EXEC replies ASK only if all keys of the transaction
-        // have migrated. An earlier redirect could lose a write to a key that MIGRATE is about to overwrite on the
-        // target.
+        // Inside MULTI, queue the command instead of replying ASK. EXEC then routes the whole transaction, and replies
+        // ASK only if all of its keys have migrated.
+        //
+        // Redirecting now could make the client write to the target a key that has not migrated yet. MIGRATE would
+        // later overwrite that write.
         Err(Redirect::Ask(..)) if session.multi.is_some() && !runs_inside_multi(entry) => Ok(()),
         routed => Ok(routed?),
     }
@@ -174,8 +176,10 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(declares_writes(script) && w.engine.is_read_only(), READONLY)
 }
 
-/// Evicts keys if needed and sets `out_of_memory`. If memory is still full or the server is rejecting writes, refuses
-/// scripts that have a shebang line without `no-writes`.
+/// Checks memory and disk before a script starts. Evicts keys if needed, and sets `script.out_of_memory`.
+///
+/// Only a script that declares writes (see `declares_writes`) can be refused here. It is refused if memory is still
+/// full or the server is rejecting writes.
 #[inline]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
@@ -192,8 +196,8 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
     Ok(())
 }
 
-/// Checks the state of the replicas, the disk and memory for a script's command. The checks are skipped after the
-/// script's first write, because the script must then run to completion.
+/// Checks whether a script's command must be refused because of too few replicas, a disk error or full memory. The
+/// checks are skipped after the script's first write, because the script must then run to completion.
 #[inline]
 pub(super) fn server_state_until_first_write(
     script: &ScriptState,
@@ -339,7 +343,7 @@ fn deny_if(is_denied: bool, text: &'static str) -> Checked {
     if is_denied { Err(text.into()) } else { Ok(()) }
 }
 
-/// Returns `true` for a script that has a shebang line and lacks the flag `no-writes`.
+/// Returns `true` if the script declares that it may write. That is the case for any `#!lua` line without `no-writes`.
 fn declares_writes(script: &ScriptState) -> bool {
     !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES)
 }

@@ -60,7 +60,7 @@ impl Applier {
         }
     }
 
-    /// Takes the newly created keys that clients are blocked on.
+    /// Returns and clears the list of ready keys. A key is ready if it was created while clients were blocked on it.
     pub fn take_ready(&mut self) -> Vec<(u32, Box<[u8]>)> {
         mem::take(&mut self.w.effects.ready)
     }

@@ -18,8 +18,8 @@ pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 impl Alarms {
     /// Schedules a retry in `after_ms`, unless the wait has ended.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
-        // Hold the `wait_state` lock while setting the alarm. Otherwise another thread could unblock the client in
-        // between, and the alarm would not be cleared.
+        // Hold the `wait_state` lock while scheduling the retry. Otherwise another thread could unblock the client just
+        // before the retry is added, and nothing would cancel the retry.
         let wait_state = waiter.wait_state.lock();
         if *wait_state == WaitState::Open {
             let at_ms = steady_ms.saturating_add_unsigned(after_ms);

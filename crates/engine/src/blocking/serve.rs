@@ -34,8 +34,8 @@ use crate::observe;
 use crate::registry::Run;
 use crate::worker::Worker;
 
-/// The blocked clients to try next, in order of arrival. Of the clients that need the same thing from the key, only the
-/// first is included.
+/// The blocked clients to try next, in order of arrival. Clients with the same requirements form a class, and the map
+/// contains only the oldest client of each class.
 type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 
 /// The outcome of trying to serve a client.
@@ -43,7 +43,8 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
-    /// The key cannot serve this client, or any other that needs the same thing. `Some` holds a retry delay in ms.
+    /// The key has no data for this client, nor for other clients with the same requirements. The value is an optional
+    /// retry delay in ms.
     StillBlocked(Option<u64>),
 }
 
@@ -57,8 +58,9 @@ pub fn serve_ready(w: &mut Worker) {
     execute::after_unlock(w);
 }
 
-/// Serves the clients blocked on one key. If their commands create keys, those keys are added to `ready`. Returns a
-/// retry delay in ms if a command may succeed later without any change to the key.
+/// Serves the clients blocked on one key. If their commands create keys, those keys are added to `ready`.
+///
+/// Returns a retry delay in ms if a command is only waiting for time to pass, as XREADGROUP with CLAIM can be.
 pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) -> Option<u64> {
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
@@ -66,7 +68,8 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     let mut turns = first_waiters(&engine.keyspace.lock_one(shard), key);
     while let Some((_, (place, waiter))) = turns.pop_first() {
         let mut locked = engine.keyspace.lock(&waiter.shards);
-        // Defer change reports, so that the waiter receives its reply before any invalidations caused by its command.
+        // Report changed keys only after the blocked client has been answered. The client must receive its reply before
+        // any tracking invalidation that its own command causes.
         w.defers_changes = true;
         match serve(w, key, &waiter, &mut locked) {
             ServeOutcome::Over => {
@@ -74,7 +77,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
                     ticket: place.ticket + 1,
                     ..place
                 };
-                turns.extend(turn(&locked, key, behind));
+                turns.extend(next_waiter(&locked, key, behind));
             }
             ServeOutcome::StillBlocked(ms) => retry_ms = retry_ms.into_iter().chain(ms).min(),
         }
@@ -85,18 +88,23 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     retry_ms
 }
 
-/// Returns the oldest waiter of each class (clients that need the same thing from `key`). The key must be locked.
+/// Returns the oldest waiter on `key` from each class. A class groups waiters with the same requirements. The key must
+/// be locked.
 fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
     queue
         .flat_map(WaitQueue::fronts)
-        .filter_map(|front| turn(locked, key, front))
+        .filter_map(|front| next_waiter(locked, key, front))
         .collect()
 }
 
 /// Returns the next client blocked on the key, starting at queue position `from`. The key's shard must be locked.
-fn turn(locked: &Locked<'_>, (db, key): &Key, from: WaitTicket) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
+fn next_waiter(
+    locked: &Locked<'_>,
+    (db, key): &Key,
+    from: WaitTicket,
+) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
     let shard = locked.keyspace().shard_of(key_slot(key));
     let (place, waiting) = locked.look(shard).queue(*db, key)?.next(from)?;
     let waiter = Arc::clone(waiting).downcast().ok()?;

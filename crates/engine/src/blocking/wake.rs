@@ -42,7 +42,7 @@ pub fn cancel(engine: &Engine, waiter: &Arc<Waiter>) -> bool {
 }
 
 /// Ends a wait with the given reply (CLIENT UNBLOCK, CLIENT KILL). Returns `false` and drops the reply if the wait has
-/// already ended. `locked` holds all shards; if it is `None`, the caller must hold no shards.
+/// already ended. The caller must either pass all shards in `locked`, or hold no shard locks at all.
 pub fn unblock(engine: &Engine, locked: Option<&mut Locked<'_>>, waiter: &Arc<Waiter>, reply: &[u8]) -> bool {
     let wait_state = waiter.wait_state.lock();
     let is_open = *wait_state == WaitState::Open;

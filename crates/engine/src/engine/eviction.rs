@@ -23,8 +23,8 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let pending_free_bytes = self.pending_free_bytes();
-        // Read the size of unsent replies both before and after `used`, because other threads allocate and free replies
-        // concurrently. Taking the larger value avoids needless evictions.
+        // Unsent replies are subtracted from the memory in use, but other threads allocate and free them concurrently.
+        // Read their size both before and after the total, and subtract the larger value to avoid needless evictions.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());

@@ -87,9 +87,11 @@ impl Engine {
         steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.has_write_pause()
     }
 
-    /// Returns `true` if keys must not be expired or evicted: while clients are paused, or while a cluster primary has
-    /// no lease. That primary may have been replaced, and logging deletions would prevent a partial resynchronization
-    /// with the new primary.
+    /// Returns `true` if expiry and eviction are suspended. They are suspended while clients are paused, and while a
+    /// cluster primary has no lease.
+    ///
+    /// A primary without a lease may already have been replaced. If it deleted keys, its log would diverge from the new
+    /// primary's log, and it would need a full resynchronization.
     pub fn is_frozen_at(&self, steady_ms: i64) -> bool {
         let has_no_lease = || {
             let cluster = self.routing.get();
@@ -116,8 +118,8 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a pause or write throttling delays the command. `waited` means that the client has just been
-    /// delayed, which exempts it from light throttling.
+    /// Returns `true` if a pause or write throttling delays the command. `waited` is true if the client has just been
+    /// delayed. Throttling then delays the client again only if writes are stopped completely.
     #[inline]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.has_write_pause()

@@ -144,8 +144,11 @@ impl Engine {
         }
     }
 
-    /// Called when a promotable replica connects with data from before this server restarted. If this server has lost
-    /// its data and awaits a failover, returns an error for the replica, because a full sync would erase its copy too.
+    /// Called when a replica connects that still has the data from before this server restarted. The replica must be
+    /// eligible for promotion.
+    ///
+    /// Returns an error for the replica if this server has lost its data and is waiting for a failover. A full sync
+    /// would erase the replica's copy too.
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {

@@ -9,7 +9,8 @@
 
 use std::time::{Duration, Instant};
 
-/// An fsync is delayed only if the previous one allowed replies to at least this many clients.
+/// Minimum group size for group commit. If fewer clients were answered after the last fsync, the next fsync is not
+/// delayed.
 const MIN_CLIENTS: u32 = 4;
 /// A delayed fsync does not wait for the slowest clients. With a value of 8, it starts once 7/8 of the clients that
 /// were just answered have written again.
@@ -33,12 +34,14 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Counts a client that has written again, if it belongs to this group. `released_in` is the client's group number.
-    pub(super) fn came(&mut self, released_in: u32) {
+    /// Records that a client has written again. `released_in` is the number of the group in which the client was last
+    /// answered. Clients from older groups are ignored.
+    pub(super) fn record_write(&mut self, released_in: u32) {
         self.back += u32::from(released_in == self.number);
     }
 
-    /// Starts tracking a new group of `answered` clients that are getting their replies. Returns its number, never 0.
+    /// Starts a new group of clients, whose replies are being sent now. `answered` is the size of the group. Returns
+    /// the group's number, which is never 0.
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;
@@ -54,8 +57,8 @@ impl Round {
         self.number
     }
 
-    /// Returns `true` if the next fsync should still wait for the clients that were just answered to write again.
-    /// `longest` is the maximum wait, measured from their replies.
+    /// Returns `true` if the next fsync should be delayed, because more writes are expected from this group of clients.
+    /// `longest` is the maximum delay, measured from when the group was answered.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0
@@ -75,11 +78,12 @@ mod tests {
 
     const LONGEST: Duration = Duration::from_micros(100);
 
-    /// Simulates replying to `answered` clients, of which `back` write again.
+    /// Simulates one group commit. `answered` is the number of clients that get a reply, and `back` is the number that
+    /// then write again.
     fn round(round: &mut Round, answered: usize, back: u32, now: Instant) -> bool {
         let number = round.begin(answered, now);
         let waits = round.waits(now, LONGEST);
-        (0..back).for_each(|_| round.came(number));
+        (0..back).for_each(|_| round.record_write(number));
         waits
     }
 
@@ -89,10 +93,10 @@ mod tests {
         assert!(!r.waits(now, LONGEST), "nobody was answered");
         let number = r.begin(16, now);
         assert!(r.waits(now, LONGEST));
-        (0..13).for_each(|_| r.came(number));
-        r.came(number - 1);
+        (0..13).for_each(|_| r.record_write(number));
+        r.record_write(number - 1);
         assert!(r.waits(now, LONGEST), "three are missing");
-        r.came(number);
+        r.record_write(number);
         assert!(!r.waits(now, LONGEST), "two do not count");
         r.begin(16, now);
         assert!(!r.waits(now + LONGEST, LONGEST), "they take too long");

@@ -15,7 +15,8 @@ use super::redact::Secrets;
 pub struct CommandLogLimits {
     /// Maximum number of entries.
     pub entries: usize,
-    /// Maximum arguments per entry, at least 2. If a command has more, the last one says how many were omitted.
+    /// Maximum number of arguments per entry, at least 2. For a longer command, the last stored argument is replaced by
+    /// a count of the omitted arguments.
     pub arguments: usize,
     /// Maximum bytes per argument. A suffix says how many were omitted.
     pub argument_bytes: usize,

@@ -101,8 +101,7 @@ struct HotKeysSession {
     began: Instant,
     began_ms: i64,
     ended: Option<Duration>,
-    /// The process's user and system CPU time when tracking started, in ms. `cpu_ended` holds the values from when it
-    /// stopped.
+    /// The process's (user, system) CPU time at the start of tracking, in ms.
     cpu_at: (u64, u64),
     cpu_ended: Option<(u64, u64)>,
     seen: u64,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! Meter::begin -> the command -> end ---- counters, histogram   every command
-//!                                  `---- notice, tell ...       a command over a threshold, or while
+//!                                  `---- logs, MONITOR          a command over a threshold, or while
 //!                                                               all commands are being observed
 //! ```
 //!
@@ -115,7 +115,8 @@ pub struct Meter {
     mark: u64,
     /// The clock reading at the start of the batch, or 0 if the batch has not run a command yet.
     batch: u64,
-    /// A command that reaches one of these thresholds is checked for SLOWLOG, COMMANDLOG and LATENCY. In ns or bytes.
+    /// The thresholds for duration (in ns) and size (in bytes). Commands below all of them skip the checks for SLOWLOG,
+    /// COMMANDLOG and LATENCY.
     notice_ns: u64,
     notice_request: usize,
     notice_reply: usize,
@@ -196,7 +197,7 @@ impl Meter {
         self.watched = self.slots || observe.monitors.any() || observe.hot_keys.is_running();
     }
 
-    /// Excludes the time elapsed so far from the next command's duration.
+    /// Restarts the timer, so that the time since the last command is not charged to the next command.
     #[inline]
     pub fn skip(&mut self) {
         self.mark = self.clock.ticks();

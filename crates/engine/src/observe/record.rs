@@ -75,7 +75,8 @@ pub fn runs_script(entry: &CommandEntry) -> bool {
 
 #[cold]
 fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
-    // Refresh the cached time after a slow command, except in a transaction or script, where time stands still.
+    // Refresh the cached time after a slow command. Inside a transaction or script, all commands must see the same
+    // time, so it is not refreshed there.
     if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.transaction.is_none() {
         w.read_clocks();
     }
@@ -149,7 +150,7 @@ fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     let frame = ended.args.frame();
     let mut found = KeyRefs::new();
     // Ignore malformed arguments, because the command has already reported them.
-    let _misfit = find_keys(ended.entry.spec, &frame, &mut found);
+    let _malformed = find_keys(ended.entry.spec, &frame, &mut found);
     let keys: SmallVec<[(&[u8], u16); 8]> = found
         .iter()
         .filter_map(|key| frame.get(key.index as usize))

@@ -21,8 +21,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// How long writes are refused after each Sentinel message that names another primary, in ms (five hello intervals).
-/// The refusal expires so that this server becomes writable again if the sentinels disappear.
+/// How long writes are refused after Sentinel announces another primary, in ms. This equals five hello intervals, and
+/// each announcement restarts it. The refusal expires so that this server becomes writable again if the sentinels
+/// disappear.
 const WRITE_REFUSAL_MS: i64 = 10_000;
 /// Maximum number of Sentinel primary names to remember. A server can have several names if different operators monitor
 /// it with their own sentinels.
@@ -59,8 +60,8 @@ impl<'m> Hello<'m> {
 /// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// For each Sentinel primary name, the latest configuration epoch in which this server was announced as the
-    /// primary.
+    /// Maps each name that Sentinel uses for this server to a configuration epoch. It is the latest epoch in which
+    /// Sentinel announced this server as the primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
     /// Writes are refused until the monotonic clock reaches this time, in ms.
     until_ms: AtomicI64,

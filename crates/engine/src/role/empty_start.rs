@@ -9,8 +9,9 @@
 
 use parking_lot::Mutex;
 
-/// For this many ms after an empty startup, a reconnecting replica that still has data triggers a failover. The period
-/// is short, because the failover discards all writes accepted since startup.
+/// Length of the detection period after a primary starts with no data, in ms. If a replica that still has data
+/// reconnects in this period, a failover is triggered. The period is short, because the failover discards all writes
+/// accepted since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;

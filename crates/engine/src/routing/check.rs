@@ -28,13 +28,14 @@ enum RoutedFor {
     Script,
 }
 
-/// Error reply for a write during which this primary's lease expired. The write may survive, so a retry could apply it
-/// twice. The code is ERR because clients do not retry it automatically.
+/// The error reply used when this primary's lease expires in the middle of a write. The write may still take effect, so
+/// a retry could apply it twice. The code is ERR because clients do not retry such errors automatically.
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Lets the current script ignore later cluster changes, so that it cannot fail halfway. This is granted only if the
-/// cluster is up and no slot is being handed off. Called as soon as a script or transaction holds its locks.
+/// Lets the current script keep using the present cluster state, so that a later change cannot make it fail halfway.
+/// This applies only if the cluster is up and no slot is being handed off. Called as soon as a script or transaction
+/// holds its locks.
 ///
 /// This is safe because cluster changes wait for those locks, and the lease is checked again at the end (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
@@ -111,8 +112,8 @@ impl KeyLookup<'_, '_> {
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
-            // The key's shard is not locked, so assume that the key exists. The caller checks real keys again under the
-            // lock.
+            // The key cannot be looked up, because the caller has not locked its shard. Assume that it exists. If the
+            // command accesses the key, routing is repeated with that shard locked.
             Some(_) => true,
             None => self
                 .keyspace
@@ -123,7 +124,7 @@ impl KeyLookup<'_, '_> {
 }
 
 impl Session {
-    fn asker(&self) -> ClientMode {
+    fn client_mode(&self) -> ClientMode {
         ClientMode {
             asking: self.asking,
             readonly: self.readonly,
@@ -261,7 +262,7 @@ fn decide<'f>(
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
         return Ok(None);
     };
-    let look = KeyLookup {
+    let key_lookup = KeyLookup {
         keyspace: &engine.keyspace,
         locked,
         db: session.db,
@@ -274,16 +275,17 @@ fn decide<'f>(
         is_admitted,
     } = router;
     if let Some(importing) = &session.importing {
-        // Setting `open` repeats this check once the keys are locked. The import could end before then.
+        // The import could end while the command waits for its locks. Setting `open` makes the caller repeat this check
+        // once the keys are locked.
         *open = true;
         return import(engine, importing, commands).map(|()| None);
     }
     *open = false;
-    let goes_on = by == RoutedFor::Script && *is_admitted;
-    if !goes_on {
+    let ignores_changes = by == RoutedFor::Script && *is_admitted;
+    if !ignores_changes {
         reader.view();
     }
-    // Borrow the view, because all threads would contend for its reference count.
+    // Borrow the cluster view instead of cloning its `Arc`. All threads would contend for the reference count.
     let view = reader.seen();
     let mut routing = Routing::new(view);
     let mut writes = false;
@@ -292,25 +294,28 @@ fn decide<'f>(
         routing.command(entry, by == RoutedFor::Transaction);
         let mut keys = KeyRefs::new();
         // The handler reports malformed arguments.
-        let _misfit = find_keys(entry.spec, &frame, &mut keys);
+        let _malformed = find_keys(entry.spec, &frame, &mut keys);
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
-            // No key has left a slot whose MIGRATING mark is only reserved.
+            // A reserved slot was set to MIGRATING in advance, and none of its keys has moved yet. Treat every key as
+            // present, so that the client is not redirected.
             let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(view, hash.slot);
-            routing.add(key, hash.slot, || is_reserved() || look.exists(key, hash))?;
+            routing.add(key, hash.slot, || is_reserved() || key_lookup.exists(key, hash))?;
         }
     }
     routing.note_reservation(|slot| cluster.reserved.contains(view, slot));
     *open = routing.depends_on_keys();
     let mut rules = cluster.rules(&engine.config, view);
-    rules.down &= !goes_on;
-    if let Err(redirect) = routing.decide(session.asker(), &rules) {
+    rules.down &= !ignores_changes;
+    if let Err(redirect) = routing.decide(session.client_mode(), &rules) {
         if matches!(redirect, Redirect::Ask(..) | Redirect::Unstable)
             && !rules.down
             && by != RoutedFor::Script
         {
-            // The mark may be a reserved one that is being released. A key created on the target would then be lost.
+            // The slot may have been set to MIGRATING only in advance, and that state may be about to be undone. A key
+            // that a redirected client created on the target would then be lost. So the source waits until its view of
+            // the slot is certain.
             let is_source = routing.slot().is_some_and(|slot| view.group_owns(slot));
             if is_source && (cluster.reserved.is_unconfirmed() || !reader.is_current()) {
                 return Err(Redirect::Wait);
@@ -331,7 +336,7 @@ fn decide<'f>(
         return Err(Redirect::Wait);
     }
     match routing.slot() {
-        Some(slot) if writes && !goes_on && slot_pause.holds(slot) => Err(Redirect::Wait),
+        Some(slot) if writes && !ignores_changes && slot_pause.holds(slot) => Err(Redirect::Wait),
         slot => Ok(slot),
     }
 }
@@ -345,7 +350,7 @@ fn import<'f>(
 ) -> Result<(), Redirect> {
     for (entry, frame) in commands {
         let mut keys = KeyRefs::new();
-        let _misfit = find_keys(entry.spec, &frame, &mut keys);
+        let _malformed = find_keys(entry.spec, &frame, &mut keys);
         for key in keys {
             let slot = engine.keyspace.hash(frame.arg(key.index as usize)).slot;
             if !importing.may_change(slot) {

@@ -37,15 +37,15 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// When this primary noticed that its lease had expired, in monotonic ms. 0 if it has noticed no expiry.
+    /// The time at which this primary noticed that its lease had expired, in ms on the monotonic clock. Otherwise 0.
     down_since_ms: AtomicI64,
     /// True if a blocked client was not served because writes were briefly paused.
     pub passed_over: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
-    /// The SETSLOT marks that are committed but not in use yet.
+    /// The slots that were set to MIGRATING or IMPORTING in advance, before CLUSTER SETSLOT was received for them.
     pub reserved: ReservedMarks,
-    /// Slots migrating to this node group.
+    /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
     sealed: AtomicBool,
@@ -115,8 +115,8 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary has been without a lease for less than `failover_time`. Commands then wait
-    /// instead of failing, because short gaps are normal after a Raft election or a promotion.
+    /// Returns `true` if this primary lost its lease less than `failover_time` ago. Commands then wait instead of
+    /// failing, because a lease is often missing for a moment after a Raft election or a promotion.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {

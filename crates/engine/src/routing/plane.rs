@@ -98,7 +98,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// cluster. A `bus_port` of 0 selects the default.
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()>;
 
-    /// Sets the seed addresses that this node contacts if it has not joined a cluster yet. The request may be dropped.
+    /// Sets the seed addresses through which a new node joins a cluster. This is best effort: the control plane may
+    /// drop the request.
     fn seek(&self, seeds: Seeds);
 
     /// Leaves the cluster and starts a new single-node cluster, with a new node id if `hard` is set.
@@ -133,8 +134,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.
     fn manual_failover(&self, epoch: u64, offset: u64);
 
-    /// Sends a message to subscribers on all other nodes, or only within this node group if `sharded` is set. Delivery
-    /// is not guaranteed.
+    /// Sends a message to subscribers on all other nodes. If `sharded` is set, it goes only to the nodes that serve the
+    /// same slots as this node. Delivery is not guaranteed.
     fn publish(&self, channel: &[u8], message: &[u8], sharded: bool);
 
     /// Returns `true` if publishers should wait because other nodes have not yet consumed earlier messages.

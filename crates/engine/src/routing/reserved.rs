@@ -1,7 +1,9 @@
-//! Tracks *reserved* slots, which this node has marked as MIGRATING or IMPORTING in advance to speed up a reshard (ADR
-//! 0037). Routing ignores these marks until the CLUSTER SETSLOT command arrives, or until a restart or failover.
+//! Tracks *reserved* slots (ADR 0037). To speed up a reshard, this node sets the slots that it expects to move next to
+//! MIGRATING or IMPORTING in advance.
 //!
-//! Must not know: when marks are reserved and released.
+//! Routing ignores that state until CLUSTER SETSLOT arrives for the slot, or until a restart or failover.
+//!
+//! Must not know: when slots are reserved and released.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,13 +20,15 @@ pub struct ReservedMarks {
 }
 
 impl ReservedMarks {
-    /// Returns `true` if this node marked the slot in advance, and has not received CLUSTER SETSLOT for it yet.
+    /// Returns `true` if this node set the slot to MIGRATING or IMPORTING in advance, and is still waiting for the
+    /// matching CLUSTER SETSLOT.
     pub fn contains(&self, view: &View, slot: u16) -> bool {
         let (fence, slots) = &*self.slots.read();
         slots.contains(slot) && *fence == view.my_node_group().map(NodeGroup::fence)
     }
 
-    /// Lets `change` edit the reserved slots. Clears them first if they were reserved in an epoch other than `own`'s.
+    /// Calls `change` to edit the set of reserved slots. `own` identifies this node's current epoch. Reservations from
+    /// any other epoch are discarded first.
     pub fn update<R>(&self, own: Fence, change: impl FnOnce(&mut SlotSet) -> R) -> R {
         let (fence, slots) = &mut *self.slots.write();
         if fence.replace(own) != Some(own) {
@@ -33,7 +37,8 @@ impl ReservedMarks {
         change(slots)
     }
 
-    /// Returns `true` if a Raft proposal from before this node's restart could still remove a MIGRATING mark.
+    /// Returns `true` if the MIGRATING state of this node's slots cannot be trusted yet. After a restart, an earlier
+    /// Raft proposal to clear that state may still be committed.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Acquire)
     }

@@ -123,7 +123,7 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
-    /// True if this node's mark on the slot is only reserved.
+    /// True if this node set the slot to MIGRATING or IMPORTING in advance, and CLUSTER SETSLOT has not arrived yet.
     is_reserved: bool,
 }
 
@@ -196,30 +196,35 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.is_some_and(|(_, route)| is_open(route)) && !self.pubsub && !self.cursor
     }
 
-    /// Records whether this node's mark is only reserved. `is_reserved` is called only for an open slot.
+    /// Records whether the slot is reserved, which means that its migration was prepared in advance but has not
+    /// started. `is_reserved` is called only if the slot is MIGRATING or IMPORTING.
     pub fn note_reservation(&mut self, is_reserved: impl FnOnce(u16) -> bool) {
         self.is_reserved = self
             .slot
             .is_some_and(|(slot, route)| is_open(route) && is_reserved(slot));
     }
 
-    /// Returns `true` if the slot's IMPORTING mark admits the command.
+    /// Returns `true` if the command may run on a slot that this node is importing. Normally, ASKING is sufficient.
     ///
-    /// A reserved mark admits only clients that the source may have redirected after a failover or restart. It never
-    /// admits RESTORE-ASKING, because the view may still show a MIGRATING mark that the source has released.
-    fn may_import(&self, slot: u16, asker: ClientMode) -> bool {
+    /// The rules are stricter for a reserved slot, which was set to IMPORTING in advance. ASKING is accepted only if
+    /// the source is also MIGRATING the slot to this node, because the source may redirect clients after a failover or
+    /// restart.
+    ///
+    /// RESTORE-ASKING is always refused for a reserved slot. The source may already have cancelled its MIGRATING state
+    /// without this node knowing.
+    fn may_import(&self, slot: u16, client_mode: ClientMode) -> bool {
         if !self.is_reserved {
-            return asker.asking || self.implies_asking;
+            return client_mode.asking || self.implies_asking;
         }
         let marks = self.view.state.marks(slot);
-        asker.asking && !self.implies_asking && marks.migrating_to == marks.importing
+        client_mode.asking && !self.implies_asking && marks.migrating_to == marks.importing
     }
 
     /// Decides whether the command may run on this node.
     ///
     /// # Errors
     /// Returns the redirect for the client, or the reason no node can serve the command.
-    pub fn decide(&self, asker: ClientMode, rules: &RoutingRules) -> Result<(), Redirect> {
+    pub fn decide(&self, client_mode: ClientMode, rules: &RoutingRules) -> Result<(), Redirect> {
         let Some((slot, route)) = self.slot else {
             return Ok(());
         };
@@ -237,7 +242,7 @@ impl<'v, 'k> Routing<'v, 'k> {
                 });
             }
         }
-        let address = |node: &Node| endpoint::address(node, rules.endpoint, asker.network);
+        let address = |node: &Node| endpoint::address(node, rules.endpoint, client_mode.network);
         if self.migrate && is_open(route) {
             return Ok(());
         }
@@ -250,7 +255,7 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 return Err(Redirect::Ask(slot, address(target)));
             }
-            Route::Elsewhere { importing: true, .. } if self.may_import(slot, asker) => {
+            Route::Elsewhere { importing: true, .. } if self.may_import(slot, client_mode) => {
                 return if self.several && self.missing {
                     Err(Redirect::Unstable)
                 } else {
@@ -269,7 +274,7 @@ impl<'v, 'k> Routing<'v, 'k> {
             }
             // This node is a replica of the owner. Only the primary knows whether a missing key has migrated.
             Route::Mine { .. } => {
-                if self.pubsub || (asker.readonly && !self.writes && !self.missing) {
+                if self.pubsub || (client_mode.readonly && !self.writes && !self.missing) {
                     return Ok(());
                 }
                 match self

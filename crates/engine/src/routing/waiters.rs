@@ -20,8 +20,9 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     redirection(engine, &view, is_ok, waiter)
 }
 
-/// Returns `true` if a blocked write, such as BLPOP, must not be served now because its slot is being handed off. The
-/// new owner would miss the write. A periodic job retries later. The key's shard must be locked.
+/// Returns `true` if a blocked write, such as BLPOP, must keep waiting because its slot is being handed off. If the
+/// write ran now, the slot's new owner would not receive it. A periodic job retries later. The key's shard must be
+/// locked.
 pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;

@@ -66,14 +66,15 @@ pub struct Busy {
     slow_functions: AtomicUsize,
     /// True while any script is over its time limit. Threads that are waiting for a lock stop waiting when this is set.
     pub flag: AtomicBool,
-    /// Number of *silent* scripts: scripts that exceeded the time limit before the Lua hook could add them to
-    /// `running`.
+    /// Number of scripts that are over the time limit but are not in `running`, because the Lua hook has not run for
+    /// them yet.
     silent: AtomicUsize,
-    /// For each thread that runs a slow script missing from `running`: the script's [`ScriptKind`] plus 1. Otherwise 0.
+    /// One entry per thread, normally 0. While the thread runs a slow script that is not in `running` yet, the entry is
+    /// the script's [`ScriptKind`] plus 1.
     silent_on: Box<[AtomicU8]>,
     /// Set if SCRIPT KILL arrived before the Lua hook had registered the slow script. The next script to be registered
     /// is killed.
-    kills_silent: AtomicBool,
+    kill_pending: AtomicBool,
 }
 
 /// Error reply to other clients while a script is over its time limit.
@@ -93,7 +94,7 @@ impl Busy {
             flag: AtomicBool::new(false),
             silent: AtomicUsize::new(0),
             silent_on: (0..rows).map(|_| AtomicU8::new(0)).collect(),
-            kills_silent: AtomicBool::new(false),
+            kill_pending: AtomicBool::new(false),
         }
     }
 
@@ -129,7 +130,7 @@ impl Busy {
             began: Instant::now(),
             row,
             wrote: AtomicBool::new(wrote),
-            killed: AtomicBool::new(self.kills_silent.swap(false, Ordering::Relaxed)),
+            killed: AtomicBool::new(self.kill_pending.swap(false, Ordering::Relaxed)),
             slow: AtomicBool::new(false),
         });
         self.running.lock().push(Arc::clone(&running));
@@ -169,7 +170,7 @@ impl Busy {
             _ => ScriptKind::Function,
         };
         if self.silent.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.kills_silent.store(false, Ordering::Relaxed);
+            self.kill_pending.store(false, Ordering::Relaxed);
         }
         self.remove_slow(kind);
     }
@@ -211,7 +212,7 @@ impl Busy {
             return Err(match running.first() {
                 Some(other) => Unkillable::Other(other.kind),
                 None if self.silent.load(Ordering::Relaxed) > 0 => {
-                    self.kills_silent.store(true, Ordering::Relaxed);
+                    self.kill_pending.store(true, Ordering::Relaxed);
                     return Ok(());
                 }
                 None => Unkillable::None,

@@ -46,8 +46,8 @@ pub(super) struct ScriptRules<'a> {
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
     pub(super) memory_limit: usize,
-    /// The argument indices of the keys, if the script is proven to use no others. A slow script narrows its locks to
-    /// these keys.
+    /// The argument indices of the declared keys. Set only if source analysis proves that the script uses no other
+    /// keys. If such a script is slow, it keeps only these keys locked instead of their whole shards.
     pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
@@ -56,8 +56,10 @@ pub(super) struct ScriptRules<'a> {
 pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
     Nothing,
-    /// Restart the script with all shards locked. If it has already had effects, lock the remaining shards with the
-    /// `Extender` instead. `None` for scripts that are read-only or proven to use only their declared keys.
+    /// Restart the script with all shards locked. A script that has already had side effects cannot restart, so it uses
+    /// the `Extender` to lock the remaining shards.
+    ///
+    /// There is no `Extender` if the script is read-only or is proven to use only its declared keys.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -65,11 +67,11 @@ pub(super) enum UndeclaredKeys<'e, 'k> {
 #[derive(Debug, Default)]
 pub(super) struct ScriptEffects {
     /// True if the script published a message or wrote a log line.
-    pub(super) told: bool,
+    pub(super) has_output: bool,
     /// True if the script used a key outside the shards of its declared keys.
-    pub(super) strayed: bool,
+    pub(super) used_undeclared_key: bool,
     /// True if the script was aborted and must run again.
-    pub(super) starts_over: bool,
+    pub(super) must_restart: bool,
 }
 
 /// Why a command does not run.
@@ -106,7 +108,7 @@ impl ScriptHost<'_, '_> {
         let args = Args::new(frame);
         match entry.run {
             Run::Data(handler) => {
-                let known = self.reach(entry, &frame)?;
+                let known = self.ensure_locked(entry, &frame)?;
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
                 let caller = Caller {
@@ -124,7 +126,7 @@ impl ScriptHost<'_, '_> {
                 }
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
-                self.seen.told |= !matches!(entry.spec.name, "ping" | "echo" | "select" | "time");
+                self.seen.has_output |= !matches!(entry.spec.name, "ping" | "echo" | "select" | "time");
                 self.w.counters.commands += 1;
                 self.session
                     .run_server(entry, handler, args, self.w, Some(&mut *self.locked));
@@ -140,8 +142,8 @@ impl ScriptHost<'_, '_> {
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
-    /// Called before each command. A write marks the script as unkillable, unless a kill is already pending, in which
-    /// case the script stops here.
+    /// Called before each command of a script. The first write makes the script unkillable. If a kill has already been
+    /// requested, the script is stopped before that write.
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
         if !entry.is(Flags::WRITE) {
             return Ok(());
@@ -158,7 +160,11 @@ impl ScriptHost<'_, '_> {
 
     /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key's index and
     /// hash.
-    fn reach(&mut self, entry: &CommandEntry, frame: &Frame<'_>) -> Result<Option<(u8, KeyHash)>, Refusal> {
+    fn ensure_locked(
+        &mut self,
+        entry: &CommandEntry,
+        frame: &Frame<'_>,
+    ) -> Result<Option<(u8, KeyHash)>, Refusal> {
         let keyspace = self.locked.keyspace();
         match entry.keys {
             KeyPlan::None => Ok(None),
@@ -193,7 +199,7 @@ impl ScriptHost<'_, '_> {
             ShardSet::All => true,
             ShardSet::Some(shards) => shards.binary_search(&shard).is_ok(),
         };
-        self.seen.strayed |= !declared;
+        self.seen.used_undeclared_key |= !declared;
         if self.locked.holds(shard) {
             return Ok(());
         }
@@ -201,7 +207,7 @@ impl ScriptHost<'_, '_> {
     }
 
     fn ensure_all_locked(&mut self) -> Result<(), Refusal> {
-        self.seen.strayed = true;
+        self.seen.used_undeclared_key = true;
         if self.locked.holds_all() {
             return Ok(());
         }
@@ -216,8 +222,8 @@ impl ScriptHost<'_, '_> {
         };
         // Restart the script if it has had no effects yet. A read-only script is restarted even if it has published
         // messages or written log lines, which are then repeated.
-        if !self.state.wrote && (!self.seen.told || !self.state.may_write) {
-            self.seen.starts_over = true;
+        if !self.state.wrote && (!self.seen.has_output || !self.state.may_write) {
+            self.seen.must_restart = true;
             return Err(Refusal::Stop);
         }
         let Some(extender) = extender else {
@@ -267,7 +273,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn log(&mut self, level: LogLevel, text: &[u8]) {
-        self.seen.told = true;
+        self.seen.has_output = true;
         log_line(level, text);
     }
 
@@ -312,8 +318,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // Stop a script whose locks block the final save at shutdown. The exception is a script that has written while
-        // the AOF is on: the watchdog then exits without saving.
+        // At shutdown, stop the script, because its locks block the final save. Do not stop it if it has written data
+        // and the AOF is on. In that case, the watchdog ends the process without saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");

@@ -144,8 +144,8 @@ pub fn run(
     let result = match call.locked.take() {
         Some(locked) => {
             let (result, seen, _) = once(call, locked, UndeclaredKeys::Nothing);
-            if result.is_ok() || seen.strayed {
-                job.learned.note(!seen.strayed);
+            if result.is_ok() || seen.used_undeclared_key {
+                job.learned.note(!seen.used_undeclared_key);
             }
             call.locked = Some(locked);
             result
@@ -154,8 +154,8 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // The `Extender` allows a running script to lock more shards, which it must do if it uses an undeclared key
-            // after a write. It has to be acquired before any shard lock.
+            // A script that uses an undeclared key after a write cannot restart, so it must lock more shards while it
+            // runs. That requires the `Extender`, which must be acquired before any shard lock.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extend_permit_unless(&busy.flag);
@@ -201,11 +201,11 @@ pub fn run(
                 false => Ok(()),
             };
             drop(locked);
-            if seen.strayed || job.learned.is_unknown() && result.is_ok() {
-                job.learned.note(!seen.strayed);
+            if seen.used_undeclared_key || job.learned.is_unknown() && result.is_ok() {
+                job.learned.note(!seen.used_undeclared_key);
             }
             confirmed.map_err(refused)?;
-            if !seen.starts_over {
+            if !seen.must_restart {
                 break result;
             }
         },

@@ -24,8 +24,9 @@ impl Session {
     /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Check for a concurrent ACL DELUSER only after setting the account. DELUSER marks the account and then
-        // disconnects its clients, so either it finds this client or this check sees the mark.
+        // Set the account first, and only then check whether it was deleted. ACL DELUSER flags the account as deleted
+        // and then disconnects its clients. With this order, either DELUSER finds this client or this check sees the
+        // flag.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;

@@ -125,8 +125,8 @@ impl Session {
 
     /// Updates `seen_to` after a command, so that a later WAIT covers everything that the command wrote or read.
     ///
-    /// A blocked command is treated as having seen the whole log. Another thread runs it and logs its writes, so their
-    /// offset is not known here.
+    /// After a blocking command, WAIT waits for the whole log. Another thread runs the blocked command and logs its
+    /// writes, so their offset is not known here.
     ///
     /// The new offset may be lower than the previous one. This can happen if the server became a replica, had its log
     /// reset, and was promoted again.
@@ -272,7 +272,8 @@ impl Session {
         }
     }
 
-    /// Moves the mailbox into the reply, so that invalidations of keys evicted for a command precede its reply.
+    /// Moves pending mailbox messages to the reply buffer. If keys were evicted to make room for a command, the client
+    /// then receives their invalidations before the command's reply.
     fn deliver_mail_early(&mut self, w: &mut Worker) {
         if self.replies == Replies::On && self.client.has_mail() {
             let mut mail = Vec::new();
@@ -294,7 +295,7 @@ impl Session {
         locked.map_err(|failure| match failure {
             LockFailure::BusyScript => self.refuse(entry, w, engine.scripts.busy.text_now()),
             LockFailure::KeyInUse => {
-                // The retry counts the command again.
+                // Undo the increment of the command counter, because the command is counted again when it is retried.
                 w.counters.commands = w.counters.commands.saturating_sub(1);
                 Flow::Paused(frame.to_owned())
             }

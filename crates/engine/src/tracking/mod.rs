@@ -86,7 +86,8 @@ impl ChangeListener for Tracking {
 }
 
 impl Tracking {
-    /// Creates an empty table. `key_interest` makes commands report their changed keys while any client uses tracking.
+    /// Creates an empty tracking table. While any client uses tracking, the table registers with `key_interest`, so
+    /// that commands report the keys they change.
     pub fn new(key_interest: KeyInterest) -> Self {
         Self {
             key_interest,

@@ -130,9 +130,9 @@ impl Prefixes {
         })
     }
 
-    /// Groups the keys by matching prefix. For each prefix, calls `tell` once per registered client, with the matching
+    /// Groups the keys by matching prefix. For each prefix, calls `notify` once per registered client, with the matching
     /// keys. Prefixes and keys are in sorted order.
-    pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut tell: impl FnMut(&Arc<Client>, &[&[u8]])) {
+    pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut notify: impl FnMut(&Arc<Client>, &[&[u8]])) {
         if self.count() == 0 {
             return;
         }
@@ -148,7 +148,7 @@ impl Prefixes {
         for (prefix, keys) in groups {
             let keys: Vec<&[u8]> = keys.into_iter().collect();
             for client in index.clients.get(prefix).into_iter().flat_map(BTreeMap::values) {
-                tell(client, &keys);
+                notify(client, &keys);
             }
         }
     }

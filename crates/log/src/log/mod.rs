@@ -102,7 +102,7 @@ struct LogBlocks {
     /// Changes of the selected database, as (offset, new database). The database is `None` if it is unknown.
     selections: VecDeque<(u64, Option<u32>)>,
     /// Offset ranges of control commands, such as PING, that change no data. See [`ReplicationLog::append_control`].
-    asides: VecDeque<Range<u64>>,
+    control_ranges: VecDeque<Range<u64>>,
     /// Each reader's position.
     readers: Vec<Arc<AtomicU64>>,
     /// Number of times the log has been reset. A reset invalidates all existing readers.
@@ -122,7 +122,7 @@ impl ReplicationLog {
                 selected: None,
                 mirrored: None,
                 selections: VecDeque::new(),
-                asides: VecDeque::new(),
+                control_ranges: VecDeque::new(),
                 readers: Vec::new(),
                 generation: 0,
             }),
@@ -175,9 +175,9 @@ impl ReplicationLog {
             |inner| {
                 let end = inner.end();
                 let start = end - commands.len() as u64;
-                match inner.asides.back_mut() {
+                match inner.control_ranges.back_mut() {
                     Some(last) if last.end == start => last.end = end,
-                    Some(_) | None => inner.asides.push_back(start..end),
+                    Some(_) | None => inner.control_ranges.push_back(start..end),
                 }
             },
         )
@@ -191,8 +191,10 @@ impl ReplicationLog {
         inner.end()
     }
 
-    /// Prepares the log for a new AOF file or replica that starts at the current end. Returns the end offset and the
-    /// database selected there. The database is `None` if the next write will be preceded by a SELECT.
+    /// Prepares the log for a new AOF file or replica, which will start reading at the current end of the log.
+    ///
+    /// Returns the end offset and the currently selected database. The database is `None` if the next write will be
+    /// preceded by a SELECT.
     pub fn cut(&self) -> (u64, Option<u32>) {
         let mut inner = self.inner.lock();
         inner.selected = None;
@@ -214,7 +216,7 @@ impl ReplicationLog {
         let mut inner = self.inner.lock();
         inner.blocks.clear();
         inner.tail.clear();
-        inner.asides.clear();
+        inner.control_ranges.clear();
         inner.tail_at = offset;
         inner.selected = None;
         inner.mirrored = None;
@@ -343,7 +345,11 @@ impl ReplicationLog {
         }
         after(&mut inner);
         let end = inner.end();
-        if inner.asides.back().is_none_or(|aside| aside.end != end) {
+        if inner
+            .control_ranges
+            .back()
+            .is_none_or(|control| control.end != end)
+        {
             self.changed.store(end, Ordering::Release);
         }
         if inner.blocks.len() != blocks {
@@ -364,8 +370,12 @@ impl ReplicationLog {
             inner.drop_first();
         }
         let first = inner.first();
-        while inner.asides.front().is_some_and(|aside| aside.end <= first) {
-            inner.asides.pop_front();
+        while inner
+            .control_ranges
+            .front()
+            .is_some_and(|control| control.end <= first)
+        {
+            inner.control_ranges.pop_front();
         }
         while inner.selections.get(1).is_some_and(|(at, _)| *at <= first) {
             inner.selections.pop_front();
@@ -404,7 +414,7 @@ impl LogBlocks {
         while !bytes.is_empty() {
             let room = self.tail.capacity() - self.tail.len();
             if room == 0 {
-                self.seal();
+                self.freeze_tail();
                 if self.tail.capacity() == 0 {
                     self.tail = BytesMut::with_capacity(BLOCK);
                 }
@@ -427,7 +437,7 @@ impl LogBlocks {
     }
 
     /// Moves the bytes in `tail` into a new immutable block. `tail` keeps its unused capacity.
-    fn seal(&mut self) {
+    fn freeze_tail(&mut self) {
         if !self.tail.is_empty() {
             let bytes = self.tail.split().freeze();
             let at = self.tail_at;
@@ -437,7 +447,7 @@ impl LogBlocks {
     }
 
     fn push(&mut self, bytes: Bytes) {
-        self.seal();
+        self.freeze_tail();
         let at = self.tail_at;
         self.tail_at += bytes.len() as u64;
         self.blocks.push_back(Block { at, bytes });
@@ -482,7 +492,7 @@ impl LogBlocks {
         let count = (self.tail.len() - start).min(left);
         if count >= COPY_THRESHOLD_BYTES {
             let at = self.tail_at;
-            self.seal();
+            self.freeze_tail();
             if let Some(block) = self.blocks.back() {
                 debug_assert_eq!(block.at, at, "the tail is the last block now");
                 pieces.push(block.bytes.slice(start..start + count));

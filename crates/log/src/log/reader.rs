@@ -85,17 +85,19 @@ impl LogReader {
     /// Returns [`OffsetGone`] if the log was reset.
     pub fn read_changes(&self, offset: u64, max: usize) -> Result<LogChunk, OffsetGone> {
         let mut chunk = self.read_from(offset, max)?;
-        let asides: Vec<Range<u64>> = {
+        let control_ranges: Vec<Range<u64>> = {
             let inner = self.log.inner.lock();
-            let from = inner.asides.partition_point(|aside| aside.end <= offset);
-            let asides = inner.asides.range(from..);
-            asides
-                .take_while(|aside| aside.start < chunk.end)
+            let from = inner
+                .control_ranges
+                .partition_point(|control| control.end <= offset);
+            let control_ranges = inner.control_ranges.range(from..);
+            control_ranges
+                .take_while(|control| control.start < chunk.end)
                 .cloned()
                 .collect()
         };
-        if !asides.is_empty() {
-            chunk.pieces = without(&chunk.pieces, offset, &asides);
+        if !control_ranges.is_empty() {
+            chunk.pieces = without(&chunk.pieces, offset, &control_ranges);
         }
         Ok(chunk)
     }
@@ -124,20 +126,20 @@ impl Drop for LogReader {
     }
 }
 
-/// Returns the bytes of `pieces` without the offset ranges in `asides`. `offset` is the log offset of the first piece.
-/// `asides` must be sorted.
-fn without(pieces: &[Bytes], offset: u64, asides: &[Range<u64>]) -> Vec<Bytes> {
+/// Removes control commands from data that was read from the log. `pieces` is the data, which starts at log offset
+/// `offset`. `control_ranges` lists the offset ranges to remove, and must be sorted.
+fn without(pieces: &[Bytes], offset: u64, control_ranges: &[Range<u64>]) -> Vec<Bytes> {
     let mut kept = Vec::new();
     let mut at = offset;
     for piece in pieces {
         let end = at + piece.len() as u64;
         let mut from = at;
-        for aside in asides.iter().filter(|a| a.start < end && a.end > at) {
-            let start = aside.start.max(from);
+        for control in control_ranges.iter().filter(|a| a.start < end && a.end > at) {
+            let start = control.start.max(from);
             if start > from {
                 kept.push(piece.slice((from - at) as usize..(start - at) as usize));
             }
-            from = from.max(aside.end.min(end));
+            from = from.max(control.end.min(end));
         }
         if from < end {
             kept.push(piece.slice((from - at) as usize..));
