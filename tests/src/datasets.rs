@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 
 use crate::client::Client;
 
-/// Commands that need special handling in the replication log: they are either rewritten, or more than a plain
-/// single-key write.
+/// Commands that need special handling in the replication log. Some are logged in a rewritten form. The others do more
+/// than write a single key.
 pub const REWRITTEN_COMMANDS: &[&str] = &[
     "SET relative v EX 100000",
     "SETEX also 100000 v",

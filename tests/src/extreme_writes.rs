@@ -171,8 +171,8 @@ pub const EVERYWHERE: &[&str] = &[
     "@XGROUP CREATECONSUMER K g e ; XGROUP DELCONSUMER K g c ; XGROUP DESTROY K h",
 ];
 
-/// Cases that older servers cannot replay from the log, because they lack a command or option, or have different limits
-/// than Holdfast.
+/// Cases whose logged commands cannot be replayed by older servers. Those servers lack the command or option, or have
+/// different limits than Holdfast.
 pub const NEWER: &[&str] = &[
     "ARSET K {int} {text} b ; ARINSERT K c",
     "ARMSET K {int} {float} 2 b ; ARDEL K 1 2",
@@ -241,7 +241,7 @@ pub fn cases(lines: impl IntoIterator<Item = &'static str>) -> Vec<Case> {
     cases
 }
 
-/// Substitutes the values for `round` into one argument.
+/// Fills in the placeholders in one argument. `round` selects the value from each placeholder's list.
 fn fill(word: &str, round: usize, number: usize) -> String {
     if let "K" | "L" | "D" | "*L" | "1L" = word {
         return format!("{word}:{number}");

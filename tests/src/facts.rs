@@ -45,8 +45,8 @@ pub fn of(client: &mut Client, databases: u32, clock: Clock) -> Result<Facts> {
         for key in keys.elements().context("KEYS answers an array")? {
             let key = key.bytes().context("a key is a string")?.to_vec();
             let name = format!("{db} {}", key.escape_ascii());
-            let told = of_key(client, &key, clock).with_context(|| name.clone())?;
-            facts.insert(name, told);
+            let description = of_key(client, &key, clock).with_context(|| name.clone())?;
+            facts.insert(name, description);
         }
     }
     client.command("SELECT 0")?;
@@ -101,18 +101,18 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         ("+zset", Clock::Idle | Clock::Frequency) => String::new(),
         _ => line(client, &with(&["DEBUG", "DIGEST-VALUE"]))?,
     };
-    let mut told = format!("{kind} {encoding} {expiry} {clock_text} {digest}");
+    let mut description = format!("{kind} {encoding} {expiry} {clock_text} {digest}");
     let seen_times = match clock {
         Clock::None => true,
         Clock::Replayed => false,
-        Clock::Idle | Clock::Frequency => return Ok(told),
+        Clock::Idle | Clock::Frequency => return Ok(description),
     };
     if kind == "+stream" {
         let mut words = with(&["XINFO", "STREAM"]);
         words.extend([b"FULL".to_vec(), b"COUNT".to_vec(), b"0".to_vec()]);
-        told += &stream(&client.call(&words)?, seen_times);
+        description += &stream(&client.call(&words)?, seen_times);
     }
-    Ok(told)
+    Ok(description)
 }
 
 /// Hashes the members and scores of a sorted set. Unlike DEBUG DIGEST-VALUE, the result does not depend on how the

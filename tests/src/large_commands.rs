@@ -4,8 +4,8 @@
 //! A command may repeat a key or have many source keys. Even then, its cost must not be proportional to the number of
 //! arguments multiplied by the value size.
 //!
-//! [`lines`] has a template for each variadic command. Every other command in COMMAND LIST is sent with the same key
-//! repeated many times. Most of those commands reject such a call.
+//! [`lines`] has a template for each variadic command. The remaining commands in COMMAND LIST are sent with one key
+//! repeated many times. Most of them reply with an error.
 
 mod lines;
 mod measure;
@@ -43,11 +43,11 @@ pub struct Row {
 }
 
 /// Runs every selected command at every selected size. If `oracle` is set, each command also runs on redis-server
-/// afterwards. Calls `tell` with each row as soon as it is measured.
+/// afterwards. Calls `on_row` with each row as soon as it is measured.
 ///
 /// # Errors
 /// Fails if a server does not start or exits.
-pub fn run(selection: &Selection, oracle: bool, mut tell: impl FnMut(&Row)) -> Result<Vec<Row>> {
+pub fn run(selection: &Selection, oracle: bool, mut on_row: impl FnMut(&Row)) -> Result<Vec<Row>> {
     let mut subject = measure::start(Role::Subject)?;
     let mut redis = match oracle {
         true => Some(measure::start(Role::Oracle)?),
@@ -76,7 +76,7 @@ pub fn run(selection: &Selection, oracle: bool, mut tell: impl FnMut(&Row)) -> R
                 ours,
                 theirs,
             };
-            tell(&row);
+            on_row(&row);
             rows.push(row);
         }
     }

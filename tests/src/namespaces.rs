@@ -63,7 +63,7 @@ impl Wire {
     }
 
     /// Forwards the packets of host `from` until shutdown.
-    fn carry(&self, from: usize) {
+    fn forward_from(&self, from: usize) {
         let mut packet = vec![0; usize::from(MTU)];
         loop {
             let length = match self.devices[from].recv_intr(&mut packet, &self.over) {
@@ -161,7 +161,7 @@ impl Network {
         let mut made = Vec::new();
         let mut devices = Vec::new();
         for number in 0..hosts {
-            let (namespace, device) = aside(|| make(number))??;
+            let (namespace, device) = on_separate_thread(|| make(number))??;
             made.push(Host { number, namespace });
             devices.push(device);
         }
@@ -174,7 +174,7 @@ impl Network {
         let mut threads = Vec::new();
         for number in 0..hosts {
             let wire = Arc::clone(&wire);
-            threads.push(std::thread::spawn(move || wire.carry(number)));
+            threads.push(std::thread::spawn(move || wire.forward_from(number)));
         }
         let late = Arc::clone(&wire);
         threads.push(std::thread::spawn(move || late.forward_delayed()));
@@ -267,7 +267,7 @@ impl Drop for Network {
 }
 
 /// Runs `work` on a separate thread, so that it can switch namespaces without affecting the caller.
-fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
+fn on_separate_thread<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
     std::thread::scope(|scope| match scope.spawn(work).join() {
         Ok(done) => Ok(done),
         Err(panic) => std::panic::resume_unwind(panic),
@@ -311,7 +311,7 @@ impl Host {
     /// # Errors
     /// Fails if the namespace cannot be entered.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-        aside(|| {
+        on_separate_thread(|| {
             setns(&self.namespace, CloneFlags::CLONE_NEWNET).context("entering a network namespace")?;
             work()
         })?

@@ -62,8 +62,8 @@ fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     bail!("all {PORTS_PER_BAND} test ports are in use")
 }
 
-/// Returns the lowest port for test servers, given the ephemeral port range `outgoing`. Test ports lie just below that
-/// range, and overlap it only if there is not enough room.
+/// Returns the lowest port for test servers. `outgoing` is the kernel's ephemeral port range. The test ports are placed
+/// just below that range. If there are too few ports below it, the two ranges overlap.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()

@@ -21,7 +21,8 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// After a stall, a rate-limited client catches up only on writes that are overdue by less than this.
+/// Limits the burst of writes after a stall. A rate-limited client skips the writes that are overdue by more than this
+/// duration.
 const MAX_CATCH_UP_TIME: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;
@@ -177,8 +178,8 @@ fn under_load(plan: &Plan, primary: &Server, replica: &Server, report: &mut Repo
     report.first_sync = began.elapsed();
     let (mut of, mut at) = (primary.connect()?, replica.connect()?);
     for n in 1..=plan.disconnects {
-        for look in 0..LAG_SAMPLES {
-            report.lags.push(lag(&mut of, &mut at, n * LAG_SAMPLES + look)?);
+        for sample in 0..LAG_SAMPLES {
+            report.lags.push(lag(&mut of, &mut at, n * LAG_SAMPLES + sample)?);
         }
         let killed = of.command("CLIENT KILL TYPE replica")?;
         ensure!(killed == Reply::Integer(1), "{killed:?} connections were ended");

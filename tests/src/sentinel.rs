@@ -146,7 +146,7 @@ impl Deployment {
             let own = dir.path().join(format!("sentinel{n}"));
             let mut sentinel = Node::new(&program, &["--sentinel"], own, &config)?;
             sentinel.start()?;
-            // Sentinel's default periods are tuned for wide-area networks.
+            // Shorten Sentinel's polling intervals, because the defaults are meant for wide-area networks.
             Client::connect(sentinel.address())?
                 .command("SENTINEL DEBUG INFO-PERIOD 500 PUBLISH-PERIOD 200 ASK-PERIOD 200")?;
             sentinels.push(sentinel);

@@ -147,14 +147,18 @@ impl Nodes {
         })
     }
 
-    /// Waits until `is_so` returns `true` for every running node.
+    /// Waits until `condition` returns `true` for every running node.
     ///
     /// # Errors
     /// Fails if the wait times out.
-    pub fn wait_for_all(&self, what: &str, mut is_so: impl FnMut(&mut Client) -> Result<bool>) -> Result<()> {
+    pub fn wait_for_all(
+        &self,
+        what: &str,
+        mut condition: impl FnMut(&mut Client) -> Result<bool>,
+    ) -> Result<()> {
         for node in self.nodes.iter().filter(|node| node.server.is_some()) {
             let mut client = node.connect()?;
-            wait_until(what, || is_so(&mut client))
+            wait_until(what, || condition(&mut client))
                 .with_context(|| node.server().map_or(String::new(), Server::log))?;
         }
         Ok(())
@@ -306,7 +310,7 @@ fn migration(client: &mut Client, name: &str) -> Result<Option<BTreeMap<String, 
     Ok(rows(client)?.into_iter().find(|row| row["name"] == name))
 }
 
-/// Returns `true` if the row's migration has ended.
+/// Returns `true` if an entry of CLUSTER GETSLOTMIGRATIONS describes a migration that has ended.
 fn has_ended(row: &BTreeMap<String, String>) -> bool {
     matches!(row["state"].as_str(), "success" | "failed" | "cancelled")
 }

@@ -34,9 +34,10 @@
 //! | `(closed)` | the server closes the connection |
 //! | `(until)` | on the line before a reply: the command is repeated until it gets that reply |
 //!
-//! The expected reply is the one that Holdfast must give. If it matches neither Redis 8.8 nor Valkey 9.1, it needs a line
-//! `[holdfast] the reason`. After a request, that line covers one step. At the start of a paragraph, it covers all steps
-//! up to the next empty line. [`recording`] stores the replies of the real servers.
+//! The expected reply is the one that Holdfast must give. If it differs from both Redis 8.8 and Valkey 9.1, the
+//! transcript must explain why in a line `[holdfast] the reason`. Placed after a request, the reason applies to that
+//! step only. Placed at the start of a paragraph, it applies to all steps up to the next empty line. [`recording`]
+//! stores the replies of the real servers.
 //!
 //! Transcripts run against an [`Endpoint`], so they depend on neither sockets nor the server.
 
@@ -56,7 +57,8 @@ use crate::wait::{poll_until, wait_within};
 pub use file::Transcript;
 use file::{Action, Step};
 
-/// How long to wait for further replies when recording a step whose replies are not in the file yet.
+/// How long to wait for additional replies to a new step. The number of replies is unknown until the step has been
+/// recorded.
 const RECORD_WAIT: Duration = Duration::from_millis(300);
 /// The number of the connection that the runner uses to query the server's state.
 const CONTROL: u32 = 0;

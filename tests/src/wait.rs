@@ -10,40 +10,40 @@ use anyhow::{Context, Result, ensure};
 /// Default timeout for waits. It allows for a busy machine, or a virtual machine that stalls for tens of seconds.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Polls until `is_so` returns `true`.
+/// Polls until `condition` returns `true`.
 ///
 /// # Errors
-/// Fails if `is_so` fails or the wait times out. The error includes `what`.
-pub fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
-    wait_for(what, || Ok(is_so()?.then_some(())))
+/// Fails if `condition` fails or the wait times out. The error includes `what`.
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
+    wait_for(what, || Ok(condition()?.then_some(())))
 }
 
-/// Polls until `look` returns a value.
+/// Polls until `poll` returns a value.
 ///
 /// # Errors
-/// Fails if `look` fails or the wait times out.
-pub fn wait_for<T>(what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    wait_within(WAIT_TIMEOUT, what, look)
+/// Fails if `poll` fails or the wait times out.
+pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    wait_within(WAIT_TIMEOUT, what, poll)
 }
 
 /// Polls like [`wait_for`], with a custom timeout.
 ///
 /// # Errors
-/// Fails if `look` fails or the wait times out.
-pub fn wait_within<T>(patience: Duration, what: &str, look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    poll_until(patience, look)
+/// Fails if `poll` fails or the wait times out.
+pub fn wait_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+    poll_until(timeout, poll)
         .with_context(|| what.to_owned())?
-        .with_context(|| format!("waited in vain for {patience:?}: {what}"))
+        .with_context(|| format!("waited in vain for {timeout:?}: {what}"))
 }
 
-/// Measures the time until `is_so` returns `true`. Polls without sleeping, because a single sleep could last longer
-/// than the time being measured. To avoid a busy loop, `is_so` must query a server and wait for the reply.
+/// Measures the time until `condition` returns `true`. Polls without sleeping, because a single sleep could last longer
+/// than the time being measured. To avoid a busy loop, `condition` must query a server and wait for the reply.
 ///
 /// # Errors
-/// Fails if `is_so` fails or the wait times out.
-pub fn time_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<Duration> {
+/// Fails if `condition` fails or the wait times out.
+pub fn time_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<Duration> {
     let began = Instant::now();
-    while !is_so().with_context(|| what.to_owned())? {
+    while !condition().with_context(|| what.to_owned())? {
         ensure!(
             began.elapsed() < WAIT_TIMEOUT,
             "waited in vain for {WAIT_TIMEOUT:?}: {what}"
@@ -52,15 +52,15 @@ pub fn time_until(what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result
     Ok(began.elapsed())
 }
 
-/// Polls until `look` returns a value. Returns `None` once `patience` has elapsed.
+/// Polls until `poll` returns a value. Returns `None` once `timeout` has elapsed.
 ///
 /// # Errors
-/// Fails if `look` fails.
-pub fn poll_until<T>(patience: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
-    let deadline = Instant::now() + patience;
+/// Fails if `poll` fails.
+pub fn poll_until<T>(timeout: Duration, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
+    let deadline = Instant::now() + timeout;
     let mut pauses = Pauses::default();
     loop {
-        let found = look()?;
+        let found = poll()?;
         if found.is_some() || Instant::now() >= deadline {
             return Ok(found);
         }
@@ -104,13 +104,13 @@ mod tests {
     fn returns_immediately_or_reports_the_timeout() {
         let found = poll_until(Duration::ZERO, || Ok(Some(7)));
         assert_eq!(found.unwrap(), Some(7));
-        let mut looks = 0;
+        let mut polls = 0;
         let error = wait_within(Duration::from_millis(50), "the moon falls", || {
-            looks += 1;
+            polls += 1;
             Ok(None::<()>)
         });
         assert!(format!("{:#}", error.unwrap_err()).contains("the moon falls"));
         // Polls happen after 0, 1, 3, 7, 15, 31 and 51 ms at the earliest.
-        assert!(looks <= 7, "{looks}");
+        assert!(polls <= 7, "{polls}");
     }
 }

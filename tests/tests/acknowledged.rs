@@ -19,7 +19,7 @@ use holdfast_tests::wait::{WAIT_TIMEOUT, wait_until};
 use holdfast_tests::words;
 
 /// Takes a lock so that only one cluster runs at a time. A single cluster and its clients can saturate a small machine.
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -33,8 +33,8 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "1500")
 }
 
-/// Picks a primary such that neither it nor its replicas are the Raft leader. Returns the primary, its replicas, and a
-/// key that it owns.
+/// Picks a primary whose node group does not include the Raft leader. Returns the primary, its replicas, and a key that
+/// the primary owns.
 fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     let leader = cluster.leader().context("a leader")?;
     let leads = cluster.primary_of(leader)?.unwrap_or(leader);
@@ -55,7 +55,7 @@ fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
 
 #[test]
 fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let cluster = Cluster::start(setup())?;
     let (primary, _, key) = follower(&cluster)?;
     for told in [Told::ByIncr, Told::ByWait] {
@@ -83,7 +83,7 @@ fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
 
 #[test]
 fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let durable = setup()
         .directive("appendonly", "yes")
         .directive("appendfsync", "always");
@@ -120,7 +120,7 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
 
 #[test]
 fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut setup = setup();
     setup.replicas = 2;
     let cluster = Cluster::start(setup)?;
@@ -151,17 +151,17 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
 
 #[test]
 fn primary_without_in_sync_replica_refuses_writes_if_configured() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut cluster = Cluster::start(setup().directive("min-in-sync-replicas", "1"))?;
     let (primary, replicas, key) = follower(&cluster)?;
     let mut client = cluster.connect(primary)?;
     ensure!(client.call(&["SET", &key, "1"])? == Reply::ok());
     cluster.kill(replicas[0]);
-    let mut beside = cluster.connect(primary)?;
+    let mut local_client = cluster.connect(primary)?;
     wait_until("writes are refused", || {
         // A write that was in flight when the replica died gets no reply. Its connection is closed.
-        let Ok(reply) = beside.call(&["SET", &format!("{{{key}}}x"), "2"]) else {
-            beside = cluster.connect(primary)?;
+        let Ok(reply) = local_client.call(&["SET", &format!("{{{key}}}x"), "2"]) else {
+            local_client = cluster.connect(primary)?;
             return Ok(false);
         };
         Ok(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOREPLICAS")))
@@ -203,7 +203,7 @@ fn connect_with_long_timeout(cluster: &Cluster, node: usize) -> Result<Client> {
 
 #[test]
 fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup().directive("notify-keyspace-events", "E$"))?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
@@ -261,7 +261,7 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
 
 #[test]
 fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
     let other = cluster
@@ -290,7 +290,7 @@ fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
 
 #[test]
 fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let cluster = start_with_long_timeouts(
         setup()
             .directive("appendonly", "yes")
@@ -309,7 +309,7 @@ fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result
 
 #[test]
 fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup())?;
     let (primary, replicas, key) = follower(&cluster)?;
     let mut writer = connect_with_long_timeout(&cluster, primary)?;

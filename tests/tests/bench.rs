@@ -69,7 +69,8 @@ fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
     Ok(())
 }
 
-/// Also fails if a count decreases, so that the baseline records every improvement.
+/// This test also fails if an instruction count decreases. Every improvement must therefore be recorded in the
+/// baseline.
 #[test]
 fn instruction_counts_match_the_baseline() -> Result<()> {
     if !cfg!(debug_assertions) || std::env::var_os("HOLDFAST_BIN").is_some() {

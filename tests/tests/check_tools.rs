@@ -40,7 +40,7 @@ fn theirs(name: &str, args: &[&str]) -> Result<Output> {
     Ok(Command::new(tool).args(args).stdin(Stdio::null()).output()?)
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     format!("{out}{}", String::from_utf8_lossy(&output.stderr))
 }
@@ -102,31 +102,31 @@ fn both_tools_agree_on_valid_files() -> Result<()> {
         ours(&["check-rdb", text(&dump)])?,
         theirs("redis-check-rdb", &[text(&dump)])?,
     );
-    let (mine_said, redis_said) = (said(&mine), said(&redis));
-    assert!(mine.status.success() && redis.status.success(), "{mine_said}");
-    for line in redis_said.lines().filter(|line| !line.contains("Selecting DB")) {
+    let (holdfast_text, redis_text) = (output_text(&mine), output_text(&redis));
+    assert!(mine.status.success() && redis.status.success(), "{holdfast_text}");
+    for line in redis_text.lines().filter(|line| !line.contains("Selecting DB")) {
         assert!(
-            mine_said.lines().any(|mine| mine == line),
-            "{line}\nis not in\n{mine_said}"
+            holdfast_text.lines().any(|mine| mine == line),
+            "{line}\nis not in\n{holdfast_text}"
         );
     }
     for word in ["zset     skiplist", "stream   stream", "the biggest keys"] {
-        assert!(mine_said.contains(word), "{word}: {mine_said}");
+        assert!(holdfast_text.contains(word), "{word}: {holdfast_text}");
     }
     let manifest = dir.path().join("appendonlydir/appendonly.aof.manifest");
     let mine = ours(&["check-aof", text(&manifest)])?;
     let redis = theirs("redis-check-aof", &[text(&manifest)])?;
     assert!(mine.status.success() && redis.status.success());
-    let (mine_said, redis_said) = (said(&mine), said(&redis));
+    let (holdfast_text, redis_text) = (output_text(&mine), output_text(&redis));
     for name in ["size=", "ok_up_to=", "diff="] {
         assert_eq!(
-            number_after(&mine_said, name),
-            number_after(&redis_said, name),
-            "{name}: {mine_said}"
+            number_after(&holdfast_text, name),
+            number_after(&redis_text, name),
+            "{name}: {holdfast_text}"
         );
     }
-    assert!(mine_said.contains("All AOF files and manifest are valid"));
-    assert!(mine_said.contains(" 1 transactions"), "{mine_said}");
+    assert!(holdfast_text.contains("All AOF files and manifest are valid"));
+    assert!(holdfast_text.contains(" 1 transactions"), "{holdfast_text}");
     // Besides a manifest, the tool also accepts the AOF directory or a single AOF file.
     assert!(
         ours(&["check-aof", text(&dir.path().join("appendonlydir"))])?
@@ -159,11 +159,18 @@ fn both_refuse_the_same_damaged_snapshots() -> Result<()> {
         fs::write(&file, &bytes)?;
         let mine = ours(&["check-rdb", text(&file)])?;
         let redis = theirs("redis-check-rdb", &[text(&file)])?;
-        let mine_said = said(&mine);
-        assert_eq!(mine.status.code(), redis.status.code(), "byte {at}: {mine_said}");
-        assert_eq!(mine.status.code(), Some(1), "byte {at}: {mine_said}");
-        assert!(mine_said.contains("--- RDB ERROR DETECTED ---"), "{mine_said}");
-        assert!(mine_said.contains("[offset "), "{mine_said}");
+        let holdfast_text = output_text(&mine);
+        assert_eq!(
+            mine.status.code(),
+            redis.status.code(),
+            "byte {at}: {holdfast_text}"
+        );
+        assert_eq!(mine.status.code(), Some(1), "byte {at}: {holdfast_text}");
+        assert!(
+            holdfast_text.contains("--- RDB ERROR DETECTED ---"),
+            "{holdfast_text}"
+        );
+        assert!(holdfast_text.contains("[offset "), "{holdfast_text}");
         assert_eq!(fs::read(&file)?, bytes);
         codes[round % 2] += 1;
     }
@@ -204,10 +211,10 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             fs::write(&file, &bytes)?;
             let mine = ours(&["check-aof", text(&file)])?;
             let redis = theirs("redis-check-aof", &[text(&file)])?;
-            let (mine_said, redis_said) = (said(&mine), said(&redis));
+            let (holdfast_text, redis_text) = (output_text(&mine), output_text(&redis));
             let (mine_to, redis_to) = (
-                number_after(&mine_said, "ok_up_to="),
-                number_after(&redis_said, "ok_up_to="),
+                number_after(&holdfast_text, "ok_up_to="),
+                number_after(&redis_text, "ok_up_to="),
             );
             if mine.status.code() == redis.status.code() && mine_to == redis_to {
                 same += 1;
@@ -220,7 +227,7 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             let in_annotation = cut && is_in_annotation(&whole, at);
             assert!(
                 stricter && (in_annotation || !cut && is_protocol(&whole, at)),
-                "byte {at}, cut {cut}:\n{mine_said}\n{redis_said}"
+                "byte {at}, cut {cut}:\n{holdfast_text}\n{redis_text}"
             );
         }
     }
@@ -244,12 +251,16 @@ fn truncated_log_is_repaired_after_its_last_complete_transaction() -> Result<()>
             assert!(checked.status.success());
             continue;
         }
-        assert_eq!(checked.status.code(), Some(1), "{len}: {}", said(&checked));
+        assert_eq!(checked.status.code(), Some(1), "{len}: {}", output_text(&checked));
         // Answering no, or not answering, leaves the file unchanged.
         for answer in ["n\n", "", "\n"] {
             let asked = ours_with_stdin(&["check-aof", "--fix", text(&manifest)], answer)?;
             assert_eq!(asked.status.code(), Some(1));
-            assert!(said(&asked).contains("Aborting..."), "{}", said(&asked));
+            assert!(
+                output_text(&asked).contains("Aborting..."),
+                "{}",
+                output_text(&asked)
+            );
             assert_eq!(fs::read(&part)?, &whole[..len]);
             if len > begin + 3 {
                 break;
@@ -260,7 +271,7 @@ fn truncated_log_is_repaired_after_its_last_complete_transaction() -> Result<()>
         } else {
             ours_with_stdin(&["check-aof", "--fix", text(&manifest)], "y\n")?
         };
-        assert!(fixed.status.success(), "{}", said(&fixed));
+        assert!(fixed.status.success(), "{}", output_text(&fixed));
         assert_eq!(fs::read(&part)?, &whole[..begin]);
     }
     assert!(theirs("redis-check-aof", &[text(&manifest)])?.status.success());
@@ -286,15 +297,19 @@ fn only_the_last_part_is_truncated() -> Result<()> {
     let fixed = ours(&["check-aof", "--fix", "--yes", text(&manifest)])?;
     assert_eq!(fixed.status.code(), Some(1));
     assert!(
-        said(&fixed).contains("it is not the last file"),
+        output_text(&fixed).contains("it is not the last file"),
         "{}",
-        said(&fixed)
+        output_text(&fixed)
     );
     assert_eq!(fs::read(&part)?, &whole[..whole.len() - 3]);
     fs::remove_file(&part)?;
     let missing = ours(&["check-aof", text(&manifest)])?;
     assert_eq!(missing.status.code(), Some(1));
-    assert!(said(&missing).contains("Cannot open file"), "{}", said(&missing));
+    assert!(
+        output_text(&missing).contains("Cannot open file"),
+        "{}",
+        output_text(&missing)
+    );
     Ok(())
 }
 
@@ -321,7 +336,7 @@ fn log_is_truncated_to_a_timestamp() -> Result<()> {
             } else {
                 theirs("redis-check-aof", &args)?
             };
-            assert!(done.status.success(), "{}", said(&done));
+            assert!(done.status.success(), "{}", output_text(&done));
             assert_eq!(fs::metadata(&file)?.len(), len as u64, "{name} to {to}");
         }
     }
@@ -354,14 +369,18 @@ fn file_encryption_round_trips() -> Result<()> {
         ("appendonlydir", "aof.enc", "aof.back"),
     ] {
         let done = run("encrypt", from, encrypted)?;
-        assert!(done.status.success(), "{}", said(&done));
+        assert!(done.status.success(), "{}", output_text(&done));
         let done = run("decrypt", encrypted, back)?;
-        assert!(done.status.success(), "{}", said(&done));
+        assert!(done.status.success(), "{}", output_text(&done));
         // Nothing is overwritten.
         for (from, to) in [(from, encrypted), (from, back)] {
             let again = run("encrypt", from, to)?;
             assert_eq!(again.status.code(), Some(1));
-            assert!(said(&again).contains("already exists"), "{}", said(&again));
+            assert!(
+                output_text(&again).contains("already exists"),
+                "{}",
+                output_text(&again)
+            );
         }
     }
     assert_eq!(fs::read(path("dump.rdb"))?, fs::read(path("dump.back"))?);
@@ -380,24 +399,24 @@ fn file_encryption_round_trips() -> Result<()> {
     // Given the key, the tools can check the files and a server can load them.
     for (tool, file) in [("check-rdb", "dump.enc"), ("check-aof", "aof.enc")] {
         let checked = ours(&[tool, "--key-file", text(&keys), text(&path(file))])?;
-        assert!(checked.status.success(), "{}", said(&checked));
+        assert!(checked.status.success(), "{}", output_text(&checked));
         let blind = ours(&[tool, text(&path(file))])?;
         assert_eq!(blind.status.code(), Some(1));
         assert!(
-            said(&blind).contains("encrypted with key \"one\""),
+            output_text(&blind).contains("encrypted with key \"one\""),
             "{}",
-            said(&blind)
+            output_text(&blind)
         );
     }
     // Decrypting an unencrypted file fails. Decrypting a damaged file also fails, and leaves no output file.
-    assert!(said(&run("decrypt", "dump.rdb", "new")?).contains("is not encrypted"));
+    assert!(output_text(&run("decrypt", "dump.rdb", "new")?).contains("is not encrypted"));
     let mut damaged = fs::read(path("dump.enc"))?;
     let len = damaged.len();
     damaged[len / 2] ^= 1;
     fs::write(path("damaged"), &damaged)?;
-    assert!(said(&run("decrypt", "damaged", "new")?).contains("is damaged"));
+    assert!(output_text(&run("decrypt", "damaged", "new")?).contains("is damaged"));
     fs::write(path("damaged"), &damaged[..len / 3])?;
-    assert!(said(&run("decrypt", "damaged", "new")?).contains("cut off"));
+    assert!(output_text(&run("decrypt", "damaged", "new")?).contains("cut off"));
     assert!(!path("new").exists());
     let left = fs::read_dir(dir.path())?.filter(|entry| {
         let name = entry.as_ref().map(|entry| entry.file_name());
@@ -434,13 +453,13 @@ fn encrypted_log_with_torn_tail_is_repaired() -> Result<()> {
         fs::write(&encrypted, bytes)?;
         let args = ["check-aof", "--key-file", text(&keys)];
         let checked = ours(&[&args[..], &[text(&encrypted)]].concat())?;
-        assert_eq!(checked.status.code(), Some(1), "{}", said(&checked));
+        assert_eq!(checked.status.code(), Some(1), "{}", output_text(&checked));
         assert_eq!(fs::read(&encrypted)?, bytes);
         let fixed = ours(&[&args[..], &["--fix", "--yes", text(&encrypted)]].concat())?;
-        assert!(fixed.status.success(), "{}", said(&fixed));
+        assert!(fixed.status.success(), "{}", output_text(&fixed));
         let checked = ours(&[&args[..], &[text(&encrypted)]].concat())?;
-        assert!(checked.status.success(), "{}", said(&checked));
-        let size = number_after(&said(&checked), "size=").unwrap_or(0);
+        assert!(checked.status.success(), "{}", output_text(&checked));
+        let size = number_after(&output_text(&checked), "size=").unwrap_or(0);
         match left {
             Some(left) => assert_eq!(size, left),
             None => assert!(size > plain.len() as u64 / 2 && size < plain.len() as u64),
@@ -457,7 +476,7 @@ fn encrypted_log_with_torn_tail_is_repaired() -> Result<()> {
         "--yes",
         text(&encrypted),
     ])?;
-    assert_eq!(fixed.status.code(), Some(1), "{}", said(&fixed));
+    assert_eq!(fixed.status.code(), Some(1), "{}", output_text(&fixed));
     assert_eq!(fs::read(&encrypted)?, whole);
     Ok(())
 }
@@ -491,7 +510,12 @@ fn bogus_lengths_allocate_no_memory() -> Result<()> {
             .arg(binary.path())
             .args([tool, text(&file)])
             .output()?;
-        assert_eq!(output.status.code(), Some(1), "{bytes:?}: {}", said(&output));
+        assert_eq!(
+            output.status.code(),
+            Some(1),
+            "{bytes:?}: {}",
+            output_text(&output)
+        );
     }
     Ok(())
 }
@@ -513,8 +537,8 @@ fn generated_keys_are_accepted() -> Result<()> {
         text(&path("file")),
         text(&path("out")),
     ])?;
-    assert!(done.status.success(), "{}", said(&done));
-    assert!(said(&done).contains("chmod 600"), "{}", said(&done));
+    assert!(done.status.success(), "{}", output_text(&done));
+    assert!(output_text(&done).contains("chmod 600"), "{}", output_text(&done));
     for args in [
         &["generate-key", "--id", "no id"][..],
         &["check-rdb"],
@@ -541,9 +565,9 @@ fn files_of_a_running_server_are_not_truncated() -> Result<()> {
     let refused = ours(&args)?;
     assert_eq!(refused.status.code(), Some(1));
     assert!(
-        said(&refused).contains("a server uses this directory"),
+        output_text(&refused).contains("a server uses this directory"),
         "{}",
-        said(&refused)
+        output_text(&refused)
     );
     assert_eq!(fs::metadata(&file)?.len(), 10);
     let dir = tempfile::tempdir()?;

@@ -47,7 +47,7 @@ fn maxmemory_clients_evicts_the_largest_connection() -> Result<()> {
     let list = list.text().context("a text")?;
     let memory = list.split(' ').find_map(|word| word.strip_prefix("tot-mem="));
     assert!(memory.context("tot-mem")?.parse::<u64>()? > 1_600_000, "{list}");
-    // Lowering the limit evicts the remaining unprotected client, whether or not it is active.
+    // Lowering the limit evicts the remaining client that has not set NO-EVICT, even if that client is idle.
     watcher.command("CONFIG SET maxmemory-clients 2mb")?;
     assert!(is_closed(&mut small));
     assert_eq!(field(&mut watcher, "evicted_clients")?, 2);

@@ -27,7 +27,7 @@ fn knows(node: &Node, count: usize) -> Result<bool> {
 }
 
 /// Checks that the cluster can still commit changes.
-fn goes_on(nodes: &[Node], value: &str) -> Result<()> {
+fn check_can_commit(nodes: &[Node], value: &str) -> Result<()> {
     let set = ["CONFIG", "SET", "notify-keyspace-events", value];
     ensure!(nodes[0].text(&set)? == "OK");
     wait_until("the change is everywhere", || {
@@ -87,9 +87,9 @@ fn bus_rejects_garbage_and_warns_if_unauthenticated() -> Result<()> {
         &nodes[0],
         "127.0.0.1 was disconnected because it does not speak the bus's protocol",
     )?;
-    goes_on(&nodes, "AK")?;
-    let told = nodes[0].log().matches("was disconnected because").count();
-    assert_eq!(told, 1, "it is told once, not for each");
+    check_can_commit(&nodes, "AK")?;
+    let log_count = nodes[0].log().matches("was disconnected because").count();
+    assert_eq!(log_count, 1, "it is told once, not for each");
     Ok(())
 }
 
@@ -114,8 +114,8 @@ fn another_secret_and_another_cluster_are_refused() -> Result<()> {
     let text = meet_fails(&ours[0], &others[0])?;
     assert!(text.contains("belong to clusters of several nodes"), "{text}");
     assert!(knows(&ours[0], 2)? && knows(&others[1], 2)?);
-    goes_on(&ours, "AK")?;
-    goes_on(&others, "AE")
+    check_can_commit(&ours, "AK")?;
+    check_can_commit(&others, "AE")
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
     // connections may time out first.
     for members in 3..8 {
         let newcomer = Node::start(&secret)?;
-        // Open more connections than the bus admits.
+        // Open more connections than the cluster bus allows.
         let silent = (0..300).map(connect).collect::<Result<Vec<_>>>()?;
         nodes::meet(&nodes[0], &newcomer)?;
         wait_until("it is a member", || knows(&newcomer, members))?;
@@ -168,11 +168,11 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         !nodes[0].log().contains("accepts unauthenticated peers"),
         "it is not open"
     );
-    goes_on(&nodes, "AK")?;
+    check_can_commit(&nodes, "AK")?;
     // The peer's certificate is signed by a different CA. Test twice: once with the peer trusting its own CA, and once
     // with it trusting the cluster's CA.
-    for believed in [&theirs, &ours] {
-        let stranger = Node::start(&secured(&believed.path("ca.crt"), &foreign))?;
+    for trusted in [&theirs, &ours] {
+        let stranger = Node::start(&secured(&trusted.path("ca.crt"), &foreign))?;
         let text = meet_fails(&stranger, &nodes[0])?;
         assert!(text.contains("CLUSTER MEET failed"), "{text}");
         wait_for_log(&stranger, "Cluster bus: peer 127.0.0.1")?;
@@ -185,7 +185,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         &nodes[1],
         "127.0.0.1 was disconnected because it does not speak TLS",
     )?;
-    goes_on(&nodes, "AE")
+    check_can_commit(&nodes, "AE")
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
         let info = nodes[1].text(&["CLUSTER", "INFO"])?;
         Ok(info.contains(&format!("cluster_raft_leader:{id}")) && knows(&nodes[1], 3)?)
     })?;
-    goes_on(&nodes[..2], "AK")
+    check_can_commit(&nodes[..2], "AK")
 }
 
 #[test]

@@ -17,7 +17,7 @@ use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
 
 /// Takes a lock so that only one cluster runs at a time. Six processes and their clients can saturate a small machine.
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static ONE: Mutex<()> = Mutex::new(());
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -38,7 +38,7 @@ fn check_no_loss(outcome: Outcome) -> Result<()> {
 
 #[test]
 fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let report = campaign(setup(), 3)?;
     ensure!(report.rounds.iter().any(|round| round.leader), "{report:?}");
     ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
@@ -49,7 +49,7 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
 /// failure or promoted a replica.
 #[test]
 fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let mut cluster = Cluster::start(setup())?;
     let writers = load::writers(&cluster);
     for leads in [true, false] {
@@ -59,7 +59,7 @@ fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
         let leader = cluster.leader();
         let primaries = cluster.primaries();
         let one = primaries.iter().find(|node| (Some(**node) == leader) == leads);
-        // The leader may be a replica.
+        // If the Raft leader is a replica, no primary may match. Use the first primary in that case.
         let Some(&primary) = one.or(primaries.first()) else {
             bail!("no primaries");
         };
@@ -75,7 +75,7 @@ fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
 
 #[test]
 fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     check_no_loss(cut_off(setup(), Cut::Both)?)
 }
 
@@ -84,7 +84,7 @@ fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Resul
 #[test]
 fn one_broken_link_replaces_no_primary() -> Result<()> {
     const LINK_DOWN_TIME: Duration = Duration::from_secs(6);
-    let _one = alone();
+    let _one = run_exclusively();
     let cluster = Cluster::start(setup().on_hosts())?;
     let leader = cluster.leader().context("a leader")?;
     let primaries = cluster.primaries();
@@ -111,27 +111,27 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
 
 #[test]
 fn primary_with_one_way_partition_is_replaced() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     check_no_loss(cut_off(setup(), Cut::Deaf)?)?;
     check_no_loss(cut_off(setup(), Cut::Mute)?)
 }
 
 #[test]
 fn resumed_primary_rejects_queued_writes() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     check_no_loss(freeze_primary(setup())?)
 }
 
 #[test]
 fn slow_links_cause_no_failover() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
     check_no_loss(slow_links(patient, Duration::from_millis(20))?)
 }
 
 #[test]
 fn wall_clock_jumps_cause_no_failover() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
     let (acked, lost) = clocks_jump(patient)?;
     ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
@@ -141,7 +141,7 @@ fn wall_clock_jumps_cause_no_failover() -> Result<()> {
 /// Nodes never compare clocks. Neither failure detection nor a primary's lease depends on wall-clock time.
 #[test]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let report = campaign(setup().clocks(&CLOCKS), 3)?;
     ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
     check_no_loss(freeze_primary(setup().clocks(&CLOCKS))?)
@@ -149,7 +149,7 @@ fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
 
 #[test]
 fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let (acked, lost) = log_on_a_full_disk(setup())?;
     ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
     Ok(())
@@ -158,7 +158,7 @@ fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
 /// For the long version of this test, run `cargo run --release -p holdfast-tests --bin cluster -- --moved 20`.
 #[test]
 fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
-    let _one = alone();
+    let _one = run_exclusively();
     let report = moved::campaign(setup(), 1..=3, Duration::ZERO)?;
     ensure!(report.keys > 100 && report.lost.is_empty(), "{report:?}");
     Ok(())

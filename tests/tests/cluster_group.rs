@@ -215,7 +215,7 @@ impl Follower {
                 .strip_prefix("MOVED ")
                 .and_then(|rest| rest.split(' ').nth(1));
             match to {
-                // The redirect may point to the dead node.
+                // Ignore a connection error, because the redirect may point to the killed node.
                 Some(to) => self.client = Client::connect(to.parse()?).ok(),
                 None if moved.starts_with("CLUSTERDOWN") => self.client = None,
                 None => bail!("{words:?}: {moved}"),
@@ -338,8 +338,8 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
 
 #[test]
 fn graceful_shutdown_fails_over_first() -> Result<()> {
-    // Use a long failover time, so that a failover by lease expiry would take seconds. A prompt promotion then shows
-    // that the primary handed over its role.
+    // Use a long failover time, so that an automatic failover would take seconds. If the replica is promoted quickly,
+    // the primary must have handed over its role.
     let mut nodes = Nodes::one_shard(3, 10_000)?;
     nodes.ok(0, "SET a 1")?;
     let server = nodes.nodes[0].server.take().context("it runs")?;
@@ -369,8 +369,8 @@ fn run_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Re
                 && number(&mut client, "persistence", "aof_rewrite_scheduled")? == 0,
         )
     })?;
-    // These keys expire before the node restarts. The node therefore finds them expired before it has learned that it
-    // is now a replica.
+    // These keys expire while the node is down. On restart, the node sees the expired keys while it still believes that
+    // it is the primary.
     let over = SystemTime::now() + Duration::from_secs(2);
     let over_ms = over.duration_since(UNIX_EPOCH)?.as_millis();
     let mut client = nodes.connect(0)?;
@@ -499,12 +499,12 @@ fn backup_key_count(node: &str) -> Result<usize> {
         if path.extension().is_some_and(|ending| ending == "rdb") {
             let check = tool("redis-check-rdb", "apt-get install redis-tools")?;
             let output = std::process::Command::new(check).arg(&path).output()?;
-            let said = String::from_utf8_lossy(&output.stdout);
-            ensure!(output.status.success(), "{said}");
-            let line = said
+            let printed = String::from_utf8_lossy(&output.stdout);
+            ensure!(output.status.success(), "{printed}");
+            let line = printed
                 .lines()
                 .find_map(|line| line.strip_prefix("[info] ")?.strip_suffix(" keys read"));
-            keys += line.with_context(|| said.to_string())?.parse::<usize>()?;
+            keys += line.with_context(|| printed.to_string())?.parse::<usize>()?;
         }
     }
     Ok(keys)
@@ -518,8 +518,8 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     let addresses = [0, 1, 2].map(|node| nodes.address(node));
     let mut words = vec!["--cluster", "create"];
     words.extend(addresses.iter().map(String::as_str));
-    let said = redis_cli(&words)?;
-    ensure!(said.contains("[OK] All 16384 slots covered."), "{said}");
+    let printed = redis_cli(&words)?;
+    ensure!(printed.contains("[OK] All 16384 slots covered."), "{printed}");
     let mut client = Follower::new(&nodes);
     let has_all = |client: &mut Follower| -> Result<()> {
         for number in 0..KEYS {
@@ -548,16 +548,16 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
         "60",
         "--cluster-yes",
     ])?;
-    let said = redis_cli(&["--cluster", "check", &first])?;
+    let printed = redis_cli(&["--cluster", "check", &first])?;
     ensure!(
-        said.contains("5401 slots") || said.contains("slots:[60-5460]"),
-        "{said}"
+        printed.contains("5401 slots") || printed.contains("slots:[60-5460]"),
+        "{printed}"
     );
     has_all(&mut client)?;
     // Rebalance, so each primary owns a third of the slots again.
     redis_cli(&["--cluster", "rebalance", &first, "--cluster-threshold", "1"])?;
-    let said = redis_cli(&["--cluster", "info", &first])?;
-    ensure!(said.matches("| 546").count() == 3, "{said}");
+    let printed = redis_cli(&["--cluster", "info", &first])?;
+    ensure!(printed.matches("| 546").count() == 3, "{printed}");
     has_all(&mut client)?;
     assert_eq!(backup_key_count(&first)?, KEYS);
     // Add a fourth primary and give it slots. Then add a replica for that primary and remove the replica again.
@@ -628,12 +628,12 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
         let found = client.call(&["GET", &format!("outside:{number}")])?;
         assert_eq!(found.text(), Some("1"), "outside:{number}");
     }
-    let said = redis_cli(&["--cluster", "call", &first, "DBSIZE"])?;
+    let printed = redis_cli(&["--cluster", "call", &first, "DBSIZE"])?;
     for address in &addresses {
-        ensure!(said.contains(&format!("{address}: ")), "{said}");
+        ensure!(printed.contains(&format!("{address}: ")), "{printed}");
     }
-    let said = redis_cli(&["--cluster", "info", &first])?;
-    ensure!(said.contains("[OK] 220 keys in 3 masters."), "{said}");
+    let printed = redis_cli(&["--cluster", "info", &first])?;
+    ensure!(printed.contains("[OK] 220 keys in 3 masters."), "{printed}");
     Ok(())
 }
 

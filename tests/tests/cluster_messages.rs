@@ -11,13 +11,13 @@ const BURST: usize = 20_000;
 /// Opens a subscribed connection.
 fn listener(node: &Node, command: &str) -> Result<Client> {
     let mut client = node.connect()?;
-    let told = client.call(&[command, "news"])?;
-    ensure!(told.elements().is_some(), "{command}: {told:?}");
+    let confirmation = client.call(&[command, "news"])?;
+    ensure!(confirmation.elements().is_some(), "{command}: {confirmation:?}");
     Ok(client)
 }
 
 /// Returns the next message.
-fn heard(client: &mut Client) -> Result<String> {
+fn next_message(client: &mut Client) -> Result<String> {
     let message = client.receive()?;
     let words = message.elements().with_context(|| format!("{message:?}"))?;
     Ok(words
@@ -39,12 +39,12 @@ fn publish_reaches_all_nodes() -> Result<()> {
         let count = node.call(&["PUBLISH", "news", &number.to_string()])?;
         assert_eq!(count, Reply::Integer(1));
         for listener in &mut listeners {
-            assert_eq!(heard(listener)?, number.to_string());
+            assert_eq!(next_message(listener)?, number.to_string());
         }
     }
     nodes[0].call(&["EVAL", "return redis.call('PUBLISH', 'news', 'script')", "0"])?;
     for listener in &mut listeners {
-        assert_eq!(heard(listener)?, "script");
+        assert_eq!(next_message(listener)?, "script");
     }
     // Publish more messages than a per-node queue can hold.
     let numbers: Vec<String> = (0..BURST).map(|number| number.to_string()).collect();
@@ -55,7 +55,7 @@ fn publish_reaches_all_nodes() -> Result<()> {
     nodes[0].connect()?.pipeline(&burst)?;
     for listener in &mut listeners {
         for number in &numbers {
-            assert_eq!(&heard(listener)?, number);
+            assert_eq!(&next_message(listener)?, number);
         }
     }
     Ok(())
@@ -67,8 +67,12 @@ fn spublish_reaches_only_the_shard_replicas() -> Result<()> {
     let mut by_replica = listener(&nodes[1], "SSUBSCRIBE")?;
     let mut others = listener(&nodes[1], "SUBSCRIBE")?;
     assert_eq!(nodes[0].call(&["SPUBLISH", "news", "1"])?, Reply::Integer(0));
-    assert_eq!(heard(&mut by_replica)?, "1");
+    assert_eq!(next_message(&mut by_replica)?, "1");
     nodes[0].call(&["PUBLISH", "news", "2"])?;
-    assert_eq!(heard(&mut others)?, "2", "the first one was none of theirs");
+    assert_eq!(
+        next_message(&mut others)?,
+        "2",
+        "the first one was none of theirs"
+    );
     Ok(())
 }

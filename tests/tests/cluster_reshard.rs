@@ -1,4 +1,7 @@
 //! Tests failures during a reshard that batches its Raft commits (ADR 0037). Also tests Valkey's cluster commands.
+//!
+//! A *mark* is a slot's IMPORTING or MIGRATING state. To save commits, a node *reserves* the next slots of a reshard:
+//! it commits their marks in advance and hides them. It later *releases* (removes) the marks that were not used.
 
 use std::process::Command;
 use std::time::Duration;
@@ -55,7 +58,8 @@ fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
     Ok(index(client)? == before)
 }
 
-/// Moves slots as redis-cli does, until one moves without waiting for Raft. Returns that slot and all keys written.
+/// Moves slots as redis-cli does, until batching starts and a slot moves without waiting for a Raft commit. Returns
+/// that slot and all keys written.
 fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
@@ -207,7 +211,8 @@ fn migrate(nodes: &Nodes, key: &str) -> Result<Reply> {
         .command(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"))
 }
 
-/// Returns three slots that the target has reserved, and whose MIGRATING marks the source does not release.
+/// Returns three slots that the target has set to IMPORTING in advance. The target cannot clear that state, because the
+/// source keeps the slots in the MIGRATING state.
 fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
     let mut target = nodes.nodes[TARGET].connect()?;
     for first in (0..2000).step_by(20) {
@@ -216,7 +221,7 @@ fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
         slots
             .iter()
             .try_for_each(|slot| mark(nodes, SOURCE, *slot, "MIGRATING"))?;
-        // This commit brings the target's view up to date.
+        // Make the target commit a Raft entry, so that it has also applied the source's earlier changes.
         mark(nodes, TARGET, first, "IMPORTING")?;
         if !asking(&mut target, &format!("GET {}", key(slots[2], "")))?.is_error() {
             return Ok(slots);
@@ -235,7 +240,7 @@ fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
             .command(&format!("TRIMSLOTS RANGES 1 {written} {written}"))?
             .is_error()
     );
-    // A reserved mark admits redirected clients, but not MIGRATE.
+    // A slot that was set to IMPORTING in advance accepts commands after ASKING, but rejects keys sent by MIGRATE.
     ensure!(asking(&mut target, &format!("SET {} 1", key(written, "")))? == Reply::ok());
     let restored = target.command(&format!("RESTORE-ASKING {} 0 x", key(unused, "")))?;
     let mut is_open = |slot: usize| {
@@ -251,7 +256,8 @@ fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
     slots
         .iter()
         .try_for_each(|slot| mark(&nodes, SOURCE, *slot, "STABLE"))?;
-    // An atomic migration is refused while its slot has a mark, even a hidden one.
+    // An atomic migration is refused while the slot is IMPORTING or MIGRATING, even if CLUSTER NODES hides that state.
+    // Its success therefore proves that the state was cleared.
     let line = format!(
         "CLUSTER MIGRATESLOTS SLOTSRANGE {unused} {unused} NODE {}",
         nodes.nodes[TARGET].id
@@ -269,7 +275,8 @@ fn migrate_does_not_move_a_key_of_a_reserved_slot() -> Result<()> {
     let nodes = start()?;
     let (slot, mut keys) = move_until_batched(&nodes)?;
     ensure!(migrate(&nodes, &key(slot + 1, "early"))?.is_error());
-    // Now only the target reserves marks.
+    // Repeat the check with a slot that the target has set to IMPORTING in advance, but that is not MIGRATING on the
+    // source.
     let key = key(5003, "");
     ok(&mut nodes.nodes[SOURCE].connect()?, &format!("SET {key} 1"))?;
     (5000..5003).try_for_each(|slot| mark(&nodes, TARGET, slot, "IMPORTING"))?;
@@ -285,7 +292,7 @@ fn a_second_target_waits_until_the_source_releases_its_mark() -> Result<()> {
     let nodes = Nodes::start(3, &[])?;
     mark(&nodes, TARGET, 1, "IMPORTING")?;
     mark(&nodes, SOURCE, 1, "MIGRATING")?;
-    // This commit brings the second target's view up to date.
+    // Make the second target commit a Raft entry, so that it has also applied the two changes above.
     mark(&nodes, SECOND_TARGET, 9, "IMPORTING")?;
     let mut second = nodes.nodes[SECOND_TARGET].connect()?;
     second.send(&[

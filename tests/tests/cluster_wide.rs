@@ -12,11 +12,11 @@ const CODE: &str = "#!lua name=shop\nredis.register_function('price', function()
 const NEWER: &str = "#!lua name=shop\nredis.register_function('price', function() return 8 end)";
 const OTHER: &str = "#!lua name=other\nredis.register_function('other', function() return 1 end)";
 
-/// Waits until the command's reply satisfies `is_so` on every node.
-fn everywhere(nodes: &[Node], words: &[&str], is_so: impl Fn(&Reply) -> bool) -> Result<()> {
+/// Waits until the command's reply satisfies `condition` on every node.
+fn everywhere(nodes: &[Node], words: &[&str], condition: impl Fn(&Reply) -> bool) -> Result<()> {
     wait_until(&format!("{words:?} on all nodes"), || {
         for node in nodes {
-            if !is_so(&node.call(words)?) {
+            if !condition(&node.call(words)?) {
                 return Ok(false);
             }
         }

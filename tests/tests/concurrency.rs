@@ -207,7 +207,7 @@ fn rename_is_atomic() -> Result<()> {
         for round in 0..ROUNDS {
             if index < CONNECTIONS / 2 {
                 let (from, to) = ((index + round) % NAMES, (index * 2 + round * 5 + 1) % NAMES);
-                // The key has only one of the names at any time, so most renames fail. A failed rename must have no
+                // Most renames fail, because the key exists under only one name at a time. A failed rename must have no
                 // side effects.
                 let name = if round % 3 == 0 { "RENAMENX" } else { "RENAME" };
                 client.command(&format!("{name} name:{from} name:{to}"))?;
@@ -547,12 +547,12 @@ fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
     ])?;
     wait_until("the script runs", || Ok(server.log().contains("looping")))?;
 
-    // More clients wait for the script's key than the server has threads.
+    // Make many clients wait for the key that the script has locked. There are more clients than server threads.
     let mut waiting = (0..30).map(|_| server.connect()).collect::<Result<Vec<_>>>()?;
     for client in &mut waiting {
         client.send_raw(b"INCR {a}slow\r\nECHO second\r\n")?;
     }
-    // The hash tag puts these keys into the script's shard.
+    // The hash tag puts these keys in the same keyspace shard as the script's key.
     for count in 1..=100 {
         assert_eq!(integer(other.command("INCR {a}other")?)?, count);
     }

@@ -143,7 +143,7 @@ struct Case {
     what: &'static str,
     damage: fn(&mut BTreeMap<&'static str, Vec<u8>>),
     truncated_allowed: bool,
-    /// Expected text in Redis's log. Empty if it starts without a message.
+    /// Expected text in Redis's log. Empty if Redis starts without reporting a problem.
     theirs: &'static str,
     /// Expected text in Holdfast's log. If empty, `theirs` is expected.
     ours: &'static str,

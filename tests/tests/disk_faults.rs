@@ -79,7 +79,7 @@ fn with_save_point() -> Options {
 
 /// Checks the server's behaviour while it cannot save. `begin` breaks the disk and `end` repairs it. The previous
 /// snapshot must stay intact. The server must keep serving its data, and save it after the repair.
-fn hold<F>(
+fn check_disk_failure<F>(
     server: &Server,
     dir: &Path,
     begin: impl FnOnce() -> Result<F>,
@@ -140,7 +140,8 @@ fn on_small_disk(
     end: impl FnOnce(&OnSmallDisk) -> Result<()>,
 ) -> Result<()> {
     let disk = OnSmallDisk::start(role, with_save_point(), 2048)?;
-    hold(&disk.server, &disk.dir(), || begin(&disk), |()| end(&disk)).with_context(|| format!("{role:?}"))
+    check_disk_failure(&disk.server, &disk.dir(), || begin(&disk), |()| end(&disk))
+        .with_context(|| format!("{role:?}"))
 }
 
 #[test]
@@ -171,17 +172,17 @@ fn calls_that_fail() -> Result<()> {
         let server = Server::start(Role::Subject, &with_save_point())?;
         let path = server.dir().join(format!("temp-{}.rdb", server.pid()));
         let begin = || Failing::begin(&server, calls, Some(&path), fault);
-        hold(&server, server.dir(), begin, Failing::end).with_context(|| calls.to_owned())?;
+        check_disk_failure(&server, server.dir(), begin, Failing::end).with_context(|| calls.to_owned())?;
     }
     Ok(())
 }
 
-/// A directory occupies the snapshot's path.
+/// Saves fail because a directory exists at the path of the snapshot file.
 #[test]
 fn a_name_that_is_taken() -> Result<()> {
     let server = Server::start(Role::Subject, &with_save_point())?;
     let (file, kept) = (server.dir().join("dump.rdb"), server.dir().join("kept.rdb"));
-    hold(
+    check_disk_failure(
         &server,
         server.dir(),
         || {
@@ -204,7 +205,7 @@ fn a_folder_that_is_gone() -> Result<()> {
         .dir(dir.path())
         .directive("enable-protected-configs", "yes");
     let server = Server::start(Role::Subject, &options)?;
-    hold(
+    check_disk_failure(
         &server,
         other.path(),
         || Ok(std::fs::remove_dir_all(dir.path())?),

@@ -14,8 +14,8 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// With `appendfsync everysec`, a power failure may only lose writes that are more recent than this. The limit allows
-/// for the one-second sync interval plus a sync in progress.
+/// Maximum age of a write that a power failure may lose with `appendfsync everysec`. The limit allows for the
+/// one-second sync interval plus a sync in progress.
 const MAX_EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 /// How long clients write before the failure.
 const LOAD_DURATION: Duration = Duration::from_millis(3500);

@@ -109,26 +109,29 @@ fn decryption_failure_at_startup_is_reported_and_changes_nothing() -> Result<()>
         ("", &["FATAL", "has no key"]),
     ] {
         write_keys(dir.path(), keys)?;
-        let said = refusal(dir.path())?;
+        let message = refusal(dir.path())?;
         for word in words {
-            assert!(said.contains(word), "{keys:?}: {said}");
+            assert!(message.contains(word), "{keys:?}: {message}");
         }
-        assert!(!said.contains("0102030405"), "a part of a key is shown: {said}");
+        assert!(
+            !message.contains("0102030405"),
+            "a part of a key is shown: {message}"
+        );
         assert_eq!(fs::read(&dump)?, whole);
     }
     // Trailing bytes also count as a modification.
     write_keys(dir.path(), ONE)?;
     let longer = [&whole[..], b"x"].concat();
     fs::write(&dump, &longer)?;
-    let said = refusal(dir.path())?;
-    assert!(said.contains("has trailing data"), "{said}");
+    let message = refusal(dir.path())?;
+    assert!(message.contains("has trailing data"), "{message}");
     assert_eq!(fs::read(&dump)?, longer);
     fs::write(&dump, &whole)?;
     fs::remove_file(dir.path().join("keys"))?;
-    let said = refusal(dir.path())?;
+    let message = refusal(dir.path())?;
     assert!(
-        said.contains("FATAL") && said.contains("No such file") && said.contains("keys"),
-        "{said}"
+        message.contains("FATAL") && message.contains("No such file") && message.contains("keys"),
+        "{message}"
     );
     let error = start(dir.path(), false).err().context("it is encrypted")?;
     assert!(format!("{error:#}").contains("there is no encryption-key-file"));
@@ -143,9 +146,9 @@ fn damaged_files_are_refused_and_stay() -> Result<()> {
     let whole = fs::read(&dump)?;
     let bad = |bytes: &[u8]| -> Result<String> {
         fs::write(&dump, bytes)?;
-        let said = refusal(dir.path())?;
+        let message = refusal(dir.path())?;
         assert_eq!(fs::read(&dump)?, bytes);
-        Ok(said)
+        Ok(message)
     };
     // Corrupt the magic, the version, the key ID, the salt, a length, the data and the last tag.
     for (at, word) in [
@@ -159,12 +162,12 @@ fn damaged_files_are_refused_and_stay() -> Result<()> {
     ] {
         let mut changed = whole.clone();
         changed[at] ^= 4;
-        let said = bad(&changed)?;
-        assert!(said.contains(word), "byte {at}: {said}");
+        let message = bad(&changed)?;
+        assert!(message.contains(word), "byte {at}: {message}");
     }
     for len in [5, 8, 30, 46, 48, whole.len() - 1] {
-        let said = bad(&whole[..len])?;
-        assert!(said.contains("cut off"), "{len} bytes: {said}");
+        let message = bad(&whole[..len])?;
+        assert!(message.contains("cut off"), "{len} bytes: {message}");
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ const MAX_OTHER_CLIENT_WAIT: Duration = Duration::from_secs(90);
 
 /// Takes a lock so that these tests run one at a time. They exhaust memory, sockets and cores, so the load from one
 /// test could make another test fail.
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -67,7 +67,7 @@ fn peak_bytes(server: &Server) -> Result<u64> {
 
 #[test]
 fn ten_thousand_idle_clients() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     const WANTED: u64 = 10_000;
     const SPARE: u64 = 300;
     const BYTES_PER_CLIENT: u64 = 48 * 1024;
@@ -114,7 +114,7 @@ fn ten_thousand_idle_clients() -> Result<()> {
 
 #[test]
 fn client_over_maxclients_gets_an_error() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let mut refusals = Vec::new();
     for role in [Role::Subject, Role::Oracle] {
         let server = Server::start(role, &Options::new().threads(2).directive("maxclients", "10"))?;
@@ -136,7 +136,7 @@ fn client_over_maxclients_gets_an_error() -> Result<()> {
 
 #[test]
 fn a_thousand_slow_readers() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     const READERS: usize = 1000;
     const VALUE: usize = 256 * 1024;
     const GETS: usize = 64;
@@ -178,7 +178,7 @@ fn a_thousand_slow_readers() -> Result<()> {
 
 #[test]
 fn a_subscriber_that_does_not_read_is_cut_off() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let options = Options::new()
         .threads(2)
         .directive("client-output-buffer-limit", "pubsub 1mb 0 0");
@@ -198,7 +198,7 @@ fn a_subscriber_that_does_not_read_is_cut_off() -> Result<()> {
 
 #[test]
 fn incomplete_frames_do_not_affect_other_clients() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let whole = b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$5\r\nvalue\r\n";
     let mut held = Vec::new();
@@ -233,7 +233,7 @@ fn incomplete_frames_do_not_affect_other_clients() -> Result<()> {
 
 #[test]
 fn garbage_does_not_affect_other_clients() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut random = SmallRng::seed_from_u64(1);
     let pieces: [&[u8]; 14] = [
@@ -270,7 +270,7 @@ fn garbage_does_not_affect_other_clients() -> Result<()> {
 
 #[test]
 fn client_disconnects_mid_reply() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     server
         .connect()?
@@ -285,7 +285,7 @@ fn client_disconnects_mid_reply() -> Result<()> {
 
 #[test]
 fn a_million_commands_before_the_first_reply_is_read() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     const COMMANDS: usize = 1_000_000;
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut stream = TcpStream::connect(server.address())?;
@@ -311,7 +311,7 @@ fn a_million_commands_before_the_first_reply_is_read() -> Result<()> {
 
 #[test]
 fn an_argument_of_512_megabytes() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     const LENGTH: usize = 512 * 1024 * 1024;
     const CHUNK: usize = 1024 * 1024;
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
@@ -382,7 +382,7 @@ fn read_big_reply(stream: &mut TcpStream, length: usize) -> Result<()> {
 
 #[test]
 fn a_key_of_one_megabyte() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = Server::start(Role::Subject, &Options::new().threads(2))?;
     let mut client = server.connect()?;
     let key = vec![b'k'; MEGABYTE as usize];
@@ -409,7 +409,7 @@ fn a_key_of_one_megabyte() -> Result<()> {
 
 #[test]
 fn a_query_buffer_has_its_limit() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let options = Options::new()
         .threads(2)
         .directive("client-query-buffer-limit", "1mb");
@@ -495,13 +495,13 @@ fn odd_frames() -> Vec<Vec<u8>> {
 
 #[test]
 fn odd_frames_get_the_replies_of_redis() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     same_replies(&odd_frames(), &[])
 }
 
 #[test]
 fn unauthenticated_replies_match_redis() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let frames = [
         &b"*11\r\n"[..],
         b"*10\r\n$4\r\nPING\r\n",

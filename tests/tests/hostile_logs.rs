@@ -1,6 +1,6 @@
-//! Tests logs that contain commands that no correct server would log. Each command is fed to the server in three ways:
-//! through the replication stream, the append-only file and a slot migration. Afterwards the server must still serve
-//! clients and exit on SIGTERM.
+//! Tests how the server replays commands that a correct server would never propagate. Each command arrives in three
+//! ways: through the replication stream, the append-only file and a slot migration. Afterwards the server must still
+//! serve clients and exit on SIGTERM.
 
 use std::fs;
 
@@ -150,7 +150,7 @@ fn no_command_of_a_slot_migration_stops_its_target() -> Result<()> {
     for i in 0..100 {
         source.call(&["SET", &format!("{{a}}{i}"), &"v".repeat(1000)])?;
     }
-    // The migration lasts longer than this test.
+    // The low rate limit keeps this migration running until the test ends.
     let name = nodes.migrate(0, 1, 0, 16383)?;
     let mut target = nodes.nodes[1].connect()?;
     let commands = commands(&mut target)?;

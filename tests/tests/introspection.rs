@@ -12,7 +12,7 @@ use holdfast_tests::oracles::{RECORD_AGAIN, REDIS_8, REFERENCES, VALKEY_9, is_re
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 
-/// The command, field and reason of each intentional difference in COMMAND INFO.
+/// The intentional differences in COMMAND INFO, as (command, field, reason).
 const KNOWN_DIFFERENCES: &[(&str, &str, &str)] = &[(
     "cluster|syncslots",
     "flags",

@@ -27,8 +27,8 @@ fn options(policy: &str) -> Options {
 }
 
 /// Waits for a condition. On timeout, the error includes the server's log.
-fn until(what: &str, server: &Server, is_so: impl FnMut() -> Result<bool>) -> Result<()> {
-    wait_until(what, is_so).with_context(|| server.log())
+fn until(what: &str, server: &Server, condition: impl FnMut() -> Result<bool>) -> Result<()> {
+    wait_until(what, condition).with_context(|| server.log())
 }
 
 fn accepts_writes(client: &mut Client) -> Result<bool> {
@@ -71,7 +71,7 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
 /// Checks the server's behaviour with `appendfsync everysec` on a failing disk. `begin` breaks the disk and `end`
 /// repairs it. A command that hits the disk error gets no reply until the command has been written to the AOF. Later
 /// writes are rejected.
-fn hold<F>(
+fn check_disk_failure<F>(
     server: &Server,
     dir: &Path,
     begin: impl FnOnce() -> Result<F>,
@@ -128,7 +128,8 @@ fn a_full_disk() -> Result<()> {
             }
             disk.free()
         };
-        hold(&disk.server, &disk.dir(), || disk.fill(), mend).with_context(|| format!("{role:?}"))?;
+        check_disk_failure(&disk.server, &disk.dir(), || disk.fill(), mend)
+            .with_context(|| format!("{role:?}"))?;
     }
     Ok(())
 }
@@ -150,7 +151,8 @@ fn writes_and_syncs_that_fail() -> Result<()> {
         let server = Server::start(Role::Subject, &options("everysec"))?;
         let path = increment(server.dir())?;
         let begin = || Failing::begin(&server, calls, Some(&path), fault);
-        hold(&server, server.dir(), begin, Failing::end).with_context(|| format!("{calls}, {fault}"))?;
+        check_disk_failure(&server, server.dir(), begin, Failing::end)
+            .with_context(|| format!("{calls}, {fault}"))?;
     }
     Ok(())
 }
@@ -207,7 +209,7 @@ fn always_waits_for_the_disk() -> Result<()> {
     Ok(())
 }
 
-/// A rewrite that fails leaves the log as it was, and the next one succeeds.
+/// A failed rewrite must leave the AOF unchanged, and the next rewrite must succeed.
 #[test]
 fn rewrites_that_fail() -> Result<()> {
     for (calls, fault) in [
@@ -244,7 +246,7 @@ fn rewrites_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// Two servers never write the same log.
+/// Two servers must never write to the same AOF.
 #[test]
 fn a_second_server_on_the_same_files() -> Result<()> {
     let dir = tempfile::tempdir()?;

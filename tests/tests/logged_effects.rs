@@ -23,8 +23,9 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     let (primary, replica) = (start(of)?, start(at)?);
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    // Redis and Valkey do not log some changes, such as a consumer that a failed XCLAIM creates. Their own replica
-    // therefore shows the expected data.
+    // Redis and Valkey do not replicate some changes, such as the creation of a consumer by a failed XCLAIM. No replica
+    // can match such a primary exactly. Compare with a second replica instead, which runs the same server as the
+    // primary.
     let reference = (of != Role::Subject).then(|| start(of)).transpose()?;
     if let Some(reference) = &reference {
         follow(reference, primary.address())?;
@@ -68,7 +69,8 @@ fn differences(left: &Server, right: &Server) -> Result<String> {
     let first_ignored = match (left.binary().is_redis(), right.binary().is_redis()) {
         // Redis 7.0 does not log how many entries a group has read.
         (true, _) => Some("\"entries-read\""),
-        // The lag is not stored, and the servers compute it differently after deletions.
+        // Ignore a consumer group's `lag`. It is a derived value, and the servers compute it differently after
+        // deletions.
         (false, true) => Some("\"lag\""),
         (false, false) => None,
     };
@@ -86,7 +88,8 @@ fn all_facts(server: &Server) -> Result<Facts> {
     facts::of(&mut server.connect()?, 16, Clock::Replayed)
 }
 
-/// Removes each group's fields from `first_field` up to `pel-count` in a stream's description.
+/// Removes the progress fields of each consumer group from a stream's description. These are the fields from
+/// `first_field` up to `pel-count`.
 fn without_progress(text: &str, first_field: &str) -> String {
     let mut parts = text.split(first_field);
     let first = parts.next().unwrap_or_default().to_owned();

@@ -132,7 +132,7 @@ fn check(what: &str, server: &Server) -> Result<()> {
     wait_until(&format!("used_memory is right after {what}"), || {
         let used = ask::number(&mut client, "memory", "used_memory")?;
         let allocated = ask::number(&mut client, "memory", "allocator_allocated")?;
-        // The allocator's figure includes its per-thread caches.
+        // Allow some difference, because the allocator also counts its per-thread caches.
         Ok(used.abs_diff(allocated) < allocated / 20 + 3 * MB)
     })
 }

@@ -88,12 +88,12 @@ fn keys_move_between_servers_of_both_kinds() -> Result<()> {
 }
 
 /// A fake MIGRATE target that the test controls.
-struct Puppet {
+struct FakeTarget {
     listener: TcpListener,
     stream: Option<BufReader<TcpStream>>,
 }
 
-impl Puppet {
+impl FakeTarget {
     fn new() -> Result<Self> {
         Ok(Self {
             listener: TcpListener::bind("127.0.0.1:0")?,
@@ -144,12 +144,12 @@ impl Puppet {
 fn key_modified_in_transit_is_resent() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
-    let mut puppet = Puppet::new()?;
+    let mut fake_target = FakeTarget::new()?;
     other.command("MSET kept 1 changed 1 deleted 1 unrelated 1")?;
     other.command("XADD stream 1-1 f v")?;
     other.command("XGROUP CREATE stream g 0")?;
     other.command("XREADGROUP GROUP g c STREAMS stream >")?;
-    let port = puppet.port()?.to_string();
+    let port = fake_target.port()?.to_string();
     mover.send(&[
         "MIGRATE",
         "127.0.0.1",
@@ -163,9 +163,9 @@ fn key_modified_in_transit_is_resent() -> Result<()> {
         "deleted",
         "stream",
     ])?;
-    puppet.greet()?;
+    fake_target.greet()?;
     for key in ["kept", "changed", "deleted", "stream"] {
-        let words = puppet.command()?;
+        let words = fake_target.command()?;
         assert_eq!(
             (&words[..3], words.len()),
             (&["RESTORE".into(), key.into(), "0".into()][..], 4)
@@ -181,24 +181,24 @@ fn key_modified_in_transit_is_resent() -> Result<()> {
     // using it.
     let refused = text(&mut other, &format!("MIGRATE 127.0.0.1 {port} kept 0 1000"))?;
     assert!(refused.contains("another MIGRATE"), "{refused}");
-    (0..4).try_for_each(|_| puppet.answer("+OK"))?;
-    let words = puppet.command()?;
+    (0..4).try_for_each(|_| fake_target.answer("+OK"))?;
+    let words = fake_target.command()?;
     assert_eq!((&words[1][..], &words[4][..]), ("changed", "REPLACE"));
     assert!(
         words[3].starts_with("\\x00\\xc0\\x02"),
         "the new value: {}",
         words[3]
     );
-    assert_eq!(puppet.command()?, ["DEL", "deleted"]);
-    let words = puppet.command()?;
+    assert_eq!(fake_target.command()?, ["DEL", "deleted"]);
+    let words = fake_target.command()?;
     assert_eq!((&words[1][..], &words[4][..]), ("stream", "REPLACE"));
     assert_eq!(other.command("SET deleted again")?, Reply::ok());
     ["+OK", ":1", "+OK"]
         .iter()
-        .try_for_each(|line| puppet.answer(line))?;
-    let words = puppet.command()?;
+        .try_for_each(|line| fake_target.answer(line))?;
+    let words = fake_target.command()?;
     assert_eq!((&words[1][..], &words[4][..]), ("deleted", "REPLACE"));
-    puppet.answer("+OK")?;
+    fake_target.answer("+OK")?;
     assert_eq!(mover.receive()?, Reply::ok());
     assert_eq!(text(&mut other, "EXISTS kept changed deleted stream")?, ":0");
     assert_eq!(text(&mut other, "GET unrelated")?, "\"2\"");
@@ -210,8 +210,8 @@ fn target_failure_loses_no_keys() -> Result<()> {
     let server = Server::subject()?;
     let mut client = server.connect()?;
     client.command("MSET a 1 b 2 c 3")?;
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     client.send(&[
         "MIGRATE",
         "127.0.0.1",
@@ -224,11 +224,11 @@ fn target_failure_loses_no_keys() -> Result<()> {
         "b",
         "c",
     ])?;
-    puppet.greet()?;
-    (0..3).try_for_each(|_| puppet.command().map(drop))?;
-    puppet.answer("+OK")?;
-    puppet.answer("-BUSYKEY Target key name already exists.")?;
-    puppet.stream = None; // close the connection instead of sending the third reply
+    fake_target.greet()?;
+    (0..3).try_for_each(|_| fake_target.command().map(drop))?;
+    fake_target.answer("+OK")?;
+    fake_target.answer("-BUSYKEY Target key name already exists.")?;
+    fake_target.stream = None; // close the connection instead of sending the third reply
     let reply = client.receive()?;
     assert_eq!(
         reply,
@@ -238,7 +238,7 @@ fn target_failure_loses_no_keys() -> Result<()> {
     );
     assert_eq!(text(&mut client, "MGET a b c")?, "*3 (nil) \"2\" \"3\"");
     // A target that never replies.
-    let silent = Puppet::new()?;
+    let silent = FakeTarget::new()?;
     let port = silent.port()?.to_string();
     let reply = client.command(&format!("MIGRATE 127.0.0.1 {port} b 0 50"))?;
     assert_eq!(
@@ -254,16 +254,16 @@ fn key_deleted_in_transit_stays_deleted_if_another_key_is_refused() -> Result<()
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("MSET a 1 b 2")?;
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     mover.send(&["MIGRATE", "127.0.0.1", &port, "", "0", "60000", "KEYS", "a", "b"])?;
-    puppet.greet()?;
-    (0..2).try_for_each(|_| puppet.command().map(drop))?;
+    fake_target.greet()?;
+    (0..2).try_for_each(|_| fake_target.command().map(drop))?;
     assert_eq!(other.command("DEL a")?.integer(), Some(1));
-    puppet.answer("+OK")?;
-    puppet.answer("-BUSYKEY Target key name already exists.")?;
-    assert_eq!(puppet.command()?, ["DEL", "a"]);
-    puppet.answer(":1")?;
+    fake_target.answer("+OK")?;
+    fake_target.answer("-BUSYKEY Target key name already exists.")?;
+    assert_eq!(fake_target.command()?, ["DEL", "a"]);
+    fake_target.answer(":1")?;
     assert!(mover.receive()?.is_error());
     assert_eq!(text(&mut other, "MGET a b")?, "*2 (nil) \"2\"");
     Ok(())
@@ -274,18 +274,18 @@ fn constantly_modified_key_stays_only_on_the_source() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("SET k 0")?;
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     mover.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "60000"])?;
-    puppet.greet()?;
+    fake_target.greet()?;
     let mut sent = 0;
-    while puppet.command()?[0] == "RESTORE" {
+    while fake_target.command()?[0] == "RESTORE" {
         sent += 1;
         assert_eq!(other.command("INCR k")?.integer(), Some(sent));
-        puppet.answer("+OK")?;
+        fake_target.answer("+OK")?;
     }
     // The last command was DEL, so no stale value remains on the target.
-    puppet.answer(":1")?;
+    fake_target.answer(":1")?;
     let reply = mover.receive()?.lines().join(" ");
     assert!(reply.contains("keep changing"), "{reply}");
     assert_eq!(text(&mut other, "GET k")?, format!("\"{sent}\""));
@@ -297,13 +297,13 @@ fn source_demoted_during_migrate_deletes_nothing() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
     other.command("SET k 1")?;
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     mover.send(&["MIGRATE", "127.0.0.1", &port, "k", "0", "60000"])?;
-    puppet.greet()?;
-    puppet.command()?;
+    fake_target.greet()?;
+    fake_target.command()?;
     assert_eq!(other.command("REPLICAOF 127.0.0.1 1")?, Reply::ok());
-    puppet.answer("+OK")?;
+    fake_target.answer("+OK")?;
     let reply = mover.receive()?.lines().join(" ");
     assert!(reply.contains("READONLY"), "{reply}");
     assert_eq!(text(&mut other, "GET k")?, "\"1\"");
@@ -324,11 +324,11 @@ fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
     let target = nodes[1].text(&["CLUSTER", "MYID"])?;
     nodes[0].text(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target])?;
     let (mut mover, mut other) = (nodes[0].connect()?, nodes[0].connect()?);
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     mover.send(&["MIGRATE", "127.0.0.1", &port, "lock", "0", "60000"])?;
-    puppet.greet()?;
-    assert_eq!(puppet.command()?[..2], ["RESTORE-ASKING", "lock"]);
+    fake_target.greet()?;
+    assert_eq!(fake_target.command()?[..2], ["RESTORE-ASKING", "lock"]);
     // This transaction must get TRYAGAIN, not ASK. With ASK, it would write `lock` on the target, and the running
     // MIGRATE would then overwrite that write.
     other.command("MULTI")?;
@@ -339,15 +339,15 @@ fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
     assert_eq!(other.command("DEL lock")?.integer(), Some(1));
     assert_eq!(text(&mut other, "GET lock")?, "(nil)");
     assert_eq!(other.command("SET lock yours NX")?, Reply::ok());
-    puppet.answer("+OK")?;
-    assert_eq!(puppet.command()?[..2], ["RESTORE-ASKING", "lock"]);
+    fake_target.answer("+OK")?;
+    assert_eq!(fake_target.command()?[..2], ["RESTORE-ASKING", "lock"]);
     assert_eq!(other.command("DEL lock")?.integer(), Some(1));
-    puppet.answer("+OK")?;
-    assert_eq!(puppet.command()?, ["ASKING"]);
-    assert_eq!(puppet.command()?, ["DEL", "lock"]);
+    fake_target.answer("+OK")?;
+    assert_eq!(fake_target.command()?, ["ASKING"]);
+    assert_eq!(fake_target.command()?, ["DEL", "lock"]);
     assert_eq!(text(&mut other, "GET lock")?, "(nil)");
-    puppet.answer("+OK")?;
-    puppet.answer(":1")?;
+    fake_target.answer("+OK")?;
+    fake_target.answer(":1")?;
     assert_eq!(mover.receive()?, Reply::ok());
     let elsewhere = text(&mut other, "GET lock")?;
     assert!(elsewhere.contains(&format!("ASK {slot} ")), "{elsewhere}");
@@ -389,20 +389,20 @@ fn a_connection_stays_open_for_the_next_call() -> Result<()> {
 fn closed_cached_connection_is_reopened() -> Result<()> {
     let server = Server::subject()?;
     let (mut mover, mut other) = (server.connect()?, server.connect()?);
-    let mut puppet = Puppet::new()?;
-    let port = puppet.port()?.to_string();
+    let mut fake_target = FakeTarget::new()?;
+    let port = fake_target.port()?.to_string();
     other.command("MSET a 1 b 2")?;
     mover.send(&["MIGRATE", "127.0.0.1", &port, "a", "0", "60000"])?;
-    puppet.greet()?;
-    assert_eq!(puppet.command()?[1], "a");
-    puppet.answer("+OK")?;
+    fake_target.greet()?;
+    assert_eq!(fake_target.command()?[1], "a");
+    fake_target.answer("+OK")?;
     assert_eq!(mover.receive()?, Reply::ok());
     mover.send(&["MIGRATE", "127.0.0.1", &port, "b", "0", "60000"])?;
-    assert_eq!(puppet.command()?[1], "b");
-    puppet.stream = None;
-    puppet.greet()?;
-    assert_eq!(puppet.command()?[1], "b");
-    puppet.answer("+OK")?;
+    assert_eq!(fake_target.command()?[1], "b");
+    fake_target.stream = None;
+    fake_target.greet()?;
+    assert_eq!(fake_target.command()?[1], "b");
+    fake_target.answer("+OK")?;
     assert_eq!(mover.receive()?, Reply::ok());
     assert_eq!(other.command("EXISTS a b")?.integer(), Some(0));
     Ok(())

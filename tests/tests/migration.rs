@@ -84,7 +84,8 @@ fn follow_page(role: Role) -> Result<()> {
         holdfast: Server::start(Role::Subject, &Options::new().threads(3))?,
     };
     let mut client = servers.redis.connect()?;
-    // The guide compares digests, and Redis 7.0 computes different ones for most fractional scores.
+    // Avoid fractional scores. The guide compares DEBUG DIGEST, which differs between Redis 7.0 and Holdfast for most
+    // fractional scores.
     for words in edge_cases()
         .into_iter()
         .filter(|words| !words.get(1).is_some_and(|key| key.starts_with(b"scores:")))

@@ -60,13 +60,13 @@ fn load_a_library_on_each_primary(cluster: &Cluster) -> Result<Vec<String>> {
 /// replicas, because Redis nodes learn of a new replica after a delay.
 fn layout(cluster: &Cluster) -> Result<Vec<String>> {
     wait_for("every replica is known as one", || {
-        let told = cluster.connect(0)?.text(&["CLUSTER", "NODES"])?;
+        let reported = cluster.connect(0)?.text(&["CLUSTER", "NODES"])?;
         let describe = |line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
             let address = words[1].split(',').next().unwrap_or_default();
             format!("{} {address} {} {}", words[0], words[3], words[8..].join(" "))
         };
-        let mut lines: Vec<String> = told.lines().map(describe).collect();
+        let mut lines: Vec<String> = reported.lines().map(describe).collect();
         lines.sort();
         let primaries = lines.iter().filter(|line| line.contains(" - ")).count();
         Ok((primaries == Setup::new(Role::Oracle).primaries).then_some(lines))
@@ -212,8 +212,8 @@ fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_
         Ok(nodes.iter().all(|server| server.log().contains(&says)))
     })
     .with_context(|| format!("{}\n{}", nodes[0].log(), nodes[1].log()))?;
-    let told = info(&nodes[0])?;
-    ensure!(told.contains("cluster_slots_assigned:0"), "{told}");
+    let reported = info(&nodes[0])?;
+    ensure!(reported.contains("cluster_slots_assigned:0"), "{reported}");
     for node in forgotten_on {
         let said = nodes[*node].connect()?.text(&["CLUSTER", "FORGET", &id(gone)])?;
         assert_eq!(said, "OK");
@@ -222,9 +222,9 @@ fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_
         wait_until("they serve", || Ok(info(server)?.contains("cluster_state:ok")))
             .with_context(|| format!("{}\n{}", nodes[0].log(), nodes[1].log()))?;
     }
-    let told = nodes[1].connect()?.text(&["CLUSTER", "NODES"])?;
-    let is_as_before = told.contains(" 0-8000") && told.contains(" 8001-16383");
-    ensure!(is_as_before, "{told}");
+    let reported = nodes[1].connect()?.text(&["CLUSTER", "NODES"])?;
+    let is_as_before = reported.contains(" 0-8000") && reported.contains(" 8001-16383");
+    ensure!(is_as_before, "{reported}");
     let kept = dirs[0].path().join("nodes.conf.redis");
     wait_until("Redis's file is kept", || Ok(kept.exists()))
 }

@@ -242,7 +242,8 @@ fn ten_full_synchronizations_that_break_change_nothing() -> Result<()> {
     primary.wait_for_psyncs(11)?;
     wait_for_link(&server)?;
     assert_eq!(keys(&server)?, 20);
-    // The replica keeps its old replication ID and offset until a sync completes, so all PSYNC requests are identical.
+    // All PSYNC requests must be identical, because the replica keeps its old replication ID and offset until a sync
+    // completes.
     assert!(
         primary.asked()[..11]
             .iter()

@@ -209,7 +209,7 @@ impl Writer {
     }
 
     /// Waits until 20 more writes are acknowledged.
-    fn go_on(&self) -> Result<()> {
+    fn wait_for_writes(&self) -> Result<()> {
         let goal = self.count.load(Ordering::Relaxed) + 20;
         wait_until("writes are acknowledged", || {
             Ok(self.count.load(Ordering::Relaxed) >= goal)
@@ -236,28 +236,28 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.network.cut(primary, replica);
     pair.wait_for_loss()?;
     pair.heal()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     pair.network.cut_one_way(primary, replica);
     pair.wait_for_loss()?;
     pair.heal()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     // The replica can receive but not send.
     pair.network.cut_one_way(replica, primary);
     pair.wait_until_alone()?;
     pair.heal()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     pair.network.slow(replica, Duration::from_millis(40));
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     pair.fail_over()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     pair.network.slow(replica, Duration::ZERO);
     pair.fail_over()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     pair.nodes[pair.replica()].signal(Signal::SIGSTOP)?;
     pair.wait_until_alone()?;
     pair.nodes[pair.replica()].signal(Signal::SIGCONT)?;
     pair.wait_for_link()?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     ensure!(
         pair.full_syncs()? == full,
         "all of that is mended with what is missing:\n{}",
@@ -273,7 +273,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.promote()?;
     pair.nodes[old].signal(Signal::SIGCONT)?;
     pair.follow(old)?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     // Create a split brain: promote the replica during a partition, while clients keep writing to the old primary.
     let old = pair.primary;
     pair.network.cut(0, 1);
@@ -285,14 +285,14 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
     pair.swap();
     pair.network.heal_all();
     pair.follow(old)?;
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     // The primary is killed, and a new server starts on its host.
     let old = pair.primary;
     pair.nodes[old].signal(Signal::SIGKILL)?;
     pair.promote()?;
     pair.nodes[old] = start(&pair.network, old)?;
     pair.follow(old)?;
-    writer.go_on()
+    writer.wait_for_writes()
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
     let rounds: usize = rounds.map_or(Ok(1), |text| text.parse())?;
     let mut pair = Pair::start()?;
     let writer = Writer::start(&pair);
-    writer.go_on()?;
+    writer.wait_for_writes()?;
     for _ in 0..rounds {
         cut_and_slow(&mut pair, &writer)?;
         lose_the_primary(&mut pair, &writer)?;

@@ -285,7 +285,8 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
     Ok(())
 }
 
-/// As in Redis 7.0.15, WAIT after a read guarantees that replicas have the value, regardless of which client wrote it.
+/// If a client reads a value and then calls WAIT, the replicas must have that value. As in Redis 7.0.15, this holds
+/// even if another client wrote the value.
 #[test]
 fn wait_covers_writes_the_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

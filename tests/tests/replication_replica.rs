@@ -345,10 +345,10 @@ fn disconnected_replica_can_refuse_stale_reads() -> Result<()> {
     let options = Options::new().directive("replica-serve-stale-data", "no");
     let replica = Server::start(Role::Subject, &options)?;
     let oracle = Server::start(Role::Oracle, &options)?;
-    let nobody = nobody()?;
+    let unused_address = unused_address()?;
     for server in [&replica, &oracle] {
         server.connect()?.command("SET a b")?;
-        follow(server, nobody)?;
+        follow(server, unused_address)?;
     }
     let lines = [
         "GET a",
@@ -386,7 +386,7 @@ fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
         wait_until("the backlog is freed", || {
             Ok(info(&mut client, "replication", "repl_backlog_active")? == "0")
         })?;
-        // Redis counts whole seconds.
+        // Accept 2 s for a TTL of 3 s, because Redis measures this time in whole seconds.
         let kept = begin.elapsed();
         ensure!(kept >= Duration::from_secs(2), "{role:?} kept it for {kept:?}");
     }
@@ -395,7 +395,7 @@ fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
 
 #[test]
 fn link_log_messages_match_redis() -> Result<()> {
-    let nobody = nobody()?;
+    let unused_address = unused_address()?;
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
         let says = |lines: &[&str]| {
@@ -404,7 +404,7 @@ fn link_log_messages_match_redis() -> Result<()> {
             })
             .with_context(|| replica.log())
         };
-        follow(&replica, nobody)?;
+        follow(&replica, unused_address)?;
         says(&["Error condition on socket for SYNC: Connection refused"])?;
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
@@ -609,20 +609,20 @@ fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
         let mut client = replica.connect()?;
         let mut since = || info(&mut client, "replication", "master_link_down_since_seconds");
-        follow(&replica, nobody()?)?;
+        follow(&replica, unused_address()?)?;
         assert_eq!(since()?, "-1", "{role:?}: it has never followed anybody");
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
-        follow(&replica, nobody()?)?;
+        follow(&replica, unused_address()?)?;
         assert_ne!(since()?, "-1", "{role:?}");
-        follow(&replica, nobody()?)?;
+        follow(&replica, unused_address()?)?;
         assert_ne!(since()?, "-1", "{role:?}: the next one");
     }
     Ok(())
 }
 
-/// Pointing a server at a wrong REPLICAOF address must not affect that server's own replicas. They stay connected until
-/// the server's replication history changes.
+/// If a server gets REPLICAOF with a wrong address, its own replicas must stay connected. They are disconnected only
+/// when the server's replication history changes.
 #[test]
 fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -651,7 +651,7 @@ fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
                 assert_same(&middle, &leaf)?;
             }
             let before = refused();
-            follow(&middle, nobody()?)?;
+            follow(&middle, unused_address()?)?;
             wait_until("the address is wrong", || Ok(refused() > before))?;
             assert_eq!(
                 info(&mut l, "replication", "master_link_status")?,
@@ -673,7 +673,7 @@ fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
 }
 
 /// Returns an address with no listener.
-fn nobody() -> Result<std::net::SocketAddr> {
+fn unused_address() -> Result<std::net::SocketAddr> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 

@@ -46,8 +46,8 @@ fn facts(server: &Server, clock: Clock) -> Result<Facts> {
     facts::of(&mut server.connect()?, DATABASES, clock)
 }
 
-/// Runs SAVE on the server `from` and checks the file with `redis-check-rdb`. Then starts a server with the role `to`
-/// on that file.
+/// Saves an RDB file on the server `from` and checks it with `redis-check-rdb`. Then starts a new server that loads the
+/// file. `to` selects Holdfast or Redis.
 fn hand_over(from: &Server, to: Role, options: &Options) -> Result<Server> {
     let saved = from.connect()?.command("SAVE")?;
     ensure!(!saved.is_error(), "{saved:?}: {}", from.log());

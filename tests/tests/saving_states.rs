@@ -63,9 +63,9 @@ fn while_a_snapshot_is_written() -> Result<()> {
         client.command(KEYS)?;
         let saves = |client: &mut Client| persistence(client, "rdb_saves");
         let (saved, before) = (saves(&mut client).ok(), text(&mut client, "LASTSAVE")?);
-        let mut told = replies(&mut client, &[SLOW, "BGSAVE"])?;
+        let mut observed = replies(&mut client, &[SLOW, "BGSAVE"])?;
         wait_for(&mut client, "rdb_bgsave_in_progress", "1")?;
-        told.extend(replies(
+        observed.extend(replies(
             &mut client,
             &[
                 "BGSAVE",
@@ -80,7 +80,7 @@ fn while_a_snapshot_is_written() -> Result<()> {
                 "EXEC",
             ],
         )?);
-        told.push(persistence(&mut client, "aof_rewrite_scheduled")?);
+        observed.push(persistence(&mut client, "aof_rewrite_scheduled")?);
         ensure!(text(&mut client, "LASTSAVE")? == before, "nothing has been saved");
         client.command(FAST)?;
         if role == Role::Oracle {
@@ -89,15 +89,15 @@ fn while_a_snapshot_is_written() -> Result<()> {
             kill_child(&server)?;
         }
         quiet(&mut client)?;
-        told.push(persistence(&mut client, "aof_last_bgrewrite_status")?);
-        told.push(text(&mut client, "GET written")?);
+        observed.push(persistence(&mut client, "aof_last_bgrewrite_status")?);
+        observed.push(text(&mut client, "GET written")?);
         if let Some(saved) = saved {
-            told.push(format!(
+            observed.push(format!(
                 "{}",
                 saves(&mut client)? != saved || role == Role::Oracle
             ));
         }
-        Ok(told)
+        Ok(observed)
     })
 }
 
@@ -121,9 +121,9 @@ fn while_the_append_only_file_is_rewritten() -> Result<()> {
         let mut client = server.connect()?;
         quiet(&mut client)?;
         client.command(KEYS)?;
-        let mut told = replies(&mut client, &[SLOW, "BGREWRITEAOF"])?;
+        let mut observed = replies(&mut client, &[SLOW, "BGREWRITEAOF"])?;
         wait_for(&mut client, "aof_rewrite_in_progress", "1")?;
-        told.extend(replies(
+        observed.extend(replies(
             &mut client,
             &[
                 "BGREWRITEAOF",
@@ -143,13 +143,13 @@ fn while_the_append_only_file_is_rewritten() -> Result<()> {
         // The scheduled save starts automatically.
         wait_for(&mut client, "rdb_changes_since_last_save", "0")?;
         quiet(&mut client)?;
-        told.push(persistence(&mut client, "rdb_last_bgsave_status")?);
-        told.push(text(&mut client, "GET written")?);
-        Ok(told)
+        observed.push(persistence(&mut client, "rdb_last_bgsave_status")?);
+        observed.push(text(&mut client, "GET written")?);
+        Ok(observed)
     })
 }
 
-/// Blocks a file's path with a directory.
+/// Creates a directory at a file's path, so that the server cannot create the file.
 fn block(dir: &Path, name: &str) -> Result<()> {
     std::fs::create_dir(dir.join(name))?;
     std::fs::write(dir.join(name).join("in-the-way"), "")?;
@@ -161,28 +161,28 @@ fn on_a_disk_that_fails() -> Result<()> {
     same(|role| {
         let server = start(role, &[("save", "3600 1000000")])?;
         let mut client = server.connect()?;
-        let mut told = replies(&mut client, &["SET k v"])?;
+        let mut observed = replies(&mut client, &["SET k v"])?;
         let before = text(&mut client, "LASTSAVE")?;
         block(server.dir(), "dump.rdb")?;
-        told.extend(replies(&mut client, &["SAVE", "SET k w", "BGSAVE"])?);
+        observed.extend(replies(&mut client, &["SAVE", "SET k w", "BGSAVE"])?);
         wait_for(&mut client, "rdb_last_bgsave_status", "err")?;
         quiet(&mut client)?;
-        told.extend(replies(
+        observed.extend(replies(
             &mut client,
             &["SET k x", "GET k", "SAVE", "PING", "BGREWRITEAOF"],
         )?);
         quiet(&mut client)?;
         ensure!(text(&mut client, "LASTSAVE")? == before, "nothing has been saved");
         std::fs::remove_dir_all(server.dir().join("dump.rdb"))?;
-        told.extend(replies(&mut client, &["SAVE", "SET k y", "BGSAVE SCHEDULE"])?);
+        observed.extend(replies(&mut client, &["SAVE", "SET k y", "BGSAVE SCHEDULE"])?);
         quiet(&mut client)?;
-        told.push(persistence(&mut client, "rdb_last_bgsave_status")?);
-        Ok(told)
+        observed.push(persistence(&mut client, "rdb_last_bgsave_status")?);
+        Ok(observed)
     })
 }
 
-/// File names that the test blocks, so that an AOF rewrite fails: the next base file of Redis, and the temporary base
-/// file of Holdfast.
+/// The name of Redis's next AOF base file, and of Holdfast's temporary base file. The test creates directories with
+/// these names to make an AOF rewrite fail.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]
@@ -191,21 +191,21 @@ fn failed_rewrite_is_reported_and_aof_continues() -> Result<()> {
         let server = start(role, &[("appendonly", "yes")])?;
         let mut client = server.connect()?;
         quiet(&mut client)?;
-        let mut told = replies(&mut client, &["SET k v"])?;
+        let mut observed = replies(&mut client, &["SET k v"])?;
         let dir = server.dir().join("appendonlydir");
         BASES.iter().try_for_each(|name| block(&dir, name))?;
-        told.extend(replies(&mut client, &["BGREWRITEAOF"])?);
+        observed.extend(replies(&mut client, &["BGREWRITEAOF"])?);
         wait_for(&mut client, "aof_last_bgrewrite_status", "err")?;
         quiet(&mut client)?;
-        told.extend(replies(&mut client, &["SET k w", "BGSAVE"])?);
+        observed.extend(replies(&mut client, &["SET k w", "BGSAVE"])?);
         quiet(&mut client)?;
         BASES
             .iter()
             .try_for_each(|name| std::fs::remove_dir_all(dir.join(name)))?;
-        told.extend(replies(&mut client, &["BGREWRITEAOF"])?);
+        observed.extend(replies(&mut client, &["BGREWRITEAOF"])?);
         wait_for(&mut client, "aof_last_bgrewrite_status", "ok")?;
         quiet(&mut client)?;
-        told.extend(replies(&mut client, &["DEBUG LOADAOF", "GET k"])?);
-        Ok(told)
+        observed.extend(replies(&mut client, &["DEBUG LOADAOF", "GET k"])?);
+        Ok(observed)
     })
 }

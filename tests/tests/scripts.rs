@@ -11,7 +11,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 
 /// Serializes these tests, because they saturate CPU and memory.
-fn alone() -> MutexGuard<'static, ()> {
+fn run_exclusively() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -79,7 +79,7 @@ const EXTREMES: &str = "
 
 #[test]
 fn no_function_crashes_or_hangs_the_server() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = start(&Options::new().directive("lua-memory-limit", "64mb"))?;
     let mut client = connect(&server)?;
     let functions = client.call(&["EVAL", FUNCTIONS, "0"])?;
@@ -126,7 +126,7 @@ fn check_killable(server: &Server, script: &str) -> Result<()> {
 
 #[test]
 fn long_calls_can_be_killed() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = start(&Options::new().directive("busy-reply-threshold", "200"))?;
     for script in [
         "return string.find(string.rep('a', 3000), string.rep('.-', 12) .. 'b')",
@@ -193,7 +193,7 @@ fn concurrent_scripts_using_undeclared_keys_after_a_write_finish() -> Result<()>
 
 #[test]
 fn results_and_replies_are_bounded() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let options = Options::new()
         .directive("lua-memory-limit", "100mb")
         .directive("client-output-buffer-limit", "normal 64mb 0 0");
@@ -228,7 +228,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
 
 #[test]
 fn script_writes_are_all_or_nothing() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let folder = tempfile::tempdir()?;
     let options = Options::new()
         .dir(folder.path())
@@ -323,7 +323,7 @@ fn sandbox_errors_match_redis() -> Result<()> {
 /// that waits for a key locked by the script.
 #[test]
 fn watchdog_reports_a_slow_command() -> Result<()> {
-    let _alone = alone();
+    let _alone = run_exclusively();
     let server = start(
         &Options::new()
             .threads(2)

@@ -170,7 +170,7 @@ fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
 }
 
 /// Runs a full CLUSTERSCAN, which must return every key that exists throughout the scan.
-fn walk(nodes: &Nodes) -> Result<BTreeSet<String>> {
+fn scan_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
     let mut client = nodes.client();
     let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
     loop {
@@ -204,7 +204,7 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
     for (from, to, last) in [(0, 1, 8191), (1, 0, 4000)] {
         let name = nodes.migrate(from, to, 0, last)?;
         while nodes.migration(from, &name)?.context("it is known")?["state"] != "success" {
-            ensure!(walk(&nodes)? == all, "a walk missed a key");
+            ensure!(scan_cluster(&nodes)? == all, "a walk missed a key");
             walks += 1;
         }
     }
@@ -215,7 +215,10 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
     nodes.nodes[1].kill();
     // The first scan waits for the failover to complete.
     for _ in 0..2 {
-        ensure!(walk(&nodes)? == all, "a walk missed a key after the failover");
+        ensure!(
+            scan_cluster(&nodes)? == all,
+            "a walk missed a key after the failover"
+        );
     }
     Ok(())
 }
@@ -483,8 +486,8 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     Ok(())
 }
 
-/// After a kill, a node does not know that its last Raft entries were committed. It may then see a finished migration
-/// as still running, but must not import the slot again.
+/// A node that restarts after a kill does not know yet that its last Raft entries were committed. A finished migration
+/// may then appear to be still running. The slot must not be imported a second time.
 #[test]
 fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;

@@ -13,7 +13,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// Number of keys. Key numbers have two digits and must start with 0, 1 or 2, because those are the BCAST prefixes.
+/// Number of keys. It must be at most 30, because the BCAST prefixes cover only the key numbers 00 to 29.
 const KEYS: usize = 24;
 const WRITERS: usize = 3;
 const READERS: usize = 2;
@@ -24,7 +24,7 @@ struct Known {
     /// The highest acknowledged value of each key.
     values: Vec<AtomicI64>,
     /// Number of readers still running.
-    looking: AtomicUsize,
+    active_readers: AtomicUsize,
     /// True if a writer has failed.
     failed: AtomicBool,
 }
@@ -120,7 +120,7 @@ fn read(server: &Server, known: &Known, how: &str, in_exec: bool, seed: u64) -> 
 fn write(server: &Server, known: &Known, seed: u64) -> Result<()> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut client = server.connect()?;
-    while known.looking.load(Ordering::Relaxed) > 0 && !known.failed.load(Ordering::Relaxed) {
+    while known.active_readers.load(Ordering::Relaxed) > 0 && !known.failed.load(Ordering::Relaxed) {
         let index = rng.random_range(0..KEYS);
         let other = rng.random_range(0..KEYS);
         match rng.random_range(0..4) {
@@ -149,7 +149,7 @@ fn check_cache_never_stale(how: &str, in_exec: bool) -> Result<()> {
     let server = server()?;
     let known = Known {
         values: (0..KEYS).map(|_| AtomicI64::new(0)).collect(),
-        looking: AtomicUsize::new(READERS),
+        active_readers: AtomicUsize::new(READERS),
         failed: AtomicBool::new(false),
     };
     let (server, known) = (&server, &known);
@@ -158,7 +158,7 @@ fn check_cache_never_stale(how: &str, in_exec: bool) -> Result<()> {
             .map(|seed| {
                 scope.spawn(move || {
                     let result = read(server, known, how, in_exec, seed);
-                    known.looking.fetch_sub(1, Ordering::Relaxed);
+                    known.active_readers.fetch_sub(1, Ordering::Relaxed);
                     result
                 })
             })

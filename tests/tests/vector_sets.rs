@@ -12,7 +12,8 @@ use holdfast_tests::slots::Nodes;
 use holdfast_tests::vectors::Embeddings;
 use holdfast_tests::wait::wait_until;
 
-/// Not a multiple of any SIMD block size, so that each vector ends with a partial block.
+/// Number of components per vector. It is not a multiple of any SIMD block size, so each vector ends with a partial
+/// block.
 const DIMENSIONS: usize = 70;
 
 /// The keys, each with its arguments for VADD.

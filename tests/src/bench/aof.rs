@@ -1,7 +1,8 @@
 //! Compares the AOF performance of Holdfast and Redis. Measures acknowledged writes per second from 50 clients under
 //! each fsync policy. Each result is also compared with the same server's throughput with the AOF disabled.
 //!
-//! The servers take turns writing to the same disk. With `always`, the result reflects how many clients share an fsync.
+//! The servers take turns writing to the same disk. With `appendfsync always`, throughput depends on how many clients'
+//! writes are covered by one fsync.
 
 use anyhow::{Result, ensure};
 

@@ -100,7 +100,8 @@ impl Comparison {
                 Table::Memory => self.memory(&order, &mut samples)?,
                 Table::Waits => self.waits(&order, &mut samples)?,
             }
-            // Rotate the order, so that drift in machine speed favours no server.
+            // Rotate the order of the servers in each round, so that gradual changes in machine speed affect all of
+            // them equally.
             order.rotate_left(1);
         }
         Ok(samples)

@@ -50,7 +50,7 @@ pub fn measure(
     let mut ours = Vec::new();
     let mut theirs = Vec::new();
     for round in 0..rounds {
-        // Alternate which server runs first, so that drift in machine speed favours neither.
+        // Alternate which server runs first, so that gradual changes in machine speed affect both servers equally.
         for turn in 0..2 {
             if (round + turn) % 2 == 0 {
                 theirs.push(one_round(row, oracle, effort, core)?);
@@ -97,7 +97,7 @@ fn refusal(row: &Row, server: &Server) -> Result<Option<String>> {
     Ok(reply.is_error().then(|| format!("{reply:?}")))
 }
 
-/// Runs a row once. Returns the CPU time per command in microseconds, and the results of the load generator.
+/// Runs a workload once. Returns the CPU time per command in microseconds, and the results of the load generator.
 pub(super) fn one_round(
     row: &Row,
     server: &Server,

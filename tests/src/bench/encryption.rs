@@ -48,7 +48,7 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
-/// One metric, measured with and without encryption, and the ratio of the two results in each round.
+/// The results for one metric, with and without encryption. Their ratio is computed separately for each round.
 #[derive(Debug, Clone)]
 pub struct Line {
     /// Name and unit of the metric.

@@ -2,8 +2,10 @@
 //! on the machine or its load.
 //!
 //! Callgrind writes one profile per thread. Only worker threads are counted, because the cost of periodic jobs depends
-//! on elapsed time. Each worker gets one connection, so that the server has no waiting connections to move to another
-//! thread when callgrind slows the worker down.
+//! on elapsed time.
+//!
+//! Each worker gets only one connection. Callgrind makes a worker look stalled, and the server would move any other
+//! waiting connections to a different thread.
 
 use std::path::Path;
 use std::process::Command;

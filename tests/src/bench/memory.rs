@@ -161,7 +161,8 @@ pub fn measure(shape: &Shape, effort: Effort) -> Result<Measured> {
     })
 }
 
-/// Measures one shape on a new server. The inner error is the reply of a server that rejects the command.
+/// Measures the bytes per item for one kind of data, on a new server. If the server rejects the command, the inner
+/// `Result` holds its error reply.
 pub(super) fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Result<Result<f64, String>> {
     let server = start(role, None, 1)?;
     let mut client = server.connect()?;

@@ -1,8 +1,8 @@
 //! Measures the latency of a light, steady load while the server does something else.
 //!
-//! Requests are sent on schedule even if earlier ones are unanswered, so a server stall shows in the latency of every
-//! request due during the stall. One thread serves all connections and sleeps between requests, so it leaves the cores
-//! to the server.
+//! Requests are sent at a fixed rate, without waiting for earlier replies. A server stall therefore raises the latency
+//! of every request that was due during the stall. One thread serves all connections. It sleeps between requests to
+//! leave the CPU cores free for the server.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};

@@ -16,7 +16,7 @@ pub enum Ground {
     Empty,
     /// [`KEYS`] strings.
     Strings,
-    /// A single list with as many elements as the benchmark sends commands.
+    /// A single list with one element for each command that the benchmark will send.
     LongList,
     /// One list of 1,000 elements.
     List,
@@ -37,7 +37,7 @@ pub struct Row {
     pub commands: u64,
     /// The initial data.
     pub ground: Ground,
-    /// The target for Holdfast's CPU time per command, as a ratio to that of Redis 8.8 and of Valkey 9.1.
+    /// The performance target: the maximum ratio of Holdfast's CPU time per command to that of Redis 8.8 or Valkey 9.1.
     pub target: f64,
 }
 
@@ -204,7 +204,7 @@ pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()>
     prepare_keys(client, ground, commands, KEYS)
 }
 
-/// Works like [`prepare`], with `keys` in place of [`KEYS`].
+/// Flushes the server and loads the initial data, like [`prepare`]. `keys` sets the number of keys.
 pub(super) fn prepare_keys(client: &mut Client, ground: Ground, commands: u64, keys: u64) -> Result<()> {
     client.command("FLUSHALL")?;
     match ground {

@@ -100,8 +100,11 @@ impl Samples {
         text
     }
 
-    /// Returns a Markdown list item if Holdfast's result in the row `name` exceeds `target`. With [`Detail::Ratios`],
-    /// the result is Holdfast's ratio to the best other server. Otherwise it is Holdfast's median.
+    /// Checks Holdfast's result in the table row `name` against `target`. Returns a Markdown list item if the target is
+    /// exceeded.
+    ///
+    /// With [`Detail::Ratios`], the checked value is the ratio of Holdfast to the best other server. Otherwise it is
+    /// Holdfast's median.
     pub fn miss(&self, name: &str, target: f64, detail: Detail) -> Option<String> {
         let row = self.0.iter().find(|row| row.name == name)?;
         let value = match detail {

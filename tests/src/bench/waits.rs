@@ -85,7 +85,7 @@ pub fn longest_ms(server: &Server, event: &Event, effort: Effort) -> Result<f64>
     let latencies = probe::during(server, Access::Read, effort.scale(persistence::KEYS), || {
         sleep(scaled_second(effort) / 20);
         action(&mut client)?;
-        // Include work that follows the reply, such as freeing memory.
+        // Keep measuring briefly after the reply, because the server may still be working, for example to free memory.
         sleep(scaled_second(effort) / 5);
         Ok(())
     })?;
@@ -212,8 +212,9 @@ fn run(client: &mut Client, line: &str, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// Sends inline commands and returns the first line of the replies. The rest is read but not parsed, because parsing
-/// a large reply would occupy a core. A final PING marks the end.
+/// Sends inline commands and returns the first line of the replies. The remaining lines are read but not parsed,
+/// because parsing a large reply would occupy a CPU core. A PING is sent last, and its reply shows that all other
+/// replies have arrived.
 fn first_reply_line(client: &mut Client, request: &str) -> Result<String> {
     const END: &[u8] = b"+PONG\r\n";
     client.send_raw(format!("{request}\r\nPING\r\n").as_bytes())?;

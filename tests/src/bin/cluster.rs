@@ -1,5 +1,5 @@
-//! Runs the campaigns of [`holdfast_tests::cluster`] on Holdfast and on redis-server clusters: `cargo run --release -p
-//! holdfast-tests --bin cluster -- --rounds 20`.
+//! Runs the failure tests of [`holdfast_tests::cluster`] on Holdfast and on redis-server clusters: `cargo run --release
+//! -p holdfast-tests --bin cluster -- --rounds 20`.
 
 use std::time::Duration;
 
@@ -145,10 +145,10 @@ fn killed(name: &str, setup: Setup, rounds: usize) -> anyhow::Result<Vec<String>
 }
 
 /// A failure scenario to run on a cluster.
-type Story = Box<dyn Fn(Setup) -> anyhow::Result<Outcome>>;
+type Scenario = Box<dyn Fn(Setup) -> anyhow::Result<Outcome>>;
 
 fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
-    let stories: Vec<(&str, Story)> = vec![
+    let scenarios: Vec<(&str, Scenario)> = vec![
         ("cut off", Box::new(|setup| cut_off(setup, Cut::Both))),
         ("hears nothing", Box::new(|setup| cut_off(setup, Cut::Deaf))),
         ("is not heard", Box::new(|setup| cut_off(setup, Cut::Mute))),
@@ -159,8 +159,8 @@ fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
         ),
     ];
     let mut lost = Vec::new();
-    for (what, story) in stories {
-        let outcome = match story(setup.clone()) {
+    for (what, scenario) in scenarios {
+        let outcome = match scenario(setup.clone()) {
             Ok(outcome) => outcome,
             // Report a Redis failure and continue, because it is not a Holdfast bug.
             Err(error) if setup.role == Role::Oracle => {

@@ -1,4 +1,4 @@
-//! Runs the campaign of [`holdfast_tests::failover`] on Holdfast and on redis-server: `cargo run --release -p
+//! Runs the failover test of [`holdfast_tests::failover`] on Holdfast and on redis-server: `cargo run --release -p
 //! holdfast-tests --bin failover -- --failovers 20`.
 
 use clap::Parser;

@@ -7,7 +7,7 @@
 use clap::Parser;
 use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run};
 
-/// Noise floors, below which measurements are not meaningful.
+/// Measurements below these thresholds are treated as noise.
 const FLOOR_MS: f64 = 20.0;
 const FLOOR_MB: f64 = 20.0;
 const MAX_RATIO_TO_REDIS: f64 = 3.0;

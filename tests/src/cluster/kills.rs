@@ -63,8 +63,8 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
     })
 }
 
-/// Picks the nodes to kill, rotating through the primaries. Every third round picks the Raft leader instead. If the
-/// leader is a replica, a primary other than its own is killed too.
+/// Picks the nodes to kill. Normally, each round kills the next primary. Every third round kills the Raft leader
+/// instead. If the leader is a replica, the round also kills a primary that the leader does not replicate from.
 fn victims(cluster: &Cluster, round: usize) -> Result<Vec<usize>> {
     let primaries = cluster.primaries();
     let next = *primaries

@@ -41,12 +41,12 @@ struct Shared {
     replicated: AtomicUsize,
     acked: Mutex<Vec<Write>>,
     /// The reason for the most recent failed or unconfirmed write.
-    trouble: Mutex<String>,
+    last_failure: Mutex<String>,
 }
 
 impl Shared {
     fn record_failure(&self, text: String) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = text;
+        *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) = text;
     }
 }
 
@@ -64,7 +64,7 @@ impl Writer {
             stop: AtomicBool::new(false),
             replicated: AtomicUsize::new(0),
             acked: Mutex::default(),
-            trouble: Mutex::default(),
+            last_failure: Mutex::default(),
         });
         let own = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
@@ -115,8 +115,8 @@ impl Writer {
     pub fn wait_for(&self, more: usize) -> Result<()> {
         let enough = self.count() + more;
         wait_until("writes go on", || Ok(self.count() >= enough)).with_context(|| {
-            let trouble = &self.shared.trouble;
-            let last = trouble.lock().unwrap_or_else(PoisonError::into_inner);
+            let last_failure = &self.shared.last_failure;
+            let last = last_failure.lock().unwrap_or_else(PoisonError::into_inner);
             format!("{} of {enough}; {last}", self.count())
         })
     }
@@ -251,7 +251,7 @@ pub fn writers(cluster: &Cluster) -> Vec<Writer> {
         .collect()
 }
 
-/// Retries until all `slots` accept a write in a single pass. Returns the time since `begin`.
+/// Writes to each of `slots`, and repeats until all writes of one attempt succeed. Returns the time since `begin`.
 ///
 /// # Errors
 /// Fails on timeout.
@@ -310,8 +310,8 @@ pub fn write_to_every_slot(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Stops the writers and checks their acknowledged writes against the stored data. Considers only writes that a replica
-/// confirmed. Returns the number of those writes and the keys of the lost ones.
+/// Stops the writers and checks that every write confirmed by a replica is still stored. Returns the number of
+/// confirmed writes and the keys of the lost writes.
 ///
 /// # Errors
 /// Fails if the cluster does not reply.

@@ -68,7 +68,7 @@ pub struct Place {
 
 /// A node, whose address and directory survive restarts.
 struct Node {
-    /// Start options, excluding those derived from `place`.
+    /// The server's start options, except for its address and ports.
     options: Options,
     place: Place,
     address: SocketAddr,
@@ -251,8 +251,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the index of the host for clients on the majority side of a partition. The next index is the host for
-    /// clients on the isolated node's side.
+    /// Returns the index of the first of the two client hosts. During a partition, the first host is on the majority
+    /// side, and the second host is on the isolated node's side.
     pub fn clients(&self) -> usize {
         self.count()
     }
@@ -388,7 +388,7 @@ impl Cluster {
         self.nodes[node].place
     }
 
-    /// Restarts a killed node at `place`, with its existing data.
+    /// Restarts a killed node with its existing data, on the host and ports given by `place`.
     ///
     /// # Errors
     /// Fails if the node does not start.

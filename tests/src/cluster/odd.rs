@@ -106,8 +106,11 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
         version += 1;
         load_library(&cluster, version)?;
         let set = ["CONFIG", "SET", "busy-reply-threshold", "4999"];
-        let told = Client::connect(cluster.addresses()[0])?.call(&set)?;
-        ensure!(told.is_error(), "it cannot know what is agreed on: {told:?}");
+        let response = Client::connect(cluster.addresses()[0])?.call(&set)?;
+        ensure!(
+            response.is_error(),
+            "it cannot know what is agreed on: {response:?}"
+        );
         if killed {
             cluster.kill(0);
         }
@@ -117,8 +120,8 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
             cluster.restart_node(0)?;
         }
         wait_until("it knows what was agreed on", || {
-            let told = cluster.ask(0, "FCALL_RO version 0");
-            Ok(told.is_ok_and(|told| told == version.to_string()))
+            let response = cluster.ask(0, "FCALL_RO version 0");
+            Ok(response.is_ok_and(|response| response == version.to_string()))
         })
         .with_context(|| cluster.logs())?;
         cluster.wait_until_healthy()?;

@@ -1,7 +1,7 @@
 //! Cluster tests with partitions, slow links and frozen processes. They check which nodes keep serving and which writes
 //! are lost.
 //!
-//! In each scenario, a fault hits the primary of a third of the slots. Clients on the majority side write with WAIT 1
+//! Each scenario injects a fault into one of the three primaries. Clients on the majority side write with WAIT 1
 //! throughout. [`Outcome`] holds the results.
 
 use std::net::SocketAddr;
@@ -28,10 +28,10 @@ pub struct Outcome {
     pub acked: usize,
     /// Keys of acknowledged writes that were lost.
     pub lost: Vec<String>,
-    /// Number of writes that the old primary acknowledged although they were sent after the failover. Must be 0,
-    /// because such writes are lost.
+    /// Number of writes that were sent after the failover and still acknowledged by the old primary. Must be 0, because
+    /// the new primary never receives these writes.
     pub late: usize,
-    /// How long the old primary kept acknowledging writes after the fault began, measured by their send times.
+    /// Time from the start of the fault until the client sent the last write that the old primary acknowledged.
     pub last_ack: Option<Duration>,
 }
 
@@ -109,15 +109,15 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     let writers = writers(&cluster);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let tag = &tags()[usize::from(MINORITY_CLIENT_SLOT)];
-    let mut beside = cluster.connect(old)?;
-    beside.set_timeout(crate::client::REPLY_TIMEOUT);
-    let first = beside.call(&["SET", &format!("{{{tag}}}first"), "1"])?;
+    let mut local_client = cluster.connect(old)?;
+    local_client.set_timeout(crate::client::REPLY_TIMEOUT);
+    let first = local_client.call(&["SET", &format!("{{{tag}}}first"), "1"])?;
     ensure!(first.text() == Some("OK"), "{first:?}");
     let begin = Instant::now();
     cluster.stop(old)?;
     let outage = wait_until_writable(&cluster, &PROBES, begin)?;
     for number in 0..QUEUED_WRITES {
-        beside.send(&["SET", &format!("{{{tag}}}{number}"), "1"])?;
+        local_client.send(&["SET", &format!("{{{tag}}}{number}"), "1"])?;
     }
     if let Ok(clock) = cluster.clock(old) {
         clock.set(-3600)?;
@@ -126,7 +126,7 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     let mut late = 0;
     for _ in 0..QUEUED_WRITES {
         // A closed connection is acceptable too, because the node then acknowledges no more writes.
-        let Ok(reply) = beside.receive() else { break };
+        let Ok(reply) = local_client.receive() else { break };
         late += usize::from(reply.text() == Some("OK"));
     }
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;

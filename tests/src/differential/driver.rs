@@ -75,7 +75,7 @@ pub struct Driver<'a> {
     oracle: Side<'a>,
     config: &'a Config,
     judge: Judge,
-    /// The commands whose events have not been compared yet.
+    /// The commands whose keyspace events have not been compared yet.
     unit: Vec<Args>,
     history: VecDeque<(usize, Args)>,
     batch: Vec<(usize, Args)>,
@@ -119,7 +119,8 @@ impl<'a> Driver<'a> {
         Ok(driver)
     }
 
-    /// Submits a unit of commands. The commands may be buffered until the batch is full.
+    /// Submits a group of related commands, such as a transaction. The commands may be buffered until the batch is
+    /// full.
     ///
     /// # Errors
     /// Fails if a connection breaks. A difference is reported in the inner result.
@@ -175,7 +176,8 @@ impl<'a> Driver<'a> {
         };
         let connection = *connection;
         let commands: Vec<Args> = batch.into_iter().map(|(_, args)| args).collect();
-        // Both servers can run the batch concurrently, unless Redis must copy a random choice made by Holdfast.
+        // Run the batch on both servers concurrently if possible. With a random command such as SPOP, Holdfast must run
+        // first, so that its choice can be repeated on Redis.
         let together = !commands.iter().any(|args| has_random_reply(args));
         self.subject.send(connection, &commands)?;
         if together {
@@ -267,7 +269,7 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Compares the keyspace events of the last unit.
+    /// Compares the keyspace events that the last group of commands caused on the two servers.
     fn compare_events(&mut self) -> Result<Option<Difference>> {
         let unit = std::mem::take(&mut self.unit);
         let subject = events::receive(&mut self.subject.subscriber)?;
@@ -350,7 +352,7 @@ impl<'a> Driver<'a> {
             .first()
             .map(|name| String::from_utf8_lossy(name).to_ascii_uppercase())
             .unwrap_or_default();
-        // Names that start with `~` are random unknown commands, so group them as one kind.
+        // The generator gives unknown commands random names that start with `~`. Report all of them under one label.
         let name = if name.starts_with('~') {
             "~".to_owned()
         } else {
@@ -423,7 +425,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// Returns `true` if the servers may hold different data after these different replies.
+/// Given two different replies to a command, returns `true` if the servers' data may now differ too.
 fn may_have_diverged(args: &Args, subject: &Reply, oracle: &Reply) -> bool {
     const QUERIES: [&[u8]; 7] = [
         b"COMMAND", b"OBJECT", b"XINFO", b"DRYRUN", b"GETUSER", b"LIST", b"GEOPOS",

@@ -23,8 +23,9 @@ pub fn replay(units: &[Unit], config: &Config, servers: &Servers) -> Result<Opti
     Ok(driver.compare_state()?.err())
 }
 
-/// Removes units from the stream for as long as the difference can still be reproduced. Stops after the time limit
-/// `config.minimise`. `units` must end with the unit at which the difference appeared.
+/// Shortens a failing command sequence by removing groups of commands (units) that are not needed to reproduce the
+/// difference. Stops after the time limit `config.minimise`. The last of `units` must be the one that showed the
+/// difference.
 ///
 /// # Errors
 /// Fails if a connection breaks.

@@ -53,8 +53,8 @@ pub struct Config {
     pub against: Oracle,
     /// Also compare keyspace events.
     pub events: bool,
-    /// A directive that deliberately causes a difference, to verify that the test detects differences. If set, the
-    /// server under test is replaced by a second oracle with this directive.
+    /// A directive for checking that the test can detect differences. If set, Holdfast is replaced by a second
+    /// reference server. That server runs with this directive, so it behaves differently from the first.
     pub planted: Option<(String, String)>,
 }
 
@@ -150,7 +150,7 @@ fn run_until_difference(
         }
         let Some(unit) = stream.next() else { break };
         found = driver.take(&unit)?.err();
-        // Only the minimiser needs the earlier units.
+        // Keep the commands sent so far only if they may be needed to minimise a failure.
         if !config.keep_going {
             units.push(unit);
         }

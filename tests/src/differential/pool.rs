@@ -107,7 +107,7 @@ pub struct Pool {
     rng: SmallRng,
     ticket: u64,
     against: Oracle,
-    /// False if the oracle does not know the command that is being generated.
+    /// False if the reference server does not support the command that is being generated.
     is_known: bool,
 }
 
@@ -122,17 +122,18 @@ impl Pool {
         }
     }
 
-    /// Returns `true` if the oracle of this run is one of `servers`.
+    /// Returns `true` if the reference server of this run is one of `servers`.
     pub fn knows(&self, servers: &[Oracle]) -> bool {
         servers.contains(&self.against)
     }
 
-    /// Declares that only `servers` know the command that is being generated. For other oracles it is discarded.
+    /// Declares that only `servers` support the command that is being generated. If this run uses a different reference
+    /// server, the command is discarded.
     pub fn require(&mut self, servers: &[Oracle]) {
         self.is_known &= self.knows(servers);
     }
 
-    /// Calls `make` until it returns a command that the oracle knows.
+    /// Calls `make` until it returns a command that the reference server supports.
     pub fn known_command(&mut self, make: impl Fn(&mut Pool) -> Command) -> Command {
         let outer = self.is_known;
         loop {
@@ -321,7 +322,8 @@ impl Pool {
         }
     }
 
-    /// Returns a float that can be added to the others without rounding errors, in any floating-point format.
+    /// Returns a float for increments. Sums of these floats are exact, so they do not depend on the server's
+    /// floating-point format.
     pub fn float(&mut self) -> Vec<u8> {
         match self.below(12) {
             0 => self.nasty(),

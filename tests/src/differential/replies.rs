@@ -6,8 +6,9 @@ use super::explained::{self, Reason};
 use super::oracle::Oracle;
 use crate::reply::Reply;
 
-/// Tolerance for comparing times, in seconds. The two servers run a command at different moments, and may be far apart
-/// on an overloaded machine. The generated TTLs differ by at least 1000 seconds.
+/// Tolerance for comparing times, in seconds. It is large because, on an overloaded machine, one server may run a
+/// command much later than the other. A wrong TTL is still detected, because the generated TTLs differ by at least 1000
+/// seconds.
 const TIME_TOLERANCE_SECONDS: i64 = 300;
 
 /// How replies to a command are compared.
@@ -23,9 +24,10 @@ enum Rule {
     Near(i64),
     /// The replies only need to have the same RESP type.
     SameType,
-    /// Equal except for time-dependent values and consumers.
+    /// Stream replies must be equal, ignoring consumers and time-dependent values.
     Stream,
-    /// Like `Stream`, but the entries may be in any order. Claimed entries are ordered by their delivery time.
+    /// Compared like `Stream`, but ignoring the order of entries. The order of claimed entries depends on their
+    /// delivery times, which differ between the servers.
     Claimed,
     /// One page of a scan. The servers may return different elements.
     Page,
@@ -86,7 +88,7 @@ fn rule(against: Oracle, args: &[Vec<u8>]) -> Rule {
         (b"OBJECT" | b"PUBSUB" | b"COMMAND" | b"MEMORY" | b"CONFIG" | b"CLIENT" | b"ACL", b"HELP") => {
             Rule::SameType
         }
-        // Redis 7.2 creates a consumer even if it reads nothing. The oracle does not.
+        // Like Redis 7.2, Holdfast creates a consumer even if its read returns nothing. Redis 7.0 does not.
         (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") if against == Oracle::Redis7 => {
             Rule::SameType
         }
@@ -116,8 +118,8 @@ pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// Strips times and time-derived values from a stream reply. Also strips the fields that the oracle lacks, or
-/// computes differently from Redis 8.8.
+/// Removes times and time-derived values from a stream reply. Also removes a field if the reference server lacks it or
+/// does not compute it like Redis 8.8.
 fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     const REDIS8_FIELDS: [&str; 7] = [
         "idmp-duration",

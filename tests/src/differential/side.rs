@@ -51,8 +51,9 @@ impl<'a> Side<'a> {
         self.clients[connection].receive().with_context(|| self.log())
     }
 
-    /// Describes a missing reply to `args`. Any command of `batch` can be the cause, because servers buffer their
-    /// replies. The client list shows whether the connection is blocked or the whole server hangs.
+    /// Builds the error message for a missing reply to `args`. Servers buffer their replies, so any command in `batch`
+    /// may be the one that hangs. The message includes CLIENT LIST, which shows whether one connection is blocked or
+    /// the whole server hangs.
     pub(super) fn describe_failure(&mut self, args: &Args, batch: &[Args]) -> String {
         let clients = match self.control.command("CLIENT LIST") {
             Ok(reply) => reply.text().unwrap_or_default().to_owned(),

@@ -163,8 +163,8 @@ fn compare_keys(
     compare_orders(database, &in_order, subject, oracle)
 }
 
-/// Checks that the subject's listpack is within Redis's default size limits. The subject may use a listpack where the
-/// oracle uses a hashtable or quicklist, but only within those limits.
+/// Checks that a listpack in Holdfast is within Redis's default size limits. Within those limits, Holdfast may use a
+/// listpack even if the reference server uses a hashtable or quicklist.
 fn too_big_for_listpack(key: &[u8], kind: &Reply, subject: &mut Side<'_>) -> Result<Option<String>> {
     const SET_ENTRIES: usize = 128;
     const SET_VALUE_BYTES: usize = 64;
@@ -251,7 +251,8 @@ fn keys_with_different_digests<'k>(
         .collect())
 }
 
-/// Compares a value whose digests differ. That is a difference unless the oracle computes the digest in another way.
+/// Reports a key whose digest differs between the two servers. For some types, the reference server computes digests
+/// differently from Holdfast. Keys of those types are reported only if their values differ too.
 fn compare_values(
     against: Oracle,
     database: u64,
@@ -270,7 +271,8 @@ fn compare_values(
         _ => cmd("ZRANGE").arg(key).arg("0").arg("-1").arg("WITHSCORES"),
     };
     let values = (side_value(subject, &dump.0)?, side_value(oracle, &dump.0)?);
-    // Redis 7.0 formats scores differently, and Valkey ignores whether hash fields expire.
+    // These digests are not comparable. Redis 7.0 formats scores differently, and Valkey's digest ignores the expiry of
+    // hash fields.
     let has_own_digest = matches!(
         (against, kind.text()),
         (Oracle::Redis7, Some("zset")) | (Oracle::Valkey9, Some("hash"))

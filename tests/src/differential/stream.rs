@@ -1,7 +1,8 @@
 //! Generates a command stream from a seed. The commands come from the chosen families and are spread over a few
 //! connections. Some are deliberately invalid, and some run in transactions.
 //!
-//! A [`Unit`] is the smallest piece that the minimiser may remove, so a transaction or a scan is removed as a whole.
+//! Commands are grouped into [`Unit`]s, such as a whole transaction or a whole scan. When the minimiser shortens a
+//! failing stream, it removes only complete units.
 
 use super::explained::{Reason, for_skipping};
 use super::families::{FAMILIES, Family};
@@ -31,7 +32,7 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Returns the reason, if any, why this unit must not be sent to the oracle.
+    /// Returns the reason, if any, why these commands must not be sent to the reference server.
     pub fn reason_to_skip(&self, against: Oracle) -> Option<Reason> {
         match self {
             Unit::Commands(commands) => commands.iter().find_map(|(_, args)| for_skipping(against, args)),
@@ -314,7 +315,8 @@ fn damage(args: &mut Args, pool: &mut Pool) {
     }
 }
 
-/// Repeats an option, or moves it to the end. An option is an upper-case word and the arguments up to the next one.
+/// Repeats a random option, or moves it to the end of the command. An option starts at an upper-case word and ends
+/// before the next upper-case word.
 fn rearrange(args: &mut Args, pool: &mut Pool) {
     let is_keyword = |arg: &[u8]| arg.len() > 1 && arg.iter().all(u8::is_ascii_uppercase);
     let starts: Vec<usize> = (2..args.len()).filter(|at| is_keyword(&args[*at])).collect();

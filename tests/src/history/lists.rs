@@ -30,8 +30,8 @@ struct ListChecker<'h> {
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The position of each value in the final read.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Pairs of calls where the first must precede the second. An append precedes the next append, and every read that
-    /// ends with its value.
+    /// Pairs of calls in which the first must take effect before the second. An append must precede the next append to
+    /// the list. It must also precede every read that returned the appended value as the last element.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,
@@ -175,7 +175,8 @@ impl<'h> ListChecker<'h> {
 
 /// Returns edges that encode real-time order: there is a path from call A to call B if A ended before B started.
 ///
-/// Helper nodes keep the number of edges linear. Node `history.len() + n` represents the time of the nth reply.
+/// To avoid an edge for every pair of calls, the paths go through helper nodes. Node `history.len() + n` represents the
+/// time of the nth reply.
 fn real_time_edges(history: &[RecordedCall]) -> Vec<(usize, usize)> {
     let calls = || (0..history.len()).filter(|index| !steps(&history[*index]).is_empty());
     let mut answers: Vec<usize> = calls().filter(|index| history[*index].is_answered()).collect();

@@ -58,7 +58,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // Find the values that no pop returned, although a later pop found the queue empty or returned a newer value.
+    // Find the missing values. A value is missing if it was never popped, but a later pop found the queue empty or
+    // returned a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()

@@ -129,7 +129,7 @@ fn queues() {
     assert_finds("push 1!, pop 1", &[Phantom]);
 }
 
-/// A server without concurrency.
+/// A model of a server that runs one call at a time.
 #[derive(Clone, Default)]
 struct SerialStore {
     lists: HashMap<ObjectId, Vec<u64>>,

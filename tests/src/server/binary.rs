@@ -18,14 +18,15 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns those of Redis 8.8 and Valkey 9.1 that are installed.
+    /// Returns the roles for Redis 8.8 and Valkey 9.1, skipping any server that is not installed.
     pub fn current_oracles() -> impl Iterator<Item = Role> {
         [Role::Redis8, Role::Valkey9]
             .into_iter()
             .filter(|role| role.is_installed())
     }
 
-    /// Returns `true` if the server is installed. Otherwise prints a note, and the caller skips its test.
+    /// Returns `true` if the server is installed. Otherwise prints a note and returns `false`, so that the caller can
+    /// skip its test.
     pub fn is_installed(self) -> bool {
         Binary::find(self)
             .inspect_err(|error| eprintln!("skipped: {error}"))
@@ -60,7 +61,7 @@ impl Binary {
         &self.path
     }
 
-    /// Returns `true` for a `redis-server`, even if it is used as the subject.
+    /// Returns `true` if the binary is a `redis-server`, even if it is used as the server under test.
     pub fn is_redis(&self) -> bool {
         self.is_redis
     }

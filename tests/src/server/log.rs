@@ -52,10 +52,10 @@ impl Log {
         self.wait(wait, |state| state.open == 0)
     }
 
-    fn wait(&self, wait: Duration, is_so: impl Fn(&LogState) -> bool) -> bool {
+    fn wait(&self, wait: Duration, condition: impl Fn(&LogState) -> bool) -> bool {
         let (_state, timeout) = self
             .grown
-            .wait_timeout_while(self.lock(), wait, |state| !is_so(state))
+            .wait_timeout_while(self.lock(), wait, |state| !condition(state))
             .unwrap_or_else(PoisonError::into_inner);
         !timeout.timed_out()
     }

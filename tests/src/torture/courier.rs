@@ -43,13 +43,13 @@ impl Courier {
         })
     }
 
-    /// Records which jobs must survive the restart. If `all` is true, every acknowledged job in `told` must survive.
-    /// Otherwise only the jobs found after the previous restart must.
-    pub fn expect(&mut self, told: Courier, all: bool) {
+    /// Records which jobs must survive the next restart. If `all` is true, every acknowledged job in `progress` must
+    /// survive. Otherwise only the jobs that survived the previous restart are required.
+    pub fn expect(&mut self, progress: Courier, all: bool) {
         if all {
-            *self = told;
+            *self = progress;
         } else {
-            self.sent = told.sent;
+            self.sent = progress.sent;
         }
     }
 

@@ -182,7 +182,8 @@ impl Campaign {
     fn round(&mut self) -> Result<()> {
         let server = self.start()?;
         if self.config.convert {
-            // While the AOF is off, its files are stale and the snapshot holds the data.
+            // Save a snapshot before turning the AOF off. The AOF files then become stale, and the data is in the
+            // snapshot.
             let mut client = server.connect()?;
             for line in ["SAVE", "CONFIG SET appendonly no"] {
                 let reply = client.command(line)?;
@@ -216,7 +217,7 @@ impl Campaign {
         };
         let report = &mut self.report;
         let courier = &self.courier;
-        let (ends, told) = std::thread::scope(|scope| -> Result<_> {
+        let (ends, queue_progress) = std::thread::scope(|scope| -> Result<_> {
             let round = &round;
             let threads: Vec<_> = writers
                 .iter()
@@ -237,10 +238,10 @@ impl Campaign {
                 .into_iter()
                 .map(|t| t.join().expect("no writer panics"))
                 .collect();
-            let told = courier.join().expect("the courier does not panic");
+            let queue_progress = courier.join().expect("the courier does not panic");
             report.snapshots += disturber.join().expect("the disturber does not panic")?;
             ended?;
-            Ok((ends, told))
+            Ok((ends, queue_progress))
         })?;
         match ending {
             Ending::Kill => self.report.killed += 1,
@@ -267,11 +268,12 @@ impl Campaign {
                 most: writer.sent.load(Ordering::SeqCst),
             };
         }
-        self.courier.expect(told, keeps_all);
+        self.courier.expect(queue_progress, keeps_all);
         Ok(())
     }
 
-    /// Starts the server and verifies its data. Beforehand, may start the server and kill it while it is still loading.
+    /// Starts the server and verifies its data. Sometimes first simulates a crash during loading, with an extra start
+    /// and kill.
     fn start(&mut self) -> Result<Server> {
         for _ in 0..self.rng.random_range(0..3) {
             let server = Server::launch(self.config.role, &self.options())?;
@@ -365,7 +367,7 @@ impl Round<'_> {
                 .collect();
             let saves = self.config.policy == Policy::Snapshots || rng.random_bool(0.4);
             let reply = client.command(if saves { "BGSAVE" } else { "BGREWRITEAOF" })?;
-            // An automatic rewrite may be under way.
+            // An error reply is acceptable, because an automatic AOF rewrite may already be running.
             if !reply.is_error() {
                 self.wait_for_snapshot(&mut client)?;
                 *ended += 1;

@@ -14,7 +14,7 @@ pub(super) const UNTIL: &str = "(until)";
 pub(super) const ANY_ORDER: &str = "(any order)";
 const REASON: &str = "[holdfast]";
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/transcripts");
-/// The number of characters of a request that a step ID includes.
+/// Maximum number of characters taken from a request to form its step ID.
 const ID_CHARS: usize = 80;
 
 /// A parsed transcript.
@@ -25,7 +25,8 @@ pub struct Transcript {
 
 pub(super) struct Step {
     pub(super) line: usize,
-    /// The start of the request, plus a number if that text repeats. Unique within the transcript.
+    /// An ID that is unique within the transcript. It is the start of the request text, followed by a number if an
+    /// earlier request starts with the same text.
     pub(super) id: String,
     pub(super) connection: u32,
     pub(super) action: Action,
@@ -153,7 +154,7 @@ impl Transcript {
 }
 
 impl Step {
-    /// Returns the lower-case command name, or `None` if the step only reads.
+    /// Returns the lower-case command name, or `None` if the step only receives a reply and sends no command.
     pub(super) fn command(&self) -> Option<String> {
         let Action::Send(args) = &self.action else {
             return None;
@@ -192,7 +193,7 @@ impl Step {
 }
 
 fn step_id(request: &str, occurrences: &mut BTreeMap<String, usize>) -> String {
-    // Remove the separators that recordings use.
+    // Remove any text that the recording file format uses as a separator.
     let start: String = request
         .replace("=>", "=")
         .replace('#', "")

@@ -2,7 +2,8 @@
 
 use super::file::{ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS};
 
-/// Returns `true` if the line starts a reply, as opposed to being an element or a modifier.
+/// Returns `true` if the line starts a reply. Returns `false` for nested elements and for modifiers such as `(any
+/// order)`.
 pub(super) fn is_reply_head(line: &str) -> bool {
     !line.starts_with(' ') && ![ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS].contains(&line)
 }
@@ -38,7 +39,8 @@ pub(super) fn first_difference(expected: &[String], actual: &[String]) -> Option
 fn reply_difference(wanted: &[String], got: &[String], any_order: bool) -> Option<String> {
     let (head, found) = (wanted[0].trim_start(), got[0].trim_start());
     if !line_matches(head, got) {
-        // Omit a value that fails a wildcard, because it probably changes between runs.
+        // If the transcript expects a wildcard, the actual value probably changes between runs. Leave the value out of
+        // the description, so that recordings stay stable.
         let volatile = is_wildcard(head) && !found.starts_with('-');
         return Some(if volatile {
             format!("not {head}")

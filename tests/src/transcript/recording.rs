@@ -41,7 +41,8 @@ pub struct TranscriptRecording {
 }
 
 impl TranscriptRecording {
-    /// Runs a transcript and records the differences. Stops before any step that blocked or failed in `earlier`.
+    /// Runs a transcript and records the differences. `earlier` is the recording of a previous run. If a step blocked
+    /// or failed in that run, this run stops before the step.
     pub fn observe(transcript: &Transcript, endpoint: &mut dyn Endpoint, earlier: Option<&Self>) -> Self {
         let mut recording = Self {
             fingerprint: transcript.fingerprint(),
@@ -105,7 +106,7 @@ impl TranscriptRecording {
             .or(unknown.then_some("(unknown command)"))
     }
 
-    /// Returns an entry for each step, which is `None` if the server gave the expected reply.
+    /// Returns the outcome of each step. The outcome is `None` if the server gave the expected reply.
     fn outcomes<'a>(&'a self, transcript: &'a Transcript) -> impl Iterator<Item = Option<&'a str>> {
         let mut stopped = false;
         transcript.steps().map(move |step| {
@@ -130,8 +131,8 @@ fn timed_out(step: &Step, actual: &[String]) -> bool {
     waited && !matching::matches(&step.expected, actual)
 }
 
-/// Reports each step whose expected reply differs from both Redis and Valkey, unless the transcript gives a reason.
-/// Also reports each reason in the transcript that explains no difference.
+/// Checks the `[holdfast]` reason lines of a transcript. Reports a missing reason if an expected reply differs from
+/// both Redis and Valkey. Also reports reasons that are not needed.
 pub fn unexplained(
     transcript: &Transcript,
     redis: &TranscriptRecording,

@@ -34,8 +34,8 @@ fn every_effective_directive_is_read() {
     );
 }
 
-/// Returns the directives in `table` that are unused and are not declared as ignored. A directive counts as used if
-/// `code` mentions its `Param::Name` or calls its method in `accessors`.
+/// Returns the unused directives in `table`, except those declared as ignored. A directive counts as used if `code`
+/// mentions its `Param::Name` or calls its accessor method. `accessors` holds the source of those methods.
 fn unread<'a>(table: &'a [SourceToken], accessors: &[SourceToken], code: &[SourceToken]) -> Vec<&'a str> {
     let (mut read, mut methods) = (BTreeSet::new(), BTreeSet::new());
     for triple in triples(code) {

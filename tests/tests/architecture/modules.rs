@@ -13,8 +13,7 @@ const MAX_IMPORT_DEPTH: usize = 8;
 
 type Segments = Vec<String>;
 
-/// The dependencies between files. Maps each file to the files that it uses, and each of those to the names of the
-/// items used.
+/// The dependencies between files. `graph[a][b]` holds the names of the items that file `a` uses from file `b`.
 pub type ImportGraph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, BTreeSet<&'a str>>>;
 
 /// The non-test code of one crate.

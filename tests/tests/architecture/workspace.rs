@@ -42,8 +42,8 @@ pub fn read(path: &str) -> String {
     std::fs::read_to_string(absolute(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Returns a failure report unless there are exactly `recorded` findings. Failing on fewer forces the author to lower
-/// `recorded`, so that the count cannot rise again unnoticed.
+/// Returns a failure report if the number of findings differs from `recorded`. A lower number also fails. This forces
+/// the author to lower `recorded`, so that the count cannot rise again unnoticed.
 pub fn ratchet(subject: &str, recorded: usize, findings: &[String]) -> Option<String> {
     let count = findings.len();
     let advice = match count.cmp(&recorded) {

@@ -1,4 +1,5 @@
-//! Writes test data with commands that Redis 7.0 lacks or propagates differently, and compares it between servers.
+//! Writes test data and compares it between servers. The data is written with commands that Redis 7.0 lacks or
+//! propagates differently.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
@@ -61,7 +62,7 @@ const REDIS_ONLY: &str = "
 
 const VALKEY_ONLY: &str = "DELIFEQ b@ 3";
 
-/// Runs on `server` the write commands that `peer` supports. `round` is a suffix for the key names.
+/// Writes test data to `server`, using only commands that `peer` also supports. `round` is a suffix for the key names.
 pub fn write(server: &Server, peer: Role, round: u32) -> Result<()> {
     let own = if peer == Role::Redis8 {
         REDIS_ONLY
@@ -92,9 +93,10 @@ pub fn check_hidden_state(server: &Server, peer: Role) -> Result<()> {
 /// How the data reached a server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Transfer {
-    /// Through an RDB file, which preserves all state.
+    /// The data was loaded from an RDB file, which preserves all state.
     Snapshot,
-    /// Through replayed commands, which lose a stream's consumer timestamps and its count of duplicate XADDs.
+    /// The data was rebuilt by replaying commands. This loses a stream's consumer timestamps and its count of duplicate
+    /// XADDs.
     Commands,
 }
 

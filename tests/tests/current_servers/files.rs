@@ -1,5 +1,5 @@
-//! Starts each server on the files of another. The files in `recorded` come from Redis 8.8.0 and Valkey 9.1.0, so that
-//! loading is also tested where these servers are not installed. `UPDATE=1` records them again.
+//! Tests that Holdfast can exchange data files with Redis and Valkey. The files in `recorded` were written by Redis
+//! 8.8.0 and Valkey 9.1.0. They allow testing on machines without these servers. `UPDATE=1` regenerates the files.
 
 use std::path::Path;
 

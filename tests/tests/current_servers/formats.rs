@@ -1,4 +1,5 @@
-//! Checks which RDB version Holdfast writes, and what it reports when another server cannot read it.
+//! Checks which RDB version Holdfast writes. Also checks the message that Holdfast gives when another server cannot
+//! read that version.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::server::Server;

@@ -1,4 +1,5 @@
-//! Checks that configurations written for Redis 8.8 and Valkey 9.1 start, and that their directives take effect.
+//! Checks that Holdfast starts with configurations written for Redis 8.8 and Valkey 9.1, and that the directives take
+//! effect.
 
 mod accepted;
 mod effects;

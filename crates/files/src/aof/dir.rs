@@ -46,7 +46,8 @@ pub struct AofDir {
 pub struct Unnamed {
     /// The file's path.
     pub path: PathBuf,
-    /// The manifest line that would list this file. `None` unless it is an incremental file newer than all listed ones.
+    /// The line that an operator can add to the manifest to load this file. Set only for an incremental file that is
+    /// newer than all listed files.
     pub line: Option<String>,
 }
 
@@ -341,7 +342,8 @@ impl AofDir {
         let mut text = Vec::new();
         for part in &self.manifest.increments[first..] {
             if !text.is_empty() {
-                // Reset the selected database, because each file assumes that it starts in database 0.
+                // Insert `SELECT 0` between the merged files, because the commands in each file assume that database 0
+                // is selected at first.
                 text.extend_from_slice(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n");
             }
             let path = self.dir.join(&part.name);
@@ -493,8 +495,8 @@ impl AofDir {
         self.remove_unlisted(&self.manifest.increments);
     }
 
-    /// Removes each file in `parts` unless the manifest on disk lists it. A file that cannot be removed is overwritten
-    /// later, when its sequence number is reused.
+    /// Removes the files in `parts`, except those listed in the manifest on disk. Errors are ignored, because a
+    /// leftover file is overwritten when its sequence number is reused.
     fn remove_unlisted(&self, parts: &[AofPart]) {
         let path = self.manifest_path();
         let mut text = Vec::new();

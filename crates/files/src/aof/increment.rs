@@ -113,10 +113,10 @@ pub struct Increment {
     /// The file's length, if it has preallocated space.
     room_to: Option<u64>,
     is_synced: bool,
-    /// True if the file may support preallocation. Set to false once an attempt fails as unsupported.
-    has_places: bool,
+    /// True until the file reports that it does not support preallocation.
+    can_preallocate: bool,
     /// Moving average of the write size, in bytes.
-    usual: u64,
+    average_write_bytes: u64,
     group: Vec<u8>,
 }
 
@@ -129,8 +129,8 @@ impl Increment {
             len: 0,
             room_to: None,
             is_synced: true,
-            has_places: true,
-            usual: INITIAL_AVERAGE_BYTES,
+            can_preallocate: true,
+            average_write_bytes: INITIAL_AVERAGE_BYTES,
             group: Vec::new(),
         }
     }
@@ -166,10 +166,11 @@ impl Increment {
     pub fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> io::Result<()> {
         self.begin()?;
         let bytes = pieces.iter().map(|piece| piece.as_ref().len() as u64).sum();
-        self.usual = self.usual / SMOOTHING_DIVISOR * (SMOOTHING_DIVISOR - 1) + bytes / SMOOTHING_DIVISOR;
+        self.average_write_bytes = self.average_write_bytes / SMOOTHING_DIVISOR * (SMOOTHING_DIVISOR - 1)
+            + bytes / SMOOTHING_DIVISOR;
         if waits
             && self.is_synced
-            && self.usual <= MAX_AVERAGE_GROUP_BYTES
+            && self.average_write_bytes <= MAX_AVERAGE_GROUP_BYTES
             && bytes <= MAX_GROUP_BYTES
             && self.has_room(bytes)?
         {
@@ -244,7 +245,7 @@ impl Increment {
         if self.room_to.is_some_and(|end| to <= end) {
             return Ok(true);
         }
-        if self.has_places {
+        if self.can_preallocate {
             self.make_room()
         } else {
             Ok(false)
@@ -262,13 +263,13 @@ impl Increment {
                 Ok(true)
             }
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                self.has_places = false;
+                self.can_preallocate = false;
                 Ok(false)
             }
             // There is no space to preallocate, but the disk may still have enough space to append the commands.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
                 // Inflate the average write size, which disables preallocation for the next few hundred writes.
-                self.usual = u64::MAX / SMOOTHING_DIVISOR;
+                self.average_write_bytes = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
                 // Sync the truncation. Otherwise pieces of the removed padding could reappear after a machine crash.
                 self.file.sync()?;
@@ -311,8 +312,9 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Returns 1 or 2 if only the LF or CRLF of a padding line remains after offset `at`, and 0 otherwise. Such a remainder
-/// has no leading `#`, so it is not a valid annotation line.
+/// Handles a write that ends at offset `at` and overwrites all of a padding line except its line ending. Returns the
+/// number of leftover bytes: 2 for CRLF, 1 for LF, and 0 in all other cases. The leftover bytes have no leading `#`, so
+/// they are not a valid annotation line.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -326,8 +328,8 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
     for line_end in (first..=bytes.len()).step_by(PADDING_LINE_BYTES as usize) {
         if line_end > 2 {
-            // End each padding line with CRLF. The first line may be too short for `#` plus CRLF; it then joins the
-            // next line.
+            // End each padding line with CRLF. If the first line is too short to hold `#` and CRLF, it is merged with
+            // the second line.
             bytes[line_end - 2..line_end].copy_from_slice(b"\r\n");
         }
     }
@@ -359,8 +361,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
         return Ok(None);
     };
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
-    // Trailing zeros indicate a lost write, but only in a plaintext file of commands, which the first byte identifies.
-    // RDB files and encrypted files can legitimately end with a zero.
+    // Trailing zeros indicate a lost write only in a plaintext file of commands, which starts with `#` or `*`. RDB
+    // files and encrypted files can legitimately end with a zero.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(trailing_zeros_start(fs, path, len)?.map(IncrementTail::Torn));
     }
@@ -382,16 +384,17 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
     if rest == empty {
         return Ok(Some(IncrementTail::Room(at)));
     }
-    // Distinguish a lost write from corruption. Disks write whole sectors, so a lost write leaves the original padding
-    // up to the end of the sector. If that is just one byte, it could match by chance, so check the next sector too.
+    // Distinguish a lost write from corruption. Disks write whole sectors, so after a lost write the rest of the sector
+    // still holds padding. If only one byte of the sector is left, that byte could look like padding by chance. In that
+    // case, check the next sector too.
     let sector = match SECTOR_BYTES - at % SECTOR_BYTES {
         1 => 1 + SECTOR_BYTES,
         left => left,
     };
     let sector = rest.len().min(sector as usize);
     let is_missing = rest[..sector] == empty[..sector];
-    let goes_on = (1..rest.len()).any(|next| group(&rest[next..], id, at + next as u64).is_some());
-    Ok(Some(if goes_on && !is_missing {
+    let has_later_group = (1..rest.len()).any(|next| group(&rest[next..], id, at + next as u64).is_some());
+    Ok(Some(if has_later_group && !is_missing {
         IncrementTail::Damaged(at)
     } else {
         IncrementTail::Torn(at)

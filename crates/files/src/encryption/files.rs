@@ -8,8 +8,9 @@
 //! - Files that hold no user data are created with [`Fs::create_plain`], so they stay readable without a key.
 //! - Bytes reach the OS only on `flush`. Unflushed bytes are lost if the process dies.
 //!
-//! A file written through this instance can be read and truncated for as long as it exists, even after its key is
-//! removed. This is needed to close the active log when encryption is turned off.
+//! `EncryptedFs` remembers the key of each file that it has written. It can therefore still read and truncate the file
+//! after the key is removed from the configuration. The server needs this to close the active AOF when encryption is
+//! turned off.
 //!
 //! Must not know: what is in the files.
 
@@ -74,13 +75,13 @@ impl EncryptedFs {
     /// # Errors
     /// Returns an error if the file cannot be read, or cannot be decrypted with the available keys.
     pub fn key_of(&self, path: &Path) -> io::Result<Option<String>> {
-        Ok(match self.look(path, AllowedEnd::AnyBlock)? {
+        Ok(match self.open_and_detect(path, AllowedEnd::AnyBlock)? {
             Opened::Encrypted(reader) => Some(reader.key_id().to_owned()),
             Opened::Plain(_) | Opened::CutOff => None,
         })
     }
 
-    fn look(&self, path: &Path, end: AllowedEnd) -> io::Result<Opened> {
+    fn open_and_detect(&self, path: &Path, end: AllowedEnd) -> io::Result<Opened> {
         let mut file = self.inner.open(path)?;
         let mut beginning = [0; MAGIC.len()];
         let got = read_up_to(&mut file, &mut beginning)?;
@@ -100,7 +101,7 @@ impl EncryptedFs {
     }
 
     fn open_until(&self, path: &Path, end: AllowedEnd) -> io::Result<Box<dyn Read + Send>> {
-        Ok(match self.look(path, end)? {
+        Ok(match self.open_and_detect(path, end)? {
             Opened::Plain(file) => Box::new(file),
             Opened::Encrypted(file) => file,
             Opened::CutOff => Box::new(CutOff),
@@ -235,7 +236,10 @@ impl Fs for EncryptedFs {
             Ok(0) => return self.create(path),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return self.create(path),
             Err(error) => return Err(error),
-            Ok(_) => !matches!(self.look(path, AllowedEnd::AnyBlock)?, Opened::Plain(_)),
+            Ok(_) => !matches!(
+                self.open_and_detect(path, AllowedEnd::AnyBlock)?,
+                Opened::Plain(_)
+            ),
         };
         if encrypted || keys.is_some() {
             return Err(io::Error::new(
@@ -263,7 +267,7 @@ impl Fs for EncryptedFs {
     }
 
     fn is_blank(&self, path: &Path) -> io::Result<bool> {
-        match self.look(path, AllowedEnd::AnyBlock)? {
+        match self.open_and_detect(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => self.inner.is_blank(path),
             Opened::CutOff => Ok(true),
             Opened::Encrypted(mut reader) => match reader.read(&mut [0]) {
@@ -279,7 +283,7 @@ impl Fs for EncryptedFs {
     /// data is copied to a new file. Shortening a block in place would mean encrypting it again with the same key and
     /// nonce, which must never happen.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
-        let mut reader = match self.look(path, AllowedEnd::AnyBlock)? {
+        let mut reader = match self.open_and_detect(path, AllowedEnd::AnyBlock)? {
             Opened::Plain(_) => return self.inner.truncate(path, len),
             Opened::CutOff if len == 0 => return self.inner.truncate(path, 0),
             Opened::CutOff => return Err(too_long()),

@@ -20,7 +20,7 @@ pub enum AllowedEnd {
     AnyBlock,
 }
 
-/// A sticky error, returned again by every later read.
+/// A stored read error. Once a read has failed, every later read returns the same error.
 #[derive(Clone, Copy)]
 enum StickyError {
     Truncated,

@@ -166,9 +166,9 @@ fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
 }
 
 /// A writer that alternates between accepting a few bytes and failing.
-struct Hiccups(Vec<u8>, usize);
+struct FlakyWriter(Vec<u8>, usize);
 
-impl Write for Hiccups {
+impl Write for FlakyWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         if self.1 == 0 {
             self.1 = 7;
@@ -188,7 +188,7 @@ impl Write for Hiccups {
 #[test]
 fn partial_block_write_is_resumed() {
     let keys = ring(ONE);
-    let mut writer = EncryptWriter::new(Hiccups(Vec::new(), 1000), &keys, [7; 32]).unwrap();
+    let mut writer = EncryptWriter::new(FlakyWriter(Vec::new(), 1000), &keys, [7; 32]).unwrap();
     let text: Vec<u8> = (0..2000_u32).map(|i| i as u8).collect();
     let (mut rest, mut errors) = (&text[..], 0);
     while !rest.is_empty() {

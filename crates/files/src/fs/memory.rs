@@ -41,7 +41,8 @@ impl FileContent {
             Survives::Synced => {}
             Survives::HalfOfTheRest => {
                 bytes.truncate(half);
-                // The rest of the file keeps its last synced contents, even if it was truncated since.
+                // Fill the rest of the file with its last synced contents. This also undoes a truncation that was not
+                // synced.
                 bytes.extend_from_slice(synced.get(bytes.len()..).unwrap_or_default());
                 std::mem::swap(bytes, synced);
             }

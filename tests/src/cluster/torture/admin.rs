@@ -12,7 +12,7 @@ use crate::wait::{poll_until, wait_for};
 
 /// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of slots that a key-by-key migration moves before the slot in use.
+/// Number of extra slots that a key-by-key migration moves first, before the slot that the clients use.
 const PRECEDING_SLOTS: u16 = 4;
 
 impl Machines {
@@ -33,8 +33,10 @@ impl Machines {
         start().is_ok()
     }
 
-    /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`. The preceding slots move
-    /// first, so that the nodes batch their commits.
+    /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`.
+    ///
+    /// First moves a few slots just below `slot`. This tests the batching of Raft commits, which starts only after
+    /// several consecutive slots have moved.
     pub fn migrate_keys(&self, slot: u16) -> Result<bool> {
         self.on_all("CLUSTER CANCELSLOTMIGRATIONS");
         let Ok(shard) = self.owner(slot) else {
@@ -85,8 +87,8 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and replaces it with an empty node. The replacement requires another node of the same group to be
-    /// primary. Otherwise, this function leaves the killed node's disk intact and returns `false`.
+    /// Kills a node and replaces it with an empty node. If no other node of its group is primary after the kill, keeps
+    /// the killed node's disk intact and returns `false`.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards

@@ -110,8 +110,8 @@ impl Machines {
         Ok(!running.is_empty())
     }
 
-    /// Freezes a node with SIGSTOP. Returns `false` if the node is not active, or is being traced to simulate a slow
-    /// disk.
+    /// Freezes a node with SIGSTOP. Returns `false` if the node is already killed or frozen. Also returns `false` while
+    /// `strace` is attached to the node to simulate a slow disk.
     pub fn stop(&mut self, node: usize) -> Result<bool> {
         let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
         if is_possible {

@@ -125,8 +125,9 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if the fault must not overlap with another, because the combination could lose data even on a
-    /// correct server. These faults destroy one copy of the data or are not atomic.
+    /// Returns `true` if no other fault may be active at the same time as `fault`. This applies to faults that destroy
+    /// one copy of the data or are not atomic. Combined with a second fault, they could lose data even on a correct
+    /// server.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

@@ -22,9 +22,9 @@ pub struct TortureReport {
     pub faults: BTreeMap<ClusterFault, usize>,
     /// Number of processes that ended without being killed.
     pub crashes: usize,
-    /// Number of answered calls that write.
+    /// Number of write calls that got a reply.
     pub writes: usize,
-    /// Number of answered calls that only read.
+    /// Number of read-only calls that got a reply.
     pub reads: usize,
     /// Number of calls that were refused.
     pub failed: usize,
@@ -32,7 +32,8 @@ pub struct TortureReport {
     pub unknown: usize,
     /// Number of anomalies of each kind.
     pub anomalies: BTreeMap<AnomalyKind, usize>,
-    /// The length of each period in which appends to one slot were acknowledged but later lost.
+    /// The durations of the data loss windows. A window is a period in which the appends to one slot were acknowledged
+    /// but later lost.
     pub loss_windows: Vec<Duration>,
 }
 

@@ -62,8 +62,9 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-/// Returns `true` if two users or user lists match, ignoring rules for individual commands and categories. Also ignores
-/// the default flag `sanitize-payload`, which Redis 7.0 omits, and the resulting difference in array lengths.
+/// Returns `true` if two ACL replies describe the same users. Ignores rules for individual commands and categories.
+/// Also ignores the default flag `sanitize-payload`, which Redis 7.0 omits. Array lengths are ignored because that flag
+/// changes them.
 fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     let is_rule = |word: &str| {
         let word = word.trim_matches(['"', '(', ')']);

@@ -155,8 +155,9 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a command with two keys, usually of the same type. Key names indicate types, and frequent renames across
-/// types would make most later commands fail with WRONGTYPE.
+/// Builds a command with a source key and a destination key, usually of the same type. The generator assumes a key's
+/// type from its name. If values often moved to names meant for another type, most later commands would fail with
+/// WRONGTYPE.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());
@@ -177,8 +178,9 @@ fn copy(p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a random SORT. To keep the stored data equal on both servers, STORE always comes with ALPHA (Redis 7.0 parses
-/// numbers more leniently) and never with BY (ties have no defined order).
+/// Builds a random SORT. Two rules ensure that STORE writes the same data on both servers. STORE is always combined
+/// with ALPHA, because Redis 7.0 parses numbers more leniently. STORE is never combined with BY, because ties have no
+/// defined order.
 fn sort(p: &mut Pool) -> Command {
     let name = p.one_of(&["SORT", "SORT", "SORT_RO"]);
     let kind = p.one_of(&[List, Set, Scored, List, Set]);

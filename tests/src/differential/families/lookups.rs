@@ -7,7 +7,7 @@ use super::Family;
 /// Builds COMMAND GETKEYS for a command of another family.
 pub(super) fn get_keys(p: &mut Pool) -> Command {
     let family = Family::random(p);
-    // The generic family would recurse into this function.
+    // Avoid the generic command family, because its generator would call this function recursively.
     let family = if matches!(family, Family::Generic | Family::Acl) {
         Family::Strings
     } else {

@@ -1,6 +1,7 @@
 //! The command families and their random command generators.
 //!
-//! A generator calls [`Pool::require`] for a command that only some oracles know, and [`Pool::knows`] for an option.
+//! Not every reference server supports every feature. A generator calls [`Pool::require`] to restrict a whole command
+//! to certain servers. It calls [`Pool::knows`] to decide whether to add an option.
 
 mod acl;
 mod arrays;
@@ -90,7 +91,7 @@ impl Family {
         }
     }
 
-    /// Returns a random family that the oracle knows.
+    /// Returns a random command family that the reference server supports.
     fn random(pool: &mut Pool) -> Family {
         loop {
             let (family, _) = pool.one_of(&FAMILIES);

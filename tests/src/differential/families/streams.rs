@@ -1,5 +1,6 @@
-//! Random commands on streams. The automatic ID `*` normally depends on the clock. It is used only on one stream, whose
-//! last ID is in the future.
+//! Random commands on streams. The automatic ID `*` normally depends on the clock, so it would differ between the
+//! servers. It is therefore used only on a stream whose last ID is in the future. There, `*` just increments the last
+//! ID.
 
 use super::Maker;
 use crate::differential::oracle::REDIS8;
@@ -162,7 +163,8 @@ fn set_id(p: &mut Pool) -> Command {
     let last = p.ticket();
     let command = cmd("XSETID").arg(p.key(Log)).number(last);
     let command = if p.chance(1, 3) {
-        // Keep the count above every `entries-read`, because Redis 8 would otherwise report a negative lag.
+        // Keep ENTRIESADDED above the `entries-read` of every consumer group. Otherwise Redis 8 would report a negative
+        // lag.
         let added = if p.knows(REDIS8) { last * 100 } else { p.below(200) };
         command.arg("ENTRIESADDED").number(added)
     } else {
@@ -182,7 +184,8 @@ fn read(p: &mut Pool) -> Command {
         .iter()
         .map(|_| match p.below(10) {
             0 => b"$".to_vec(),
-            // Valkey can return nothing for `+` although the stream has entries.
+            // Use the ID `+` only with Redis 8, because Valkey can return nothing for it even if the stream has
+            // entries.
             1 if p.knows(REDIS8) => b"+".to_vec(),
             _ => id(p),
         })
@@ -219,7 +222,8 @@ fn group(p: &mut Pool) -> Command {
             let make = what == "CREATE" && p.chance(1, 2);
             let command = command.when(make, |command| command.arg("MKSTREAM"));
             if p.chance(1, 4) {
-                // Redis 8 lets an overstated counter grow beyond `entries-added`. Holdfast recomputes it.
+                // Avoid a positive ENTRIESREAD with Redis 8. If the value is too high, Redis 8 lets `entries-read` grow
+                // beyond `entries-added`, whereas Holdfast recomputes it.
                 let max = if p.knows(REDIS8) { 0 } else { 50 };
                 command.arg("ENTRIESREAD").number(p.between(-2, max))
             } else {
@@ -233,7 +237,7 @@ fn group(p: &mut Pool) -> Command {
 
 fn read_group(p: &mut Pool) -> Command {
     let command = cmd("XREADGROUP").arg("GROUP").arg(group_name(p)).arg(consumer(p));
-    // With both CLAIM and COUNT, the clock would decide which entries are claimed.
+    // Do not combine CLAIM with COUNT, because the choice of claimed entries would then depend on timing.
     let command = if p.knows(REDIS8) && p.chance(1, 3) {
         command.arg("CLAIM").arg(idle(p))
     } else {
@@ -343,7 +347,8 @@ fn release(p: &mut Pool) -> Command {
         .when(p.chance(1, 2), |command| command.arg("FORCE"))
 }
 
-/// Returns a command about idempotent IDs. The entry IDs are in the future, so the idempotent IDs never expire.
+/// Returns a command that tests idempotent XADD (IDMP). The entry IDs are in the future, so the stream's deduplication
+/// records never expire during a run.
 fn idempotent(p: &mut Pool) -> Command {
     const KEY: &str = "idempotent";
     const FUTURE_MS: u64 = 9_000_000_000_000;

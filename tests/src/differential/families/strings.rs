@@ -60,7 +60,7 @@ pub(super) const GENERATORS: &[Maker] = &[
     |p| cmd("OBJECT").arg("ENCODING").arg(p.key(Text)),
 ];
 
-/// Values that conditions test for, with their digests.
+/// Values and their digests, for use in conditions such as IFEQ and IFDEQ.
 const KNOWN: [(&str, &str); 2] = [("a", "e6c632b61e964e1f"), ("10", "D0698444ED39C832")];
 
 fn set_with_options(p: &mut Pool) -> Command {

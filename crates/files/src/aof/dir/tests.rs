@@ -225,7 +225,7 @@ fn parts_without_a_manifest_are_left_alone() {
     }
 }
 
-/// Covers a truncated or outdated manifest.
+/// If the manifest is truncated or outdated, the files that it does not list must be kept.
 #[test]
 fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
     let dir = Path::new(ROOT).join("appendonlydir");
@@ -244,12 +244,12 @@ fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
         let cut: String = lines[..kept].iter().map(|line| format!("{line}\n")).collect();
         fs.create(&manifest).unwrap().write_all(cut.as_bytes()).unwrap();
         let mut aof = open(&fs).unwrap();
-        let told: Vec<_> = aof
+        let suggested: Vec<_> = aof
             .unnamed()
             .iter()
             .filter_map(|part| part.line.as_deref())
             .collect();
-        assert_eq!(told, lines[kept..], "the log says what to add");
+        assert_eq!(suggested, lines[kept..], "the log says what to add");
         let paths: Vec<PathBuf> = aof.unnamed().iter().map(|part| part.path.clone()).collect();
         let contents = || paths.iter().map(|path| fs.content(path)).collect::<Vec<_>>();
         let before = contents();
