@@ -1,6 +1,7 @@
 //! Rust enums for directives whose value is one of a list of keywords.
 //!
-//! The stored number is the index in the list. This module does not know which directive uses which list.
+//! A value is stored as the index of its keyword in the list. This module does not know which directive uses which
+//! list.
 
 use super::row::Choice;
 
@@ -57,7 +58,8 @@ choices! {
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
     /// Which replicas must acknowledge a write before a cluster primary replies.
     ReplicationAcks { InSync = "in-sync", None = "none" }
-    /// Selects Redis's or Valkey's RDB format for data that an older format cannot represent.
+    /// Whether to write Redis's or Valkey's RDB format. This matters only if the data needs features that older RDB
+    /// versions lack.
     RdbDialect { Redis = "redis", Valkey = "valkey" }
     /// How a replica loads a full synchronization.
     DisklessLoad {
@@ -108,7 +110,7 @@ pub const CLUSTER_SAVE_BEHAVIOR: &[Choice] = &[choice("sync", 0), choice("best-e
 /// Values of `rdb-version-check`.
 pub const RDB_VERSION_CHECK: &[Choice] = &[choice("strict", 0), choice("relaxed", 1)];
 
-/// Flags of `cluster-slot-stats-enabled`. `yes` includes the three that follow it.
+/// Flags of `cluster-slot-stats-enabled`. `yes` turns on all three kinds of statistics.
 pub const SLOT_STATS: &[Choice] = &[
     choice("no", 0),
     choice("yes", 15),

@@ -68,9 +68,9 @@ pub fn parse_command_line(
 
 /// Converts the options to configuration file lines.
 ///
-/// Each `--name` starts a line. If that argument contains only the name, the next argument is taken as the value, even
-/// if it starts with `--`. The exception is `--save`, which may have no value and then means "no save points". Values
-/// are quoted so that they are not split at spaces.
+/// Each `--name` argument starts a new line. The argument after a bare `--name` is its value, even if it starts with
+/// `--`. The exception is `--save`, which may be given without a value to disable snapshots. Values are quoted so that
+/// they are not split at spaces.
 fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     let mut text: Vec<u8> = Vec::new();
     let mut value_due = false;

@@ -52,7 +52,7 @@ impl OutputClass {
     }
 }
 
-/// Splits canonical text at spaces.
+/// Splits a stored value into its space-separated words.
 fn canonical_words(text: &[u8]) -> Vec<&[u8]> {
     text.split(|&byte| byte == b' ')
         .filter(|word| !word.is_empty())
@@ -81,12 +81,12 @@ pub fn parse_save(args: &[&[u8]]) -> Result<Vec<SavePoint>, ValueError> {
         .collect()
 }
 
-/// Parses save points from canonical text.
+/// Parses save points from the stored value of `save`.
 pub fn save_points(text: &[u8]) -> Vec<SavePoint> {
     parse_save(&canonical_words(text)).unwrap_or_default()
 }
 
-/// Formats save points as canonical text.
+/// Formats save points as CONFIG GET prints them.
 pub fn save_text(points: &[SavePoint]) -> String {
     let pairs: Vec<_> = points
         .iter()
@@ -107,16 +107,16 @@ pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Parses output limits from canonical text, in the order of [`OutputClass::ALL`].
+/// Parses the stored value of `client-output-buffer-limit`. Returns the limits in the order of [`OutputClass::ALL`].
 pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
     let mut limits = [OutputLimit::default(); 3];
-    // Ignore the result, because canonical text always parses. A failure would only leave the limits unset.
+    // Ignore the result, because the text was validated before it was stored.
     let _ = apply_limits(&mut limits, &canonical_words(text));
     limits
 }
 
-/// Updates the limits in `current` from `args`, which has four arguments per client class. Returns the result as
-/// canonical text.
+/// Updates the limits in `current` from `args`, which has four arguments per client class. Returns the new limits as
+/// CONFIG GET prints them.
 pub fn merge_limits(current: &ConfigValue, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     let mut limits = match current {
         ConfigValue::Text(text) => output_limits(text),
@@ -219,7 +219,7 @@ pub mod events {
     pub const SUBKEYSPACE_ITEM: i64 = 1 << 26;
     /// Publish on `__subkeyspaceevent@db__:event|key` (V).
     pub const SUBKEYSPACE_EVENT: i64 = 1 << 27;
-    /// The channels whose notifications name hash fields.
+    /// Mask of all subkey channels. Their notifications include the names of the affected hash fields.
     pub const SUBKEYS: i64 = SUBKEYSPACE | SUBKEYEVENT | SUBKEYSPACE_ITEM | SUBKEYSPACE_EVENT;
     /// The classes included in `A`.
     pub const ALL: i64 =
@@ -308,7 +308,7 @@ pub fn print_events(bits: i64) -> String {
     text
 }
 
-/// Validates three scores between -2000 and 2000 and returns their canonical text.
+/// Validates `oom-score-adj-values`, which is three scores between -2000 and 2000. Returns the text to store.
 pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if args.len() != 3 {
         return Err(ValueError::WordCount);
@@ -320,7 +320,7 @@ pub fn oom_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     Ok(args.join(&b' '))
 }
 
-/// Validates percentiles between 0 and 100 and returns their canonical text. An empty argument means no percentiles.
+/// Validates percentiles between 0 and 100 and returns the text to store. An empty argument means no percentiles.
 pub fn percentiles_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     if matches!(args, [b""]) {
         return Ok(Vec::new());
@@ -353,13 +353,14 @@ fn print_percentile(percentile: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Parses percentiles from canonical text.
+/// Parses a stored list of percentiles.
 pub fn percentiles(text: &[u8]) -> Vec<f64> {
     let parse = |word: &[u8]| std::str::from_utf8(word).ok()?.parse().ok();
     canonical_words(text).into_iter().filter_map(parse).collect()
 }
 
-/// Returns `host port`, or empty text for `no one`.
+/// Converts the arguments of `replicaof` to the text to store. The text is `host port`, or empty for `replicaof no
+/// one`.
 pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     match args {
         // An empty value means no primary. It comes only from the default value or CONFIG REWRITE.
@@ -379,7 +380,7 @@ pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     }
 }
 
-/// Parses the host and port from canonical text.
+/// Parses the host and port from the stored value of `replicaof`.
 pub fn replicaof(text: &[u8]) -> Option<(String, u16)> {
     let space = text.iter().rposition(|&byte| byte == b' ')?;
     let port = number(&text[space + 1..]).and_then(|port| u16::try_from(port).ok())?;
@@ -394,7 +395,8 @@ pub fn replicaof_line(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Parses addresses from canonical `bind` text. A `-` prefix means that the address may be missing on this machine.
+/// Parses the addresses in the stored value of `bind`. A `-` prefix means that the address need not exist on this
+/// machine.
 pub fn bind_addresses(text: &[u8]) -> Vec<(String, bool)> {
     let address = |word: &[u8]| match word {
         [b'-', rest @ ..] => (String::from_utf8_lossy(rest).into_owned(), true),

@@ -330,7 +330,7 @@ impl Fault {
     }
 }
 
-/// Looks up an obsolete directive. Any other name is an error.
+/// Looks up `name` among the obsolete directives. Returns an error if it is not one of them.
 fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
     let dropped = DROPPED
         .iter()

@@ -393,7 +393,7 @@ fn hostile_files() {
     assert!(directory.to_string().ends_with("Is a directory"), "{directory}");
 }
 
-/// Generates a random directive and a short value. Some directives accept any such value, and others reject most.
+/// Generates a random directive and a short random value, which may be invalid for that directive.
 fn any_pair() -> impl Strategy<Value = (Param, Vec<u8>)> {
     let param = (0..Param::ALL.len()).prop_map(|index| Param::ALL[index]);
     let value = prop_oneof![

@@ -169,14 +169,15 @@ impl Config {
             .map(|(_, words)| words.as_slice())
     }
 
-    /// Returns the directives that were set to a non-default value although Holdfast ignores them. Each comes with the
-    /// reason why it is ignored. The server lists them in one warning at startup.
+    /// Returns the directives that Holdfast ignores but the user has changed from their defaults. Each is paired with
+    /// the reason for ignoring it. The server lists them in one warning at startup.
     pub fn ignored(&self) -> Vec<(&'static str, &'static str)> {
         let entry = |&param: &Param| Some((param.name(), self.why_ignored(param)?));
         Param::ALL.iter().filter_map(entry).collect()
     }
 
-    /// Returns the reason why a directive's value has no effect. Returns `None` for an effective or default value.
+    /// Returns the reason why a directive's value is ignored. Returns `None` if the value takes effect or is the
+    /// default.
     pub fn why_ignored(&self, param: Param) -> Option<&'static str> {
         if param == Param::ClusterSlotStatsEnabled && self.print(param).ends_with(b"mem") {
             return Some("memory is not tracked per slot");
@@ -187,8 +188,8 @@ impl Config {
         }
     }
 
-    /// Returns the ignored directives that were given at startup but that [`Config::ignored`] omits. They are obsolete
-    /// or have their default values.
+    /// Returns the directives given at startup that are obsolete, or that are ignored and set to their default value.
+    /// [`Config::ignored`] does not list these.
     pub fn ignored_defaults(&self) -> Vec<&'static str> {
         let is_default =
             |name: &&str| Param::find(name.as_bytes()).is_none_or(|param| self.is_default(param));

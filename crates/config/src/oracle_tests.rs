@@ -148,7 +148,8 @@ const PROBES: &[&str] = &[
 /// A number too large for `i64`. We clamp such memory sizes to the largest value that we can store.
 const BEYOND_I64: &str = "9223372036854775808";
 
-/// Directives that are not tested with `PROBES`, because the reference redis-server would exit or affect the machine.
+/// Directives that are excluded from the test with `PROBES`. Setting them to arbitrary values would stop the reference
+/// redis-server or affect the machine.
 const UNPROBED_DIRECTIVES: &[&str] = &[
     "bind",
     "port",

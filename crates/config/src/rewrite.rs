@@ -106,13 +106,13 @@ impl Config {
         }
         let read_back = self.read_back(&lines.text())?;
         for &param in Param::ALL {
-            let said = &read_back.values[param as usize];
+            let file_value = &read_back.values[param as usize];
             let value = self.value(param);
             // Like Redis, always write `dir`, because the server may next be started from another directory.
-            let unsaid_dir =
+            let missing_dir =
                 param == Param::Dir && !lines.mentions(param) && !read_back.included.contains(&param);
-            if *said != value || unsaid_dir {
-                lines.append_value(param, &value, said);
+            if *file_value != value || missing_dir {
+                lines.append_value(param, &value, file_value);
             }
         }
         Ok(lines.text())
@@ -131,8 +131,8 @@ impl Config {
         lines.text()
     }
 
-    /// Rewrites a directive's lines with its current value. Lines that already set this value are kept, unless there
-    /// are duplicates.
+    /// Updates the lines of one directive to its current value. Lines that are already correct keep their original
+    /// text. Duplicates are removed.
     fn rewrite_rows(&self, lines: &mut ConfigLines, param: Param) {
         let row = param.row();
         let places = lines.places(param);
@@ -141,9 +141,9 @@ impl Config {
         }
         let value = self.value(param);
         let several = matches!(row.kind, DirectiveKind::Save | DirectiveKind::OutputLimits);
-        let said = self.read_back(&lines.text_of(&places)).ok();
-        let is_said = said.is_some_and(|settings| settings.values[param as usize] == value);
-        if is_said && (several || places.len() == 1) {
+        let parsed = self.read_back(&lines.text_of(&places)).ok();
+        let is_current = parsed.is_some_and(|settings| settings.values[param as usize] == value);
+        if is_current && (several || places.len() == 1) {
             return;
         }
         let new = match (&row.kind, &value) {
@@ -235,12 +235,12 @@ impl ConfigLines {
         }
     }
 
-    /// Appends lines that set the directive to `value`. `said` is the value that the file would set without them.
-    fn append_value(&mut self, param: Param, value: &ConfigValue, said: &ConfigValue) {
+    /// Appends lines that set the directive to `value`. `file_value` is the value that the file currently sets.
+    fn append_value(&mut self, param: Param, value: &ConfigValue, file_value: &ConfigValue) {
         match (&param.row().kind, value) {
             // `save` lines are cumulative, so first clear any save points that included files have set.
             (DirectiveKind::Save, ConfigValue::Text(text))
-                if !text.is_empty() && *said != ConfigValue::text(Vec::new()) =>
+                if !text.is_empty() && *file_value != ConfigValue::text(Vec::new()) =>
             {
                 self.append(b"save \"\"".to_vec());
             }

@@ -1,6 +1,7 @@
 //! The definition of one configuration directive: its name, value type, mutability and description.
 //!
-//! A row is a constant and holds no value. Parsing and printing are in `value.rs`, and the rows are in `params.rs`.
+//! A definition is a constant and does not hold the directive's current value. The definitions are in `params.rs`.
+//! Parsing and printing are in `value.rs`.
 
 /// An additional validator for a directive. It receives the value as text, with numbers in decimal, and returns an
 /// error message if the value is invalid.
@@ -61,7 +62,7 @@ pub enum Status {
 pub struct Choice {
     /// The keyword, matched case-insensitively.
     pub name: &'static str,
-    /// The stored number. Two names with one code are synonyms; the first is printed.
+    /// The stored number. Keywords with the same code are synonyms, and CONFIG GET prints the first of them.
     pub code: i64,
 }
 
@@ -109,13 +110,13 @@ pub enum DirectiveKind {
     },
     /// `host port`, or `no one`.
     ReplicaOf,
-    /// Pairs of seconds and changes.
+    /// Save points, each written as `<seconds> <changes>`.
     Save,
-    /// Quadruples of class, hard limit, soft limit and soft seconds.
+    /// Output buffer limits, each written as `<class> <hard limit> <soft limit> <soft seconds>`.
     OutputLimits,
-    /// Letters of event classes.
+    /// The letters of `notify-keyspace-events`.
     Notify,
-    /// Three scores: primary, replica, background child.
+    /// Three OOM killer scores: for a primary, for a replica and for a background child process.
     OomScores,
     /// Percentiles between 0 and 100.
     Percentiles,

@@ -1,4 +1,4 @@
-//! The sample configuration file, derived from the table.
+//! Generates the sample configuration file from the directive table.
 
 use super::params::Param;
 use super::row::{Choice, Directive, DirectiveKind, Mutability, Status};

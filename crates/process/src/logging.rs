@@ -43,7 +43,8 @@ pub fn start(config: &Config) -> io::Result<()> {
         syslog: Syslog::configured(config),
         zone: local_zone(),
     };
-    // A second server in the same process (in tests) keeps using the first one's logger.
+    // This fails if a logger is already installed, which happens when a test runs several servers in one process. The
+    // servers then share that logger.
     let _first = tracing_subscriber::registry().with(layer).try_init();
     Ok(())
 }
@@ -54,7 +55,7 @@ pub fn configure(config: &Config) {
     FORMAT.store(config.int(Param::LogFormat), Relaxed);
     TIMESTAMP_FORMAT.store(config.int(Param::LogTimestampFormat), Relaxed);
     user_data::set_hidden(config.flag(Param::HideUserDataFromLog));
-    // `tracing` caches whether each log statement is enabled.
+    // `tracing` caches whether each log statement is enabled. Rebuild that cache, because the level may have changed.
     tracing::callsite::rebuild_interest_cache();
 }
 
@@ -110,7 +111,7 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             message: text.message + &text.fields,
         };
         let formatted = line.format(LogFormat::from_code(FORMAT.load(Relaxed))) + "\n";
-        // There is nowhere to report a failure of the log itself.
+        // Ignore write errors, because they could only be reported to this same log.
         let _lost = match &self.file {
             Some(path) => open(path).and_then(|mut file| file.write_all(formatted.as_bytes())),
             None => io::stdout().lock().write_all(formatted.as_bytes()),

@@ -19,7 +19,7 @@ pub enum Supervisor {
     None,
     /// systemd, with the address of its notification socket.
     Systemd(OsString),
-    /// Upstart, with `expect stop`.
+    /// Upstart. Its job must use `expect stop`, because the server signals readiness with SIGSTOP.
     Upstart,
 }
 
@@ -73,7 +73,7 @@ impl Supervisor {
         self.notify("STATUS=Shutting down\nSTOPPING=1\n");
     }
 
-    /// Returns the interval for [`Self::keep_alive`], or `None` if the unit has no `WatchdogSec`.
+    /// Returns how often [`Self::keep_alive`] must be called, or `None` if the systemd unit does not set `WatchdogSec`.
     pub fn keep_alive_interval(&self) -> Option<Duration> {
         let is_for_other_process =
             env::var("WATCHDOG_PID").is_ok_and(|pid| pid != std::process::id().to_string());

@@ -66,8 +66,8 @@ fn bind_port(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListener
     Ok(listeners)
 }
 
-/// Returns `true` if this server accepts clients on the given local address. Other servers may use the same port on
-/// other addresses.
+/// Returns `true` if this server accepts clients on the given local address. Comparing only the port is not enough,
+/// because another server may use the same port on a different address.
 pub fn is_own(config: &Config, address: SocketAddr) -> bool {
     let ports = [Param::Port, Param::TlsPort].map(|param| config.int(param));
     ports.contains(&address.port().into())

@@ -25,7 +25,8 @@ pub fn user_names(connection: &ServerConnection, field: TlsUserField) -> Vec<Vec
     }
 }
 
-/// Returns the first common name in a subject. A subject is a list of sets of (type, value) pairs.
+/// Returns the first common name (CN) in a certificate's subject. The subject is encoded as a sequence of attribute
+/// sets. Each attribute is a (type, value) pair.
 fn common_name(subject: &[u8]) -> der::Result<Option<Vec<u8>>> {
     let mut sets = SliceReader::new(subject)?;
     while !sets.is_finished() {

@@ -64,7 +64,8 @@ pub struct TlsConfigs {
 #[derive(Debug, Default)]
 pub struct Tls {
     made: Mutex<TlsConfigs>,
-    /// Locked during a load, so that an automatic reload cannot overwrite the result of a later CONFIG SET.
+    /// The state of the certificate files. The lock is held while they are loaded, so that an automatic reload cannot
+    /// overwrite the result of a concurrent CONFIG SET.
     files: Mutex<reload::TlsFiles>,
 }
 
@@ -83,7 +84,7 @@ impl Tls {
         self.files.lock().load(config, || self.load(config))
     }
 
-    /// Loads the certificate and key files again if `tls-auto-reload-interval` has passed and they have changed.
+    /// Reloads the certificate and key files if they have changed. Checks at most once per `tls-auto-reload-interval`.
     pub fn reload_if_changed(&self, config: &Config) {
         let mut files = self.files.lock();
         if files.need_reload(config) {

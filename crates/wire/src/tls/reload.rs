@@ -23,7 +23,8 @@ impl TlsFiles {
         config: &Config,
         load: impl FnOnce() -> Result<(), TlsError>,
     ) -> Result<(), TlsError> {
-        // Take the fingerprint first, so that the next check detects a change during the load.
+        // Hash the files before loading them. If a file changes during the load, the next check then detects the
+        // change.
         let fingerprint = fingerprint(config);
         load()?;
         self.fingerprint = fingerprint;
