@@ -135,8 +135,8 @@ async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots that were part of a finished migration to or from this node group, and that now belong to another
-/// group. Any local keys in these slots are leftovers.
+/// Returns the slots that may contain keys left over from a finished migration to or from this node group. Only slots
+/// that now belong to another group are included.
 fn migrated_slots(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

@@ -5,7 +5,7 @@
 //! replica                                      primary
 //!                                              (at shutdown: asks an in-sync replica to start)
 //! sends a request with its log offset     ->   pauses writes, like CLIENT PAUSE WRITE
-//! repeats it until the outcome is known   ->   once the replica has caught up: seals itself against all writes
+//! repeats it until the outcome is known   ->   once the replica has caught up: blocks all writes
 //!                                              gets the failover committed
 //! becomes the primary                          becomes a replica; redirects paused clients to the new primary
 //! ```
@@ -68,7 +68,7 @@ pub struct ManualFailover {
 struct ActiveFailover {
     to: NodeId,
     epoch: u64,
-    heard: Instant,
+    last_request_at: Instant,
     /// True while the failover is being committed.
     is_sealed: bool,
 }
@@ -177,11 +177,11 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
 fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant) -> bool {
     let begin = Instant::now();
     while Instant::now() < until {
-        if !is_its(&cluster.view(), epoch) {
+        if !is_primary_in_epoch(&cluster.view(), epoch) {
             return true;
         }
-        // Wait for the lock only until the deadline. Its holder may be stuck in `seal`, waiting for a shard that a
-        // long-running script has locked.
+        // Do not wait for the lock past the deadline. The thread that holds it may need every shard lock, and a
+        // long-running script can keep a shard locked.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -214,8 +214,8 @@ pub fn look(cluster: &Arc<Cluster>) {
     let request = manual_failover.came.lock().take();
     let mut running = manual_failover.running.lock();
     if let Some(now) = &*running {
-        let is_decided = !is_its(&view, now.epoch);
-        let has_given_up = !now.is_sealed && now.heard.elapsed() > REQUEST_SILENCE_TIMEOUT;
+        let is_decided = !is_primary_in_epoch(&view, now.epoch);
+        let has_given_up = !now.is_sealed && now.last_request_at.elapsed() > REQUEST_SILENCE_TIMEOUT;
         if is_decided || has_given_up {
             if has_given_up {
                 tracing::warn!(
@@ -226,12 +226,13 @@ pub fn look(cluster: &Arc<Cluster>) {
             release(cluster);
         }
     }
-    let Some(request) =
-        request.filter(|request| is_its(&view, request.epoch) && !cluster.engine.shutdown.is_cancelled())
-    else {
+    let Some(request) = request.filter(|request| {
+        is_primary_in_epoch(&view, request.epoch) && !cluster.engine.shutdown.is_cancelled()
+    }) else {
         return;
     };
-    // The new primary would treat reserved marks as open slots, so release them first. The replica will ask again.
+    // A reshard marks slots as MIGRATING or IMPORTING in advance, and the new primary would mistake them for real
+    // migrations. Ignore the failover request until those slots are cleared. The replica repeats its request.
     if !reshard::stop_batching(cluster) && running.is_none() {
         return;
     }
@@ -242,30 +243,30 @@ pub fn look(cluster: &Arc<Cluster>) {
         ActiveFailover {
             to: request.to,
             epoch: request.epoch,
-            heard: Instant::now(),
+            last_request_at: Instant::now(),
             is_sealed: false,
         }
     });
     if now.to != request.to || now.is_sealed {
         return;
     }
-    now.heard = Instant::now();
+    now.last_request_at = Instant::now();
     if seal(cluster, request) {
         now.is_sealed = true;
-        agree(cluster, &view, request);
+        propose_failover(cluster, &view, request);
     }
 }
 
 /// Returns `true` if this node is the primary of its node group in this epoch.
-fn is_its(view: &View, epoch: u64) -> bool {
+fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
     view.is_primary()
         && view
             .my_node_group()
             .is_some_and(|node_group| node_group.epoch == epoch)
 }
 
-/// Blocks all further writes if the replica has reached the end of the log. Also checks that the replica is replicating
-/// from this node, because an equal offset in another node's log would refer to different data.
+/// Blocks all further writes if the replica has reached the end of the log. The replica must be replicating from this
+/// node, because offsets from different primaries cannot be compared.
 fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
     // Changes to function libraries are logged without taking a shard lock, so they must be blocked separately.
@@ -290,7 +291,7 @@ fn release(cluster: &Cluster) {
 
 /// Proposes the failover to the Raft group. If the proposal is committed, the role change arrives in a new view. If the
 /// proposal fails, this node resumes serving as primary.
-fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
+fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
     let Some(node_group) = view.my_node_group() else {
         return;
     };
@@ -332,7 +333,9 @@ fn agree(cluster: &Arc<Cluster>, view: &View, request: FailoverRequest) {
         };
         tracing::warn!("Manual failover: {error}");
         if matches!(error, PlaneError::Unknown(_)) {
-            while is_its(&cluster.view(), request.epoch) && !cluster.engine.shutdown.is_cancelled() {
+            while is_primary_in_epoch(&cluster.view(), request.epoch)
+                && !cluster.engine.shutdown.is_cancelled()
+            {
                 if cluster.plane().propose(ClusterEntry::Barrier).await.is_ok() {
                     break;
                 }
@@ -391,7 +394,7 @@ mod tests {
         *manual_failover.running.lock() = Some(ActiveFailover {
             to: cluster.view().me,
             epoch: 6,
-            heard: Instant::now(),
+            last_request_at: Instant::now(),
             is_sealed: true,
         });
         cluster.routing.set_sealed(true);

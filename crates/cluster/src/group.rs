@@ -41,8 +41,8 @@ pub struct RaftControlPlane {
 }
 
 impl RaftControlPlane {
-    /// Starts Raft on this node. The callback `told` receives the consensus events and must not block. `conversion` is
-    /// the node's former Redis Cluster configuration, if any.
+    /// Starts Raft on this node. `on_event` receives the consensus events and must not block. `conversion` is the
+    /// node's former Redis Cluster configuration, if any.
     ///
     /// # Errors
     /// Returns a message for the operator.
@@ -50,7 +50,7 @@ impl RaftControlPlane {
         engine: &Arc<Engine>,
         path: &Path,
         conversion: Option<&Conversion>,
-        told: impl Fn(&ConsensusEvent) + Send + 'static,
+        on_event: impl Fn(&ConsensusEvent) + Send + 'static,
     ) -> Result<Self, String> {
         let config = &engine.config;
         let mut rng = rand::rng();
@@ -80,7 +80,7 @@ impl RaftControlPlane {
             path: path.to_owned(),
             listen: bind::bind_bus(config, bus_port).map_err(|error| error.to_string())?,
             security,
-            observer: Box::new(told),
+            observer: Box::new(on_event),
             published: published(engine),
         };
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
@@ -164,8 +164,9 @@ fn security(engine: &Engine) -> Result<Security, String> {
 }
 
 impl RaftControlPlane {
-    /// Returns `true` if `node` is a voter that seems to be down while there is no leader ([`PeerStatus::suspected`]).
-    /// Without a leader, every node contacts the voters directly, so a live voter would have replied.
+    /// Returns `true` if there is no leader and `node` is a voter that has stopped replying
+    /// ([`PeerStatus::suspected`]). Without a leader, every node contacts the voters directly, so a silent voter is
+    /// probably down.
     fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {
@@ -239,7 +240,7 @@ impl ControlPlane for RaftControlPlane {
     fn peer(&self, node: NodeId) -> PeerStatus {
         let peer = self.handle.peer(node);
         // Followers learn the status of other nodes from the leader.
-        let told = || contact_ms(&self.handle).filter(|_| !peer.down).unwrap_or(0);
+        let leader_report_ms = || contact_ms(&self.handle).filter(|_| !peer.down).unwrap_or(0);
         let view = self.handle.view().get();
         let node_group = view
             .state
@@ -251,7 +252,7 @@ impl ControlPlane for RaftControlPlane {
                 .unwrap_or_else(|| node_group.in_sync.contains(&node))
         };
         PeerStatus {
-            heard_ms: told().max(peer.heard_ms as i64),
+            heard_ms: leader_report_ms().max(peer.heard_ms as i64),
             failed: peer.down,
             suspected: self.suspects(&view, node, peer.heard_ms as i64),
             lacks_data: node_group.is_some_and(lacks_data),

@@ -70,10 +70,10 @@ pub struct Cluster {
     /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
-    told: Mutex<Option<Option<String>>>,
+    logged_state: Mutex<Option<Option<String>>>,
     /// The last view processed by [`react`]. The lock is held during processing.
     seen: Mutex<Option<Arc<View>>>,
-    /// True if this node may still have to remove keys from slots that it no longer owns.
+    /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
     /// Slots that this node has lost and that may still contain keys.
     lost: Mutex<SlotSet>,
@@ -93,8 +93,8 @@ pub struct Cluster {
     pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node was a replica and has left its cluster.
     to_empty: AtomicBool,
-    /// True while a proposal for forming the cluster is in flight: either the initial layout, or the report of this
-    /// node's former role.
+    /// True while a Raft proposal for forming the cluster is in flight. The proposal contains either the initial slot
+    /// layout or the role that this node had in Redis Cluster.
     forming: AtomicBool,
     /// The configuration that this node had in Redis Cluster. Kept until the node's role and slots are restored.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
@@ -128,7 +128,7 @@ impl Cluster {
             routing: Arc::new(SlotRouting::new(plane, this.clone())),
             settings,
             dead_owners: Mutex::default(),
-            told: Mutex::default(),
+            logged_state: Mutex::default(),
             seen: Mutex::new(None),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
@@ -183,13 +183,13 @@ impl Cluster {
     /// without a new view, when this node loses contact with the majority.
     fn log_state_change(&self, config: &Config, view: &View) {
         let trouble = self.trouble(config, view);
-        let mut told = self.told.lock();
-        if told.as_ref() != Some(&trouble) {
+        let mut logged_state = self.logged_state.lock();
+        if logged_state.as_ref() != Some(&trouble) {
             match &trouble {
                 None => tracing::warn!("Cluster state changed: ok"),
                 Some(why) => tracing::warn!("Cluster state changed: fail: {why}"),
             }
-            *told = Some(trouble);
+            *logged_state = Some(trouble);
         }
     }
 }

@@ -58,7 +58,8 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        // A node that skipped views may have joined another node group and been promoted there. It then has slots.
+        // Check whether this node has left its group for a new group without slots. If the new group has slots, the
+        // node instead joined it as a replica and was promoted between the two views. Its data must then be kept.
         let is_detached = before
             .my_node_group()
             .zip(view.my_node_group())
@@ -244,7 +245,8 @@ pub fn report(cluster: &Cluster) {
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
     let offset = cluster.engine.log.end_offset();
     if whole && !follows {
-        // Refresh the in-sync set first. After the report, this node may be granted a lease and start serving.
+        // Refresh the in-sync set before sending the report, because the leader may respond by letting this node serve
+        // clients.
         in_sync::watch::refresh(cluster);
     }
     cluster.plane().report(offset, whole, priority(cluster));
@@ -323,7 +325,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
         return;
     }
     if follows {
-        return; // the primary does this; a promoted replica resumes it
+        return; // only a primary removes keys; a replica starts once it is promoted
     }
     // This node group may have regained the slot, in which case the keys must be kept.
     let wanted = |slot| !is_foreign(&cluster.view(), slot);
@@ -334,8 +336,9 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Returns the slots in `cluster.lost` that another node group now owns. Also removes a slot from `cluster.lost` if
-/// this node group owns it again or is importing it. Unassigned slots are skipped until they get an owner.
+/// Returns the slots that this node has lost to another node group, and whose keys can be deleted. Unassigned slots are
+/// skipped until they get an owner. If this group has regained a slot or is importing it, the slot is removed from
+/// `cluster.lost`.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let incoming_slots = cluster.routing.incoming_slots().unwrap_or_default();
     let comes = |slot| incoming_slots.contains(slot) || is_importing(view, slot);

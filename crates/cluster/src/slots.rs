@@ -22,8 +22,8 @@ pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
         .sum()
 }
 
-/// Remembers where the last listing of a slot found its first key. A reshard lists a few keys, moves them and asks
-/// again. Resuming there avoids scanning the emptied part of the shard each time.
+/// Remembers the scan position at which CLUSTER GETKEYSINSLOT last found its first key. A reshard repeatedly lists a
+/// few keys and moves them. Resuming from this position avoids rescanning the part of the shard that is already done.
 #[derive(Debug, Default)]
 pub struct SlotCursor {
     /// The slot and the scan cursor.

@@ -43,7 +43,7 @@ pub fn start(
     let changed = Arc::new(Notify::new());
     let manual_failover = Arc::<ManualFailover>::default();
     let (notify, requests) = (Arc::clone(&changed), Arc::clone(&manual_failover));
-    let told = move |event: &ConsensusEvent| match event {
+    let on_event = move |event: &ConsensusEvent| match event {
         ConsensusEvent::ManualFailover { to, epoch, offset } => requests.asked(FailoverRequest {
             to: *to,
             epoch: *epoch,
@@ -54,7 +54,7 @@ pub fn start(
     };
     let conversion = convert::begin(&path)?;
     let plane =
-        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), told).inspect_err(|_| {
+        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), on_event).inspect_err(|_| {
             if let Some(conversion) = &conversion {
                 conversion.undo(&path);
             }

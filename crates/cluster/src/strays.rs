@@ -74,14 +74,14 @@ pub struct Search {
 }
 
 impl Search {
-    /// Makes the next call to `turn` start again from the first shard. Needed whenever this node loses slots, even
-    /// slots that the current scan already covers.
+    /// Restarts the scan from the first shard. Call this whenever this node loses slots, even if the current scan
+    /// already includes those slots.
     pub fn restart(&mut self) {
         *self = Self::default();
     }
 
-    /// Removes keys in `slots` for a few milliseconds, passing `wanted` to [`remove`]. Once all shards have been
-    /// scanned, returns the slots that are now empty.
+    /// Removes keys in `slots` for a few milliseconds. A key is kept if `wanted` returns `true` for its slot. Once all
+    /// shards have been scanned, returns the slots that are now empty.
     pub fn turn(
         &mut self,
         engine: &Engine,

@@ -123,7 +123,7 @@ pub fn lose_leader_data(seed: u64) -> Result<(), String> {
     }
     let (leader, slot) = (0, PROBES.into_iter().find(|slot| world.serves(0, *slot)));
     let Some(slot) = slot else {
-        return Ok(()); // it leads but serves no slots, because it was offline
+        return Ok(()); // the leader serves no slots, because it was offline
     };
     world.kill(leader);
     let away = world.random.random_range(0..500_000);

@@ -588,7 +588,7 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Lets a primary start serving although it does not have its node group's data.
+    /// Lets a primary start serving without its node group's data.
     ///
     /// This is recorded as an invariant violation if an in-sync replica still has the data, because that replica should
     /// have been promoted instead.

@@ -32,11 +32,11 @@ struct Nodes {
 
 impl Nodes {
     fn new(count: usize, security: Security) -> Self {
-        Self::told(count, security, Arc::new(|_, _, _| {}))
+        Self::with_subscriber(count, security, Arc::new(|_, _, _| {}))
     }
 
     /// Creates the nodes. Each node calls `published` when it receives a pub/sub message from another node.
-    fn told(count: usize, security: Security, published: Published) -> Self {
+    fn with_subscriber(count: usize, security: Security, published: Published) -> Self {
         let (happens, happened) = channel();
         let listeners: Vec<_> = (0..count)
             .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
@@ -342,21 +342,21 @@ fn nodes_find_each_other_by_their_seeds() {
 #[test]
 fn message_with_many_subscribers_does_not_block_its_node() {
     let telling = Arc::new(Mutex::new(()));
-    let (hears, heard) = channel();
+    let (message_sender, received) = channel();
     let slow = Arc::clone(&telling);
     let published: Published = Arc::new(move |_, _, _| {
-        let _ = hears.send(());
+        let _ = message_sender.send(());
         drop(slow.lock());
     });
     let takes_long = telling.lock().unwrap();
-    let nodes = Nodes::told(2, Security::Secret(b"a secret".to_vec()), published);
+    let nodes = Nodes::with_subscriber(2, Security::Secret(b"a secret".to_vec()), published);
     nodes.meet(1, 0).unwrap();
     nodes.until("both know each other", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)
     });
     nodes.until("the other node hears of it", |nodes| {
         nodes.node(0).publish(b"channel", b"message", false);
-        heard.try_recv().is_ok()
+        received.try_recv().is_ok()
     });
     let decided = nodes.runtime.block_on(async {
         tokio::time::timeout(TIMEOUT, nodes.node(1).propose(ClusterEntry::Barrier)).await
@@ -367,21 +367,21 @@ fn message_with_many_subscribers_does_not_block_its_node() {
 
 #[test]
 fn oversized_message_does_not_affect_later_ones() {
-    let (hears, heard) = channel();
+    let (message_sender, received) = channel();
     let published: Published = Arc::new(move |_, message, _| {
-        let _ = hears.send(message.len());
+        let _ = message_sender.send(message.len());
     });
-    let nodes = Nodes::told(2, Security::Secret(b"a secret".to_vec()), published);
+    let nodes = Nodes::with_subscriber(2, Security::Secret(b"a secret".to_vec()), published);
     nodes.meet(1, 0).unwrap();
     nodes.until("both know each other", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)
     });
     nodes.until("the other node hears", |nodes| {
         nodes.node(0).publish(b"channel", b"ready", false);
-        heard.try_recv().is_ok()
+        received.try_recv().is_ok()
     });
     nodes.node(0).publish(b"channel", &vec![0; 256 << 20], false);
     nodes.node(0).publish(b"channel", b"the next", false);
-    let next = std::iter::from_fn(|| heard.recv_timeout(TIMEOUT).ok()).find(|len| *len != b"ready".len());
+    let next = std::iter::from_fn(|| received.recv_timeout(TIMEOUT).ok()).find(|len| *len != b"ready".len());
     assert_eq!(next, Some(b"the next".len()));
 }

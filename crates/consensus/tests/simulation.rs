@@ -20,8 +20,8 @@ fn regression_seeds() {
     // These seeds exposed two bugs:
     //
     // - Nodes that knew only each other's former addresses forwarded join requests in a loop.
-    // - A node reused its start count when it started twice with an unwritable disk. It then accepted answers meant for
-    //   its earlier run.
+    // - A node reused its restart counter when it started twice with an unwritable disk. It then accepted answers
+    //   meant for its earlier run.
     for seed in [114, 7302, 8419] {
         if let Err(what) = simulation::story::run(seed) {
             panic!("seed {seed}: {what}");

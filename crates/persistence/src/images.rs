@@ -97,8 +97,8 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // Do not abandon a snapshot for a replica or a migration target. The receiver determines its speed, and would
-        // just request another snapshot. A stalled receiver is disconnected instead.
+        // Never abandon a snapshot that is being sent to a replica or a migration target. The receiver is the
+        // bottleneck, and would just request another snapshot. A stalled receiver is disconnected instead.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

@@ -50,7 +50,7 @@ pub struct Snapshots {
     keys_done: AtomicU64,
     keys_total: AtomicU64,
     cancelled: AtomicBool,
-    told: Mutex<Option<Instant>>,
+    logged_at: Mutex<Option<Instant>>,
     /// The old values of keys that were changed before the snapshot scanned them.
     pub images: Images,
     /// Peak size of the old values kept for the last RDB save, in bytes.
@@ -105,20 +105,20 @@ impl Snapshots {
         self.begin(&mut running, purpose)
     }
 
-    /// Cancels the running snapshot, waits for it to end, and claims the right to take a new one. Gives up and returns
-    /// `None` if `is_void` reports that the new snapshot is no longer needed.
-    pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_void: impl Fn() -> bool) -> Option<Claim> {
+    /// Cancels the running snapshot, waits for it to end, and claims the right to take a new one. Returns `None` if
+    /// `is_obsolete` reports that the new snapshot is no longer needed.
+    pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_obsolete: impl Fn() -> bool) -> Option<Claim> {
         let mut running = self.running.lock();
-        while running.is_some() && !is_void() {
+        while running.is_some() && !is_obsolete() {
             self.cancel();
             self.over.wait(&mut running);
         }
-        (!is_void()).then(|| self.begin(&mut running, purpose))
+        (!is_obsolete()).then(|| self.begin(&mut running, purpose))
     }
 
     fn begin(self: &Arc<Self>, running: &mut Option<(Purpose, Instant)>, purpose: Purpose) -> Claim {
         *running = Some((purpose, Instant::now()));
-        *self.told.lock() = Some(Instant::now());
+        *self.logged_at.lock() = Some(Instant::now());
         self.keys_done.store(0, Ordering::Relaxed);
         self.keys_total.store(0, Ordering::Relaxed);
         self.cancelled.store(false, Ordering::Relaxed);
@@ -150,10 +150,10 @@ impl Snapshots {
     }
 
     /// Logs the snapshot's progress once a second.
-    fn tell(&self, done: u64) {
-        let mut told = self.told.lock();
-        if told.is_some_and(|told| told.elapsed() >= PROGRESS_LOG_INTERVAL) {
-            *told = Some(Instant::now());
+    fn log_progress(&self, done: u64) {
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.is_some_and(|logged_at| logged_at.elapsed() >= PROGRESS_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
             let total = self.keys_total.load(Ordering::Relaxed);
             let percent = 100.0 * done as f64 / total.max(done).max(1) as f64;
             tracing::info!("Saving DB: {percent:.1}%, {done} keys");
@@ -350,7 +350,7 @@ impl Watcher for Progress<'_> {
     fn keys(&self, done: u64) -> bool {
         let snapshots = &self.0.snapshots;
         snapshots.keys_done.store(done, Ordering::Relaxed);
-        snapshots.tell(done);
+        snapshots.log_progress(done);
         !snapshots.cancelled.load(Ordering::Relaxed)
     }
 

@@ -69,16 +69,17 @@ struct ReplicationState {
     /// True during shutdown. Commands such as PING are then no longer replicated, because the log must not grow past
     /// the offset saved in the final RDB or AOF.
     is_shutting_down: bool,
-    /// The replication id and offset loaded from the RDB or AOF. They allow a partial resync if this server becomes a
-    /// replica right after startup. They are valid only until the log grows or a replica learns this server's new id.
-    taken_up: Option<LogPosition>,
+    /// The replication id and offset loaded from the RDB or AOF. This position allows a partial resync if the server
+    /// becomes a replica right after startup. It becomes invalid when the log grows, or when the server sends its new
+    /// id to a replica.
+    restored_position: Option<LogPosition>,
 }
 
 impl ReplicationState {
     /// Returns the position that was loaded from the files, if nothing has been logged since. In that case the data is
     /// unchanged, and other servers still identify it by the old replication id.
     fn loaded_position(&self, end: u64) -> Option<LogPosition> {
-        self.taken_up.filter(|place| place.offset == end)
+        self.restored_position.filter(|place| place.offset == end)
     }
 }
 
@@ -103,7 +104,7 @@ impl Replication {
                 role: ConfiguredRole::Primary,
                 history: History::new(new_id()),
                 is_shutting_down: false,
-                taken_up: None,
+                restored_position: None,
             }),
             primary: Primary::default(),
             follower: replica::Follower::default(),
@@ -117,8 +118,8 @@ impl Replication {
         replication
     }
 
-    /// Returns `true` if this node, when it is a replica, must write a command to its AOF before acknowledging it.
-    /// Otherwise the node could lose acknowledged writes if it were promoted and then restarted.
+    /// Returns `true` if replicated commands must be written to this node's AOF before they are acknowledged to the
+    /// primary. This keeps the node from losing acknowledged writes if it is promoted and then restarts.
     pub fn acks_after_aof_write(&self) -> bool {
         self.engine.routing.get().is_some()
             && self.engine.config.replication_acks() == ReplicationAcks::InSync
@@ -151,7 +152,7 @@ impl Replication {
         let extent = log.extent();
         match state.history.answer(ask, extent.first, extent.end) {
             PsyncAnswer::Continue(offset) => {
-                state.taken_up = None; // the peer is sent our replication id
+                state.restored_position = None; // the peer is sent our replication id
                 log.reader(offset).ok_or(Why::NotKept {
                     wanted: holdfast_log::to_psync_offset(offset) as i64,
                 })
@@ -183,7 +184,7 @@ impl Replication {
     /// Records that this server's current replication id is about to be sent to replicas. The id that was loaded from
     /// the files is no longer used afterwards.
     pub fn mark_id_shared(&self) {
-        self.state.lock().taken_up = None;
+        self.state.lock().restored_position = None;
     }
 
     /// Makes this server a replica. `all` must hold every shard lock.
@@ -201,7 +202,7 @@ impl Replication {
             state.role = ConfiguredRole::Replica { host, port, node };
             self.engine.role.set_replica(true);
             let known = state.loaded_position(self.engine.log.end_offset());
-            state.taken_up = None;
+            state.restored_position = None;
             known
         };
         if let Some(place) = known {
@@ -314,11 +315,12 @@ impl Replication {
             {
                 let mut state = self.state.lock();
                 state.history = history;
-                state.taken_up = Some(place);
+                state.restored_position = Some(place);
             }
             if self.engine.log.end_offset() == offset {
-                // This server may still become a replica and resume replication at this offset. A resumed stream does
-                // not begin with a SELECT, so any file that starts at this offset must record the selected database.
+                // Remember the selected database, so that files written at this offset record it. This server may still
+                // become a replica and partially resync from here, and the primary does not repeat the SELECT in that
+                // case.
                 self.engine.log.start_mirroring(db);
             }
             self.primary.record_no_replicas(self);
@@ -340,7 +342,7 @@ impl Replication {
     pub fn change_id(&self) {
         let mut state = self.state.lock();
         state.history.replaced(new_id());
-        state.taken_up = None;
+        state.restored_position = None;
     }
 
     /// Disconnects all replicas, which then reconnect and request a new sync.
@@ -360,8 +362,8 @@ impl RoleOwner for Replication {
         self.follower.is_up()
     }
 
-    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log, even during FAILOVER. This is safe
-    /// because FAILOVER notices that the log has grown and waits for the replica to catch up again.
+    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This is allowed during FAILOVER,
+    /// which then waits for the replica to catch up again.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow = state.role == ConfiguredRole::Primary

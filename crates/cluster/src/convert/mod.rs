@@ -45,7 +45,7 @@ pub struct Conversion {
     /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator excluded from the conversion (CLUSTER FORGET) while this node was still alone.
+    /// Nodes that an operator excluded from the conversion (CLUSTER FORGET) before this node had met any other node.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -341,11 +341,12 @@ pub fn look(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Commits this node's function libraries, and then its former role.
+/// Commits this node's function libraries through Raft, followed by the role that it had in Redis Cluster.
 async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
     let cluster_id = cluster.view().state.cluster;
     crate::wide::merge_libraries(cluster).await?;
-    // If the node has joined another cluster meanwhile, the next attempt sends both to that cluster.
+    // This node may have joined another cluster since it sent the libraries. Skip the report in that case. The next
+    // attempt sends the libraries and the report to the new cluster.
     if cluster.view().state.cluster == cluster_id {
         cluster.plane().propose(report).await?;
     }

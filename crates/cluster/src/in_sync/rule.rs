@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_consensus::NodeId;
 
-/// Upper limit on the elapsed time that one step counts, in ms. Without the limit, a suspension of this process would
-/// count as replica lag.
+/// Maximum time that counts as elapsed between two calls to `step`, in ms. Without this limit, the replicas would
+/// appear to lag after the primary's process was suspended.
 const MAX_STEP_MS: u64 = 100;
 /// A replica that fell behind must wait this many times `replica-lag-max` before it may rejoin the in-sync set.
 const COOLDOWN_FACTOR: u64 = 4;
@@ -74,7 +74,7 @@ pub struct Rule {
     past: VecDeque<(u64, u64)>,
     candidates: BTreeMap<NodeId, Candidate>,
     /// For each replica that fell behind, the earliest time at which it may start rejoining the in-sync set.
-    rests: BTreeMap<NodeId, u64>,
+    cooldowns: BTreeMap<NodeId, u64>,
 }
 
 impl Rule {
@@ -88,32 +88,33 @@ impl Rule {
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
         }
-        // A replica below the offset `owed` lags too much. A replica at or above `close` is nearly caught up.
-        let owed = self.end_before(max_lag_ms).unwrap_or(0);
+        // A replica that has not reached `required_offset` lags too much. A replica that has reached `close` is nearly
+        // caught up.
+        let required_offset = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        // Once a replica has been proposed for the in-sync set, keep it in `candidates` even after it joins. A delayed
-        // proposal could add it again after a removal, so replies must keep waiting for it.
+        // Keep a replica in `candidates` even after it has joined the in-sync set, so that client replies keep waiting
+        // for it. If the replica is later removed from the set, a delayed "add" proposal could put it back.
         self.candidates.retain(|node, candidate| {
             replicas
                 .iter()
                 .any(|r| r.node == *node && (candidate.is_proposed || !r.is_member))
         });
-        self.rests.retain(|_, until| *until > now);
+        self.cooldowns.retain(|_, until| *until > now);
 
         let mut due = Due::default();
         for replica in replicas {
             let Replica { node, acked, .. } = *replica;
-            let rest = now + COOLDOWN_FACTOR * max_lag_ms;
+            let cooldown_end = now + COOLDOWN_FACTOR * max_lag_ms;
             if replica.is_member {
-                if acked < owed {
+                if acked < required_offset {
                     due.remove.push(node);
-                    self.rests.insert(node, rest);
+                    self.cooldowns.insert(node, cooldown_end);
                 }
             } else if let Some(candidate) = self.candidates.get_mut(&node) {
                 let has_all = candidate.answered_to.is_some_and(|offset| acked >= offset);
                 let is_late = !has_all && now - candidate.since_ms > max_lag_ms;
-                if acked < owed || is_late {
-                    self.rests.insert(node, rest);
+                if acked < required_offset || is_late {
+                    self.cooldowns.insert(node, cooldown_end);
                     if candidate.is_proposed {
                         due.remove.push(node);
                     } else {
@@ -124,7 +125,7 @@ impl Rule {
                     due.add.push(node);
                 }
             } else if replica.is_connected
-                && !self.rests.contains_key(&node)
+                && !self.cooldowns.contains_key(&node)
                 && close.is_some_and(|offset| acked >= offset)
             {
                 let candidate = Candidate {
@@ -143,8 +144,8 @@ impl Rule {
         self.candidates.keys().copied()
     }
 
-    /// Sets the log offset that new candidates must reach to join the in-sync set. `answered_to` must cover every write
-    /// that was acknowledged to a client without waiting for these replicas.
+    /// Sets the log offset that new candidates must reach to join the in-sync set. Until now, writes were acknowledged
+    /// to clients without waiting for these replicas. `answered_to` must include all of those writes.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);

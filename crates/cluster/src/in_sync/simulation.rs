@@ -92,7 +92,7 @@ struct NodeGroupSimulation {
     agreed: Vec<(NodeGroup, Option<(usize, u64)>)>,
     in_flight: Vec<ModelProposal>,
     /// The longest prefix of the log that clients have observed through replies.
-    told: Vec<u64>,
+    observed: Vec<u64>,
 }
 
 fn id(node: usize) -> NodeId {
@@ -143,20 +143,20 @@ impl NodeGroupSimulation {
             agreed: vec![(state.node_group_of(id(0)).unwrap().clone(), None)],
             state,
             in_flight: Vec::new(),
-            told: Vec::new(),
+            observed: Vec::new(),
         }
     }
 
     fn run(&mut self) -> Result<(), String> {
         for tick in 1..=TICKS {
             self.tick = tick;
-            self.agree();
+            self.commit_proposals();
             for node in 0..NODES {
                 self.disturb(node);
                 self.apply_entry(node)?;
                 self.replicate(node);
                 self.take_command(node)?;
-                self.judge(node);
+                self.evaluate_replicas(node);
                 self.release_replies(node)?;
                 self.check()?;
             }
@@ -169,7 +169,7 @@ impl NodeGroupSimulation {
     }
 
     /// Commits the proposals that have arrived by this tick. Occasionally also commits a failover.
-    fn agree(&mut self) {
+    fn commit_proposals(&mut self) {
         let arrived: Vec<_> = self
             .in_flight
             .extract_if(.., |proposal| proposal.arrives <= self.tick)
@@ -250,7 +250,7 @@ impl NodeGroupSimulation {
         answered
             .into_iter()
             .flat_map(|primary| primary.replies)
-            .try_for_each(|offset| self.tell(me, offset))
+            .try_for_each(|offset| self.send_reply(me, offset))
     }
 
     /// Copies log entries to replica `me` and acknowledges them. The source is the node that the replica believes to be
@@ -304,14 +304,14 @@ impl NodeGroupSimulation {
             ReadsDoNotWait
         };
         if !is_write && self.bug == Some(skipped_by) && offset <= node.stored {
-            return self.tell(me, offset);
+            return self.send_reply(me, offset);
         }
         primary.replies.push(offset);
         Ok(())
     }
 
     /// Evaluates the replicas and proposes changes to the in-sync set, like `watch::look`.
-    fn judge(&mut self, me: usize) {
+    fn evaluate_replicas(&mut self, me: usize) {
         let node = &mut self.nodes[me];
         let (Some(primary), (node_group, _)) = (&mut node.primary, &self.agreed[node.applied]) else {
             return;
@@ -376,15 +376,15 @@ impl NodeGroupSimulation {
         };
         let open_to = replicated.unwrap_or(usize::MAX).min(node.stored);
         let released = primary.replies.extract_if(.., |offset| *offset <= open_to).max();
-        released.map_or(Ok(()), |offset| self.tell(me, offset))
+        released.map_or(Ok(()), |offset| self.send_reply(me, offset))
     }
 
     /// Simulates a reply that lets a client observe the node's log up to `offset`.
-    fn tell(&mut self, node: usize, offset: usize) -> Result<(), String> {
+    fn send_reply(&mut self, node: usize, offset: usize) -> Result<(), String> {
         let log = &self.nodes[node].log[..offset];
-        if let Some(new) = log.strip_prefix(self.told.as_slice()) {
-            self.told.extend(new);
-        } else if !self.told.starts_with(log) {
+        if let Some(new) = log.strip_prefix(self.observed.as_slice()) {
+            self.observed.extend(new);
+        } else if !self.observed.starts_with(log) {
             return Err(format!(
                 "tick {}: node {node} contradicts an earlier reply",
                 self.tick
@@ -397,7 +397,7 @@ impl NodeGroupSimulation {
         let node_group = self.node_group();
         for (number, node) in self.nodes.iter().enumerate() {
             let must_have = node_group.primary == id(number) || node_group.in_sync.contains(&id(number));
-            if must_have && !node.log[..node.stored].starts_with(&self.told) {
+            if must_have && !node.log[..node.stored].starts_with(&self.observed) {
                 return Err(format!(
                     "tick {}: node {number} lacks a value that a client was told",
                     self.tick
@@ -415,7 +415,7 @@ fn no_acknowledged_value_is_lost() {
     for seed in 0..seeds {
         let mut simulation = NodeGroupSimulation::new(seed as u64, None);
         assert_eq!(simulation.run(), Ok(()), "seed {seed}");
-        writes += simulation.told.len();
+        writes += simulation.observed.len();
         failovers += simulation
             .agreed
             .windows(2)

@@ -1,6 +1,6 @@
-//! Tracks the replicas that must acknowledge a write before the primary replies to the client (`replication-acks`).
-//! Records their acknowledgements, and advances the reply gate to the offset that all of them have reached. Also
-//! proposes changes to the in-sync set.
+//! Tracks the replicas that must acknowledge a write before the primary replies to the client (`replication-acks`). The
+//! engine's reply gate delays each reply until this module reports that all these replicas have the write. This module
+//! also proposes changes to the in-sync set.
 //!
 //! ```text
 //! REPLCONF ACK -> acknowledged -> gate: replies are sent       new view -> refresh: updates the members
@@ -133,8 +133,9 @@ pub fn end(cluster: &Cluster) {
 /// Handles an acknowledgement from a replica.
 pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
     let mut inner = cluster.in_sync.0.lock();
-    let is_its = |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
-    match inner.awaited.iter_mut().find(is_its) {
+    let is_same_connection =
+        |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
+    match inner.awaited.iter_mut().find(is_same_connection) {
         Some(awaited) => awaited.note_acks(),
         // The connection is unknown. An in-sync replica may have reconnected, so look up the connections again.
         None => inner.follow(cluster, &cluster.view()),
@@ -154,10 +155,10 @@ pub fn look(cluster: &Arc<Cluster>) {
     else {
         return;
     };
-    let due = inner.judge(cluster, node_group);
-    // Order matters: first make client replies wait for the replicas that are joining the in-sync set, then read the
-    // log's end offset. Every write that was acknowledged without those replicas is then before that offset. The log's
-    // lock guarantees this ordering.
+    let due = inner.evaluate_replicas(cluster, node_group);
+    // Order matters. First make client replies wait for the replicas that are joining the in-sync set. Only then read
+    // the log's end offset, which those replicas must reach. In the opposite order, a write could be acknowledged
+    // between the two steps and be missing on those replicas. The log's lock guarantees the ordering.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
@@ -255,7 +256,7 @@ impl Inner {
         self.awaited = awaited.collect();
     }
 
-    fn judge(&mut self, cluster: &Cluster, node_group: &NodeGroup) -> Due {
+    fn evaluate_replicas(&mut self, cluster: &Cluster, node_group: &NodeGroup) -> Due {
         let connected = connected(cluster, &node_group.replicas);
         let replicas = node_group.replicas.iter().map(|node| {
             let connection = connected.iter().find(|(id, _)| id == node);
@@ -316,8 +317,8 @@ impl Inner {
                     },
                 );
             }
-            // With too few in-sync replicas, allow reads only once the remaining ones have every write. One of them
-            // could still be promoted, and a client must not read a value that this failover would lose.
+            // If there are too few in-sync replicas, delay reads until the remaining replicas have every write.
+            // Otherwise a client could read a value that disappears when one of those replicas is promoted.
             let may_read =
                 self.awaited.is_empty() || in_sync.received >= cluster.engine.log.last_change_offset();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);

@@ -51,8 +51,8 @@ const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Writes may be paused to finish a migration once sending the remaining changes is estimated to take at most
-/// `1 / HANDOFF_TIME_DIVISOR` of the time spent sending changes so far.
+/// Controls when writes may be paused to finish a migration. The estimated time to send the remaining changes must be
+/// at most `elapsed / HANDOFF_TIME_DIVISOR`, where `elapsed` is the time spent sending changes so far.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
@@ -117,9 +117,9 @@ fn run(cluster: &Arc<Cluster>) {
             continue;
         }
         let (id, now_ms) = (migration.id, cluster.engine.now_ms());
-        cluster.migrations.table.note(id, now_ms, |told| {
-            if told.started_ms == 0 {
-                told.started_ms = now_ms;
+        cluster.migrations.table.note(id, now_ms, |status| {
+            if status.started_ms == 0 {
+                status.started_ms = now_ms;
             }
         });
         let result = ExportAttempt::new(cluster, migration).and_then(ExportAttempt::run);
@@ -141,10 +141,10 @@ fn run(cluster: &Arc<Cluster>) {
                 cluster
                     .migrations
                     .table
-                    .note(id, cluster.engine.now_ms(), |told| {
-                        told.stage = MigrationStage::Waiting;
-                        told.retries += 1;
-                        told.last_error = error.to_string();
+                    .note(id, cluster.engine.now_ms(), |status| {
+                        status.stage = MigrationStage::Waiting;
+                        status.retries += 1;
+                        status.last_error = error.to_string();
                     });
             }
         }
@@ -212,7 +212,7 @@ impl<'a> ExportAttempt<'a> {
         let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
         self.migrations()
             .table
-            .note(id, now_ms, |told| told.stage = stage);
+            .note(id, now_ms, |status| status.stage = stage);
     }
 
     fn time_limit(&self) -> Duration {
@@ -290,7 +290,7 @@ impl<'a> ExportAttempt<'a> {
         let (id, now_ms) = (self.migration.id, cluster.engine.now_ms());
         self.migrations()
             .table
-            .note(id, now_ms, |told| told.images = images);
+            .note(id, now_ms, |status| status.images = images);
         drop(walker);
         drop(claim);
         Ok(CatchUp {
@@ -302,9 +302,9 @@ impl<'a> ExportAttempt<'a> {
         })
     }
 
-    /// Sleeps until the average rate of this attempt is within `cluster-slot-migration-max-rate`, or until `hurries`
+    /// Sleeps until the average transfer rate is within `cluster-slot-migration-max-rate`. Returns early if `is_urgent`
     /// returns `true`.
-    fn limit_rate(&self, sent: u64, hurries: impl Fn() -> bool) -> Result<(), ExportError> {
+    fn limit_rate(&self, sent: u64, is_urgent: impl Fn() -> bool) -> Result<(), ExportError> {
         loop {
             let rate = self
                 .cluster
@@ -312,7 +312,7 @@ impl<'a> ExportAttempt<'a> {
                 .config
                 .int(Param::ClusterSlotMigrationMaxRate)
                 .max(0) as u64;
-            if rate == 0 || sent as f64 / rate as f64 <= self.began.elapsed().as_secs_f64() || hurries() {
+            if rate == 0 || sent as f64 / rate as f64 <= self.began.elapsed().as_secs_f64() || is_urgent() {
                 return Ok(());
             }
             self.check()?;
@@ -395,7 +395,7 @@ impl<'a> ExportAttempt<'a> {
             let (id, now_ms) = (self.migration.id, self.cluster.engine.now_ms());
             self.migrations()
                 .table
-                .note(id, now_ms, |told| told.last_error = error);
+                .note(id, now_ms, |status| status.last_error = error);
         }
         Ok(lacking == 0)
     }

@@ -41,7 +41,7 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
         .incoming_slots()
         .is_some_and(|incoming_slots| migration.slots.iter().all(|slot| incoming_slots.contains(slot)))
     {
-        return Err(NotHere::Unknown); // it has just begun
+        return Err(NotHere::Unknown); // the migration has only just started
     }
     let over = Arc::new(AtomicBool::new(false));
     if let Some(earlier) = migrations.sessions.lock().insert(id, Arc::clone(&over)) {
@@ -52,13 +52,13 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
         over.store(true, Ordering::Release);
     }
     let now_ms = cluster.engine.now_ms();
-    migrations.table.note(id, now_ms, |told| {
-        if told.started_ms == 0 {
-            told.started_ms = now_ms;
+    migrations.table.note(id, now_ms, |status| {
+        if status.started_ms == 0 {
+            status.started_ms = now_ms;
         } else {
-            told.retries += 1;
+            status.retries += 1;
         }
-        told.stage = super::table::MigrationStage::Snapshot;
+        status.stage = super::table::MigrationStage::Snapshot;
     });
     Ok(Importing::new(
         id,
@@ -88,9 +88,9 @@ pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> R
 
 /// Catches up with the Raft log, and returns `true` if the migration has not finished.
 ///
-/// The target must call this before it deletes the keys of an earlier attempt. A restarted node does not know yet that
-/// its last log entries were committed, so its view may show a finished migration as running. The target then has the
-/// only copy of those keys.
+/// The target must call this before it deletes the keys of an earlier attempt. Just after a restart, the target's
+/// cluster state can be stale and show a completed migration as still running. Deleting the keys would then destroy
+/// their only copy.
 pub async fn is_still_running(cluster: &Cluster, id: MigrationId) -> bool {
     let has_caught_up = cluster.plane().propose(ClusterEntry::Barrier).await.is_ok();
     has_caught_up && cluster.view().state.migrations.contains_key(&id)

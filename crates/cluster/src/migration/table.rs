@@ -88,13 +88,13 @@ impl MigrationTable {
         };
         let here = |migration: &&Migration| is_outgoing(view, migration) || is_incoming(view, migration);
         for migration in all().filter(here) {
-            let told = table.entry(migration.id).or_insert_with(|| MigrationStatus {
+            let status = table.entry(migration.id).or_insert_with(|| MigrationStatus {
                 created_ms: now_ms,
                 updated_ms: now_ms,
                 ..MigrationStatus::default()
             });
-            if migration.phase != MigrationPhase::Running && told.ended_ms == 0 {
-                (told.ended_ms, told.updated_ms) = (now_ms, now_ms);
+            if migration.phase != MigrationPhase::Running && status.ended_ms == 0 {
+                (status.ended_ms, status.updated_ms) = (now_ms, now_ms);
             }
         }
         let known: std::collections::BTreeSet<MigrationId> = all().map(|m| m.id).collect();
@@ -108,16 +108,16 @@ impl MigrationTable {
 
     /// Updates the status of a migration, if it is known.
     pub(super) fn note(&self, id: MigrationId, now_ms: i64, note: impl FnOnce(&mut MigrationStatus)) {
-        if let Some(told) = self.0.lock().get_mut(&id) {
-            note(told);
-            told.updated_ms = now_ms;
+        if let Some(status) = self.0.lock().get_mut(&id) {
+            note(status);
+            status.updated_ms = now_ms;
         }
     }
 
     /// Records that a message from the peer was received.
     pub(super) fn heard(&self, id: MigrationId, now_ms: i64) {
-        if let Some(told) = self.0.lock().get_mut(&id) {
-            told.ack_ms = now_ms;
+        if let Some(status) = self.0.lock().get_mut(&id) {
+            status.ack_ms = now_ms;
         }
     }
 }

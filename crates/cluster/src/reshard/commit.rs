@@ -17,11 +17,12 @@ use crate::{Cluster, slots};
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a failed proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the target waits for the source to remove its unused MIGRATING marks. After that, the target reports those
-/// slots as IMPORTING.
+/// How long the target of a reshard waits for the source to clear slots that were marked MIGRATING in advance but never
+/// migrated. After this timeout, the target reports those slots as IMPORTING.
 const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Commits deferred SETSLOT NODE commands, and removes unused MIGRATING and IMPORTING marks. Never returns.
+/// Runs the background task that commits deferred SETSLOT NODE commands. The task also clears slots that were marked
+/// MIGRATING or IMPORTING in advance but never migrated. Never returns.
 pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
     loop {
         while !has_work(&cluster) && !must_react(&cluster, &cluster.view()) {
@@ -38,7 +39,8 @@ pub(crate) async fn commit_in_background(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns `true` if this node has uncommitted SETSLOT NODE commands, or slots that it has marked in advance.
+/// Returns `true` if this node has uncommitted SETSLOT NODE commands, or has marked slots as MIGRATING or IMPORTING in
+/// advance.
 pub(super) fn has_work(cluster: &Cluster) -> bool {
     let run = cluster.reshard.run.lock();
     run.as_ref().is_some_and(|run| {
@@ -50,12 +52,13 @@ pub(super) fn has_work(cluster: &Cluster) -> bool {
     })
 }
 
-/// Returns `true` if the view gives the background task something to do.
+/// Returns `true` if this cluster state requires a Raft commit from the background task.
 pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
     must_confirm(cluster, view) || !releasable_overdue(cluster, view).is_empty()
 }
 
-/// Returns `true` if this node must commit an entry before it may send ASK redirections.
+/// Returns `true` if this node has restarted with MIGRATING slots, and must commit a Raft entry before it may send ASK
+/// redirections.
 fn must_confirm(cluster: &Cluster, view: &View) -> bool {
     let mut open = view.state.open_slots.iter();
     cluster.routing.reserved.is_unconfirmed()
@@ -66,7 +69,8 @@ fn must_confirm(cluster: &Cluster, view: &View) -> bool {
 async fn commit_due(cluster: &Cluster) -> Result<(), PlaneError> {
     let _committing = cluster.reshard.committing.lock().await;
     if must_confirm(cluster, &cluster.view()) {
-        // Once this entry is applied, the cluster rejects any proposal that this node made before its restart.
+        // A SETSLOT batch from before this node's restart may still be in flight. Commit an empty entry, so that the
+        // cluster rejects any such batch as out of order.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         cluster.routing.reserved.set_unconfirmed(false);
     }
@@ -88,7 +92,7 @@ async fn commit_run(cluster: &Cluster, must_end: impl Fn(&ReshardRun) -> bool) -
         due_batch(cluster, run)
     });
     let Some(mut batch) = batch else { return Ok(()) };
-    // A slot that has received keys stays open, so that `redis-cli --cluster fix` finds them.
+    // Leave a slot in the IMPORTING state if it has received keys, so that `redis-cli --cluster fix` finds the keys.
     let used: SlotSet = batch
         .release
         .iter()
@@ -157,13 +161,14 @@ pub(super) async fn reserve(
     next: &SlotSet,
 ) -> Result<(), PlaneError> {
     let finish = cluster.reshard.run.lock().as_mut().map(|run| {
-        // Keep SETSLOT from taking slots out of `ready` during the commit, because `ready` is overwritten afterwards.
+        // Empty `ready` during the commit. If a concurrent SETSLOT removed a slot from it, the assignment at the end of
+        // this function would undo that removal.
         run.ready = SlotSet::new();
         run.finished.clone()
     });
     let ready = cluster.routing.reserved.update(pair.own, |reserved| {
-        // Skip slots that are already being migrated. Read the view while `reserved` is locked, so that no client can
-        // have been redirected by a mark that this view lacks.
+        // Skip slots that are already being migrated. Read the view while `reserved` is locked. An older view could
+        // miss a migration for which clients have already been redirected.
         let view = cluster.view();
         let is_unused = |slot: &u16| {
             let marks = view.state.marks(*slot);
@@ -240,8 +245,8 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
     Err(PlaneError::Failed(text))
 }
 
-/// Removes `slot` from the reserved set, so that any MIGRATING or IMPORTING mark on it takes effect. Waits for commands
-/// that are using the slot.
+/// Stops ignoring any MIGRATING or IMPORTING state that was set on `slot` in advance. Waits for commands that are using
+/// the slot.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
     cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;
@@ -252,7 +257,7 @@ pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
         .update(own, |reserved| reserved.remove(slot));
 }
 
-/// Returns the overdue slots that no longer have both marks.
+/// Returns the slots in `overdue` that are no longer migrating to this node. Their IMPORTING state can now be cleared.
 fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
     let overdue = cluster.reshard.overdue.lock();
     overdue
@@ -262,7 +267,8 @@ fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
         .collect()
 }
 
-/// Reserves releasable overdue marks again, so that the next batch releases them. `committing` must be locked.
+/// Schedules the unused IMPORTING state of `overdue` slots for removal, once the source has cleared its MIGRATING
+/// state. The slots go back into the reserved set, so that the next batch clears them. `committing` must be locked.
 fn reclaim_overdue(cluster: &Cluster) {
     let (view, keyspace) = (cluster.view(), &cluster.engine.keyspace);
     for slot in releasable_overdue(cluster, &view) {

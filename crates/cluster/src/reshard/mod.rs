@@ -44,7 +44,8 @@ pub(crate) struct Resharding {
     committing: tokio::sync::Mutex<()>,
     /// The SETSLOT NODE commands that were answered before being committed: slot -> (new owner, time of the reply).
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
-    /// The slots whose source is late with its release, and the epoch in which they were reserved.
+    /// Slots that were marked IMPORTING in advance but never migrated. They cannot be cleared yet, because the source
+    /// is late in clearing its MIGRATING state. The value is this node group's epoch when the slot was marked.
     overdue: Mutex<BTreeMap<u16, Fence>>,
     /// When a caller last asked to stop batching.
     stopped_at: Mutex<Option<Instant>>,
@@ -86,8 +87,8 @@ impl SlotMark {
     }
 }
 
-/// Activates a MIGRATING or IMPORTING mark that was committed in advance. Returns `false` if there is no usable mark;
-/// the caller must then call [`commit_mark`].
+/// Handles SETSLOT MIGRATING or IMPORTING without a Raft commit, if that state was committed in advance. Returns
+/// `false` if this is not possible. The caller must then call [`commit_mark`].
 pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     // Lock the shard, because the routing of a slot must not change while a script uses it.
     let keyspace = &cluster.engine.keyspace;
@@ -210,7 +211,7 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
     true
 }
 
-/// Wakes the background task if ASK redirections in the new view must wait for a Raft commit.
+/// Wakes the background task if the new cluster state requires a Raft commit from it.
 pub(crate) fn note_view(cluster: &Cluster, view: &View) {
     if commit::must_react(cluster, view) {
         cluster.reshard.has_work.notify_one();

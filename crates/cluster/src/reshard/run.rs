@@ -1,4 +1,5 @@
-//! A run: consecutive slots that move between the same two node groups in quick succession.
+//! Tracks a series of slot migrations (a "run"), in which consecutive slots move between the same two node groups in
+//! quick succession.
 //!
 //! Must not know: how changes are committed.
 
@@ -11,11 +12,12 @@ use holdfast_consensus::{SLOTS, SlotSet};
 pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// Upper bound of the time to wait for the next SETSLOT command before batching ends.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The idle timeout, as a multiple of the duration of one Raft commit. Slower migrations gain little from batching.
+/// How long to wait for the next SETSLOT command, as a multiple of the duration of one Raft commit. If the commands are
+/// further apart than this, batching saves little time.
 const IDLE_TIMEOUT_COMMITS: u32 = 20;
 /// Number of consecutive slot migrations at which batching starts.
 const MIN_BATCHING_SLOTS: usize = 3;
-/// Number of slots to mark in advance for each slot migrated so far.
+/// For each slot migrated so far, this many upcoming slots are marked as MIGRATING or IMPORTING in advance.
 const LOOKAHEAD_FACTOR: usize = 4;
 /// Maximum number of slots to mark in advance. A crash leaves these slots in the MIGRATING or IMPORTING state.
 const MAX_LOOKAHEAD_SLOTS: usize = 64;
@@ -26,7 +28,8 @@ const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub(super) struct ReshardRun {
     pub pair: ReshardPair,
-    /// The slots that were marked in advance, and that SETSLOT may now activate without a Raft commit.
+    /// The slots whose MIGRATING or IMPORTING state was committed in advance. SETSLOT needs no Raft commit to start
+    /// migrating them.
     pub ready: SlotSet,
     /// The slots whose SETSLOT NODE was answered but is not committed yet.
     pub finished: SlotSet,
@@ -72,8 +75,8 @@ impl ReshardRun {
         self.active_at = Instant::now();
     }
 
-    /// Scales the idle timeout to the duration of a Raft commit. Between two commands to this node, redis-cli also
-    /// waits for commits on other nodes.
+    /// Adapts the timeout for the next SETSLOT command to the duration of a Raft commit. Slow commits delay the next
+    /// command, because redis-cli also waits for commits on other nodes.
     pub fn note_commit(&mut self, took: Duration) {
         self.active_at = Instant::now();
         self.idle_timeout = (took * IDLE_TIMEOUT_COMMITS).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
@@ -100,7 +103,8 @@ impl ReshardRun {
         true
     }
 
-    /// Restarts the timer for committing `finished`. The source waits longer, because normally the target commits.
+    /// Restarts the timer for committing the new owner of the `finished` slots. Normally the target node commits this
+    /// change, so the source node uses a longer delay.
     pub fn delay_finish(&mut self) {
         self.finish_at = Instant::now()
             + if self.pair.is_source {

@@ -24,7 +24,7 @@ pub struct ReshardWait {
 }
 
 impl ReshardWait {
-    /// Creates a wait for all uncommitted SETSLOT NODE commands. Returns `None` if there are none.
+    /// Returns a handle for waiting until all SETSLOT NODE commands are committed, or `None` if they already are.
     pub fn for_owners(cluster: &Cluster) -> Option<Self> {
         let slots = expected(cluster);
         (!slots.is_empty()).then_some(Self {
@@ -33,7 +33,8 @@ impl ReshardWait {
         })
     }
 
-    /// Creates a wait if `slot` has an uncommitted SETSLOT NODE command. Otherwise returns `None`.
+    /// Returns a handle for waiting until the SETSLOT NODE command for `slot` is committed, or `None` if no such
+    /// command is pending.
     pub fn for_owner(cluster: &Cluster, slot: u16) -> Option<Self> {
         let is_listed = cluster.reshard.expected.lock().contains_key(&slot);
         is_listed
@@ -41,8 +42,8 @@ impl ReshardWait {
             .filter(|wait| wait.slots.contains(slot))
     }
 
-    /// Creates a wait that ends once all SETSLOT NODE commands are committed and no slot is marked in advance. Returns
-    /// `None` if that is already true.
+    /// Returns a handle for waiting until batching has ended, or `None` if it already has. At that point, all SETSLOT
+    /// NODE commands are committed, and no slot is marked as MIGRATING or IMPORTING in advance.
     pub fn for_everything(cluster: &Cluster) -> Option<Self> {
         let (view, mut slots) = (cluster.view(), expected(cluster));
         let open = view.state.open_slots.keys().copied();
@@ -79,8 +80,9 @@ impl ReshardWait {
 
 /// Waits until the slot is no longer moving to another node group, or until a timeout.
 ///
-/// The marks may be reserved ones from the source's previous run. If only the IMPORTING mark were replaced, the
-/// source's successor would send clients to a node that refuses them.
+/// An earlier reshard may have marked the slot in advance for a different target. If this node started importing now,
+/// the slot would still be MIGRATING to the old target. After a failover of the source, the new primary would redirect
+/// clients to the old target, which would refuse them.
 pub(super) async fn for_previous_target(cluster: &Cluster, slot: u16) {
     let is_moving_elsewhere = || {
         let view = cluster.view();
@@ -95,7 +97,7 @@ pub(super) async fn for_previous_target(cluster: &Cluster, slot: u16) {
     }
 }
 
-/// Returns the slots whose new owner was recently acknowledged but is not in the view yet.
+/// Returns the slots for which a recent SETSLOT NODE command was answered but has not been applied yet.
 fn expected(cluster: &Cluster) -> SlotSet {
     let view = cluster.view();
     let mut expected = cluster.reshard.expected.lock();

@@ -26,8 +26,8 @@ pub struct Wide {
     /// Lets one local client at a time change cluster-wide state. The lock is held until the change is committed, so
     /// the next client sees the result.
     pub turn: tokio::sync::Mutex<()>,
-    /// The id of the client holding `turn`, or 0 if there is none. `ends_asker` is set if the change requires
-    /// disconnecting that client. The client gets its reply before the disconnect.
+    /// The id of the client that is changing cluster-wide state, or 0 if there is none. If the change requires
+    /// disconnecting that client, `ends_asker` is set, and the client is disconnected after its reply.
     asker: AtomicU64,
     ends_asker: AtomicBool,
     /// The state of syncing the libraries with the cluster.

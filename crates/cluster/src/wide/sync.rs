@@ -22,7 +22,8 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
         let acl = before.map(|view| &view.state.acl);
         users::follow(&cluster.engine, &cluster.wide, acl, &now.state.acl);
     }
-    // A node from a Redis Cluster keeps its libraries until it has added them to the cluster's.
+    // Skip this step during a conversion from Redis Cluster. The node must first add its own function libraries to the
+    // cluster state, or they would be lost.
     if !cluster.is_converting() {
         functions::follow(&cluster.engine, &cluster.wide.functions, now);
     }
@@ -57,7 +58,8 @@ pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     .await
 }
 
-/// Proposes each local library whose name the cluster does not know. In Redis Cluster, each primary has its own.
+/// Proposes each local function library whose name is missing from the cluster state. A conversion needs this, because
+/// the primaries of a Redis Cluster can have different libraries.
 pub(crate) async fn merge_libraries(cluster: &Cluster) -> Result<(), PlaneError> {
     propose(cluster, functions::local_only(&cluster.engine, &cluster.view())).await
 }

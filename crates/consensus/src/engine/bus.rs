@@ -40,8 +40,8 @@ impl ConsensusEngine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // The sender is in another cluster. If this node has asked to join that cluster, a Raft message from it
-            // proves that the join succeeded, although the reply was lost.
+            // The sender is in another cluster, which this node may have asked to join. In that case, a Raft message
+            // means that the join succeeded and only the reply was lost.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -56,7 +56,8 @@ impl ConsensusEngine {
             }
         }
         if from == self.meta.raft_id {
-            // The message was meant for another member that used to have this node's address.
+            // This node has received its own message. It was sent to another member's old address, which this node now
+            // uses.
             return Ok(());
         }
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
@@ -68,9 +69,9 @@ impl ConsensusEngine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // The message is for a member that used to have this address. This node's next periodic status message will
-            // tell the sender. An immediate reply could start an endless exchange between two nodes that announce wrong
-            // addresses.
+            // The message is for a member that used to have this address. The sender will learn of the change from
+            // this node's next periodic status message. Do not reply immediately, because two nodes with wrong
+            // addresses could then reply to each other forever.
             if room {
                 self.mistaken.insert(from);
             }
@@ -363,8 +364,9 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // Report "not ready" while the disk is stuck, because new data would be lost. Also wait for the first disk
-            // write, which saves `boot`. Otherwise a restart could reuse the same `boot` number.
+            // Report "not ready" while the disk is stuck, because new data would be lost. Do the same until the first
+            // disk write has saved the restart counter (`boot`). Otherwise the node could restart with the same
+            // counter, and the leader would miss the restart.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -396,8 +398,8 @@ impl ConsensusEngine {
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
             former.extend(std::mem::take(&mut self.named));
             if self.state.nodes.is_empty() {
-                // This node has just joined and has no member list yet, so contact the peers that it has heard from.
-                // Only they can tell this node if it has already been removed again.
+                // This node has just joined and has no member list yet, so contact the peers that it has heard from. If
+                // this node was removed right after joining, it has no other way to find out.
                 others.extend(self.learned.keys());
             }
             others.retain(|raft_id| *raft_id != self.meta.raft_id);
@@ -493,8 +495,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // The leader resends the `down` and `readable` lists until this node confirms their version (`health`).
-            // Confirm only if all listed members are known here, which may not be the case on a new node.
+            // The leader resends the `down` and `readable` lists until this node confirms their version (`health`). A
+            // new node may not know all the listed members yet, so it delays the confirmation until it does.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

@@ -12,10 +12,11 @@ use super::ConsensusEngine;
 /// after its last message. The longest time that may still apply is stored in `NodeMeta::fence_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseFence {
-    /// Sequence number of the disk write that last increased `fence_ms`. This node does not reply to any leader until
-    /// that write completes.
+    /// Sequence number of the disk write that last increased the stored lease duration (`fence_ms`). This node replies
+    /// to a leader only after that write completes.
     written: u64,
-    /// `longest_ms` is the largest `fence_ms` that any leader has sent since the time `since` (on the `patient` clock).
+    /// Start of the current observation period, on the `patient` clock. `longest_ms` is the longest lease duration
+    /// (`fence_ms`) that any leader has announced in this period.
     since: u64,
     longest_ms: u64,
 }
@@ -35,23 +36,23 @@ impl ConsensusEngine {
     ///
     /// Returns `true` if the fence time is on disk. This node must not reply before then, because the value must
     /// survive a restart.
-    pub(super) fn note_fence(&mut self, told_ms: u64) -> bool {
-        let told_ms = told_ms.max(self.timing.fence_ms);
+    pub(super) fn note_fence(&mut self, announced_ms: u64) -> bool {
+        let announced_ms = announced_ms.max(self.timing.fence_ms);
         let now = self.clock.patient;
-        if told_ms > self.meta.fence_ms {
-            self.meta.fence_ms = told_ms;
+        if announced_ms > self.meta.fence_ms {
+            self.meta.fence_ms = announced_ms;
             self.persist_meta(false);
             self.fence.written = self.persist_number;
         } else if now.saturating_sub(self.fence.since) >= self.meta.fence_ms {
             // All leases granted before `since` have expired, so the stored value only has to cover newer leases.
-            let longest_ms = self.fence.longest_ms.max(told_ms);
+            let longest_ms = self.fence.longest_ms.max(announced_ms);
             if longest_ms < self.meta.fence_ms {
                 self.meta.fence_ms = longest_ms;
                 self.persist_meta(false);
             }
             (self.fence.since, self.fence.longest_ms) = (now, 0);
         }
-        self.fence.longest_ms = self.fence.longest_ms.max(told_ms);
+        self.fence.longest_ms = self.fence.longest_ms.max(announced_ms);
         self.persisted_number >= self.fence.written
     }
 }

@@ -45,8 +45,8 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
     pub(super) doors: Vec<Endpoint>,
-    /// If the target is a single-node cluster, the ID of its node. Should that node move to another cluster, the target
-    /// no longer exists and the join is abandoned.
+    /// The ID of the only node in the cluster being joined, if that cluster has just one node. If that node moves to
+    /// another cluster, the join is abandoned.
     pub(super) founder: Option<NodeId>,
     /// True once the target cluster has replied. This node can safely abandon the join only before the first reply,
     /// because afterwards the cluster may have admitted it.
@@ -135,8 +135,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if no proposal or log entry is waiting to be applied. Only then may this node move to another
-    /// cluster, because a pending entry could add a member that would be left behind.
+    /// Returns `true` if all proposals and log entries have been applied. This node must not move to another cluster
+    /// earlier. A pending entry could add a new member, which would be left alone in the old cluster.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -236,8 +236,8 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two separate clusters may have formed. The sender's cluster wins if it has slots, or if it has several
-            // nodes, a leader and the higher cluster ID.
+            // Two separate clusters may have formed. Prefer the sender's cluster if it has slots. Also prefer it if it
+            // has the higher cluster ID, provided that it has several nodes and a leader.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
@@ -249,8 +249,8 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // The first seed normally creates the cluster. If a cluster already exists, the first seed must have lost
-            // its files, so it joins the existing cluster instead.
+            // The first node in `cluster-seeds` normally creates the cluster. If that node finds an existing cluster,
+            // it must have lost its files, so it joins that cluster instead.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -557,8 +557,8 @@ impl ConsensusEngine {
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // Record that the cluster has answered. The cluster may admit this node on the next request, and this
-                // node will not know that if the reply is lost.
+                // Record that the cluster has answered, because the join can no longer be abandoned safely. The next
+                // request could succeed even if its reply never arrives.
                 wanted.has_answered = true;
                 self.persist_joining();
             }

@@ -2,7 +2,8 @@
 //! decisions use information that the leader has gathered during the current term. This information is not replicated.
 //!
 //! A primary may restart and lose its data without any leader noticing the outage. The leader therefore tracks each
-//! node's start count (`life`), which increases with every start. A primary's data is authoritative in only two cases:
+//! node's restart counter (`life`), which increases on each start. A primary's data is authoritative in two cases
+//! only:
 //!
 //! - The cluster state shows that the primary has not restarted since it was promoted.
 //! - The primary's status shows that it has held a lease since it last started.
@@ -36,11 +37,11 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch in which the node has held a primary's lease since it last started, or 0 if it has held none.
+    /// The epoch in which the node has served as primary, or 0 if it has not received a lease since it last started.
     admitted: u64,
     kept: bool,
     loaded: bool,
-    /// Time at which the node was last granted a lease, and the node's start count at that time.
+    /// Time at which the node was last granted a lease, and the value of its restart counter at that time.
     granted: Option<(u64, u64)>,
 }
 
@@ -82,17 +83,17 @@ pub(crate) struct Leadership {
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The highest log index announced as safe. "Safe" means that every node that lost slots at or before this index
-    /// has stopped serving them.
-    told_safe: u64,
+    /// The highest log index up to which slot transfers were announced as complete. A transfer is complete once the
+    /// previous owner has stopped serving the slots.
+    announced_safe_index: u64,
 }
 
 impl Leadership {
     /// Starts a term. Each voter that elected this leader reported how long earlier leases may remain valid. `fence_ms`
     /// is the maximum of these times.
     ///
-    /// No earlier lease can outlast `fence_ms`. A previous leader needed replies from a majority to grant a lease, and
-    /// every majority includes at least one of those voters.
+    /// Waiting for `fence_ms` is enough. A previous leader needed replies from a majority to grant a lease. Any two
+    /// majorities overlap, so at least one of this leader's voters has accounted for that lease.
     pub(crate) fn new(term: u64, start_index: u64, now: u64, fence_ms: u64) -> Self {
         Self {
             term,
@@ -108,7 +109,7 @@ impl Leadership {
             down: Vec::new(),
             readable: Vec::new(),
             snapshots: BTreeMap::new(),
-            told_safe: 0,
+            announced_safe_index: 0,
         }
     }
 
@@ -125,8 +126,8 @@ impl Leadership {
         }
     }
 
-    /// Returns `true` if the voter acknowledged this leader so recently that it cannot vote for another candidate yet.
-    /// `now` is on the `eager` clock.
+    /// Returns `true` if the voter has recently acknowledged this leader, and therefore cannot vote for another
+    /// candidate yet. `now` is on the `eager` clock.
     pub(crate) fn has_recent_ack_from(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
@@ -138,7 +139,8 @@ impl Leadership {
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // After a restart or a long silence, reset `reached`, so that the node has time to hear from this leader.
+        // The node may be back after a restart or a long silence. If so, reset `reached` to give it time to hear from
+        // this leader before it counts as unreachable.
         let is_back = status.boot > evidence.boot || now.saturating_sub(evidence.heard) >= timing.lease_ms;
         *evidence = Evidence {
             heard: now,
@@ -187,10 +189,11 @@ impl Leadership {
             return false;
         }
         if evidence.cannot_receive(timing) {
-            return false; // its last lease runs out, and another node can take over
+            return false; // let the lease expire so that a replica can take over
         }
-        // A restarted primary must first apply the whole log, to learn its in-sync replicas and its migrating slots.
-        // Otherwise it could acknowledge a write that a replica lacks, or create a key in a slot that it has emptied.
+        // A restarted primary must first apply the whole Raft log. With an outdated in-sync set, it could acknowledge a
+        // write that a replica lacks. With outdated slot states, it could create a key in a slot that it has already
+        // migrated.
         if !evidence.has_data_of(node_group) && status.applied < state.index {
             return false;
         }
@@ -234,15 +237,15 @@ impl Leadership {
             && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
-    /// Returns `true` if the primary has its node group's data and has not restarted since its start number `life`.
+    /// Returns `true` if the primary has its node group's data and its restart counter still equals `life`.
     pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, life: u64) -> bool {
         let evidence = self.evidence.get(&primary);
         evidence.is_some_and(|e| e.boot == life && e.has_data_of(node_group))
     }
 
-    /// Checks whether a replica may be promoted. Returns its start count (how often it has started) if so, and 0 if
-    /// not. For an automatic failover, the count must still equal `chosen`. For a manual failover, the replica's data
-    /// must be complete.
+    /// Returns the replica's restart counter if the replica may be promoted, and 0 otherwise. An automatic failover
+    /// requires that the counter still equals `chosen`, its value when the replica was selected. A manual failover
+    /// requires that the replica's data is complete.
     pub(crate) fn promotable_incarnation(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
@@ -271,8 +274,8 @@ impl Leadership {
             }
     }
 
-    /// Returns the highest log index that is safe. An index is safe if every node that lost slots at or before that
-    /// index has stopped serving them.
+    /// Returns the highest log index up to which all slot transfers are complete. A transfer is complete once the
+    /// previous owner has stopped serving the slots.
     pub(crate) fn safe_index<'a>(
         &self,
         state: &ClusterState,
@@ -293,17 +296,17 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the nodes that must be told to start serving their new slots, each with its start count. These nodes
-    /// gained slots in entries up to `safe_index`, so the previous owners have stopped serving. Each slot transfer is
-    /// returned only once.
+    /// Returns the nodes that must be told to start serving their new slots, each with its restart counter. Only
+    /// transfers up to the log index `safe_index` are included, because their previous owners have stopped serving.
+    /// Each transfer is returned only once.
     pub(crate) fn new_owners_up_to<'a>(
         &mut self,
         safe_index: u64,
         losses: impl Iterator<Item = &'a Loss>,
     ) -> BTreeMap<RaftId, u64> {
-        let told = self.told_safe;
-        self.told_safe = told.max(safe_index);
-        let over = losses.filter(|loss| loss.index > told && loss.index <= safe_index);
+        let announced = self.announced_safe_index;
+        self.announced_safe_index = announced.max(safe_index);
+        let over = losses.filter(|loss| loss.index > announced && loss.index <= safe_index);
         over.filter_map(|loss| {
             let gainer = loss.gainer?;
             Some((gainer, self.evidence.get(&gainer)?.boot))
@@ -322,8 +325,8 @@ impl Leadership {
         now.saturating_sub(heard.max(self.since))
     }
 
-    /// Returns `true` if the node has sent a status recently enough. A node that has sent no status in this term does
-    /// not count as alive, but is not necessarily dead: see [`Leadership::presumed_dead`].
+    /// Returns `true` if the node has recently sent a status message. A result of `false` does not prove that the node
+    /// is dead, because this leader may have just been elected. See [`Leadership::presumed_dead`].
     pub(crate) fn alive(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         let evidence = self.evidence.get(&raft_id);
         evidence.is_some_and(|e| !e.cannot_receive(timing))

@@ -210,13 +210,13 @@ impl ConsensusEngine {
             self.view_stale |= self.serving.safe_up_to(grant.safe_index);
             return;
         }
-        let told = proto::Grant {
+        let notification = proto::Grant {
             term: grant.term,
             boot,
             safe_index: grant.safe_index,
             ..proto::Grant::default()
         };
-        self.send(gainer, Payload::Grant(told));
+        self.send(gainer, Payload::Grant(notification));
     }
 
     fn apply_own_grant(&mut self, grant: &proto::Grant) {
@@ -292,7 +292,7 @@ impl ConsensusEngine {
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
             return;
         };
-        if self.judge(&mut entry, proposal.origin, proposal.number) {
+        if self.adjust_entry(&mut entry, proposal.origin, proposal.number) {
             proposal.entry = Some(codec::encode_entry(&entry));
         }
         if entry.changes_members() {
@@ -312,8 +312,9 @@ impl ConsensusEngine {
 
     /// Adjusts a proposed entry before the leader appends it. Returns `true` if the entry was changed.
     ///
-    /// A `Failover` gets the replica's current start count. An `InSync` is emptied if the primary has lost its data.
-    fn judge(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
+    /// For a `Failover` entry, fills in the replica's restart counter. For an `InSync` entry, drops the requested
+    /// changes if the primary has lost its data.
+    fn adjust_entry(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;
         };

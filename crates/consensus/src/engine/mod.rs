@@ -95,7 +95,8 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// The votes received, as voter -> (term, ms until the previous leader's leases expire according to that voter).
+    /// The votes that this node has received, by voter. Each vote has its term and the remaining lifetime of the
+    /// previous leader's leases, in ms.
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The member that another node has reported to be the leader.
     hint: Option<RaftId>,
@@ -113,7 +114,7 @@ pub struct ConsensusEngine {
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that sent this node a message meant for another node, which used to have this node's address.
+    /// Members that believe another node is still at this node's address, and have sent that node's messages here.
     mistaken: BTreeSet<RaftId>,
     /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,

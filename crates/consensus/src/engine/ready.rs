@@ -297,8 +297,8 @@ impl ConsensusEngine {
                 }
                 ClusterChange::Left(_, raft_id) => drop(self.members.remove(raft_id)),
                 ClusterChange::Role(id) => {
-                    // If this node changed groups, it is no longer ready. The server's last report described the
-                    // previous node group's data.
+                    // If this node has changed groups, mark its data as not ready, because the data still belongs to
+                    // the previous group.
                     self.report.ready &= *id != self.meta.node;
                     self.status_due = true;
                 }

@@ -36,7 +36,7 @@ pub(super) struct Relays {
     answered: u64,
     /// For each member that is reached through a relay: the relaying member, and the time of the last relayed message
     /// (on the `patient` clock).
-    ways: BTreeMap<RaftId, (RaftId, u64)>,
+    routes: BTreeMap<RaftId, (RaftId, u64)>,
     /// The original sender and the forwarder of the relayed message currently being handled.
     handled: Option<(RaftId, RaftId)>,
 }
@@ -56,7 +56,7 @@ impl Relays {
 
     /// Removes idle relay routes.
     pub(super) fn tick(&mut self, now: u64, tick_ms: u64) {
-        self.ways
+        self.routes
             .retain(|_, (_, at)| now.saturating_sub(*at) < ROUTE_TTL_TICKS * tick_ms);
     }
 }
@@ -67,8 +67,8 @@ impl ConsensusEngine {
     /// unknown.
     pub(super) fn send(&mut self, to: RaftId, payload: Payload) {
         let answers = self.relays.handled.filter(|(sender, _)| *sender == to);
-        let way = self.relays.ways.get(&to).map(|(via, _)| *via);
-        if let Some(via) = answers.map(|(_, via)| via).or(way) {
+        let route = self.relays.routes.get(&to).map(|(via, _)| *via);
+        if let Some(via) = answers.map(|(_, via)| via).or(route) {
             let envelope = self.envelope(to, payload.clone());
             self.send_directly(via, wrapped(envelope));
         }
@@ -92,7 +92,7 @@ impl ConsensusEngine {
             return Ok(());
         }
         if self.members.contains_key(&from) {
-            self.relays.ways.insert(from, (via, self.clock.patient));
+            self.relays.routes.insert(from, (via, self.clock.patient));
         }
         self.relays.handled = Some((from, via));
         let taken = self.handle_envelope(*envelope);

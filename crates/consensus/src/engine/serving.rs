@@ -166,8 +166,8 @@ impl Serving {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }
 
-    /// Records a safe index from the leader: every node that lost slots at or before `index` has stopped serving them.
-    /// Returns `true` if this unblocks any of this node's slots.
+    /// Records the leader's confirmation that slot transfers up to the log index `index` are complete: the previous
+    /// owners have stopped serving. Returns `true` if this node may now serve more slots.
     pub(crate) fn safe_up_to(&mut self, index: u64) -> bool {
         if index <= self.safe_index {
             return false;

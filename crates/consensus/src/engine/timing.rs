@@ -31,7 +31,8 @@ pub struct Timing {
     /// Length of a primary's lease. The leader grants a lease in reply to a status message, and the lease counts from
     /// the time the primary sent that message.
     pub lease_ms: u64,
-    /// How long the leader may grant leases after sending a message that a majority of voters acknowledged.
+    /// How long the leader may keep granting leases without hearing from a majority again. The time counts from when it
+    /// sent the last message that a majority acknowledged.
     pub leader_lease_ms: u64,
     /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
     ///
@@ -80,8 +81,8 @@ pub(crate) struct ConsensusClock {
     /// A clock that never runs slower than real time. This node uses it to expire its own permissions, such as leases.
     /// The clock advances on every tick, even if the caller's clock stalls or jumps back.
     pub eager: u64,
-    /// A clock that never runs faster than real time, used for waiting periods. It advances by at most a few tick
-    /// intervals per tick, even if the caller's clock jumps forward.
+    /// A clock that never runs faster than real time, used for waiting periods. Its advance per tick is capped, so a
+    /// forward jump of the caller's clock has little effect.
     pub patient: u64,
     eager_tick: u64,
     patient_tick: u64,

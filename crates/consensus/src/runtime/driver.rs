@@ -52,7 +52,7 @@ pub(super) struct Driver {
     pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
     pub next_token: Token,
     pub meetings: Vec<PendingMeet>,
-    /// The caller of the reset that is being processed. It is answered once the new view is published.
+    /// Reply channel of the CLUSTER RESET in progress. The reply is sent once the new view is published.
     pub resetting: Option<oneshot::Sender<()>>,
 }
 
@@ -165,8 +165,8 @@ impl Driver {
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // Shorten the lease before publishing the new view, but extend it only afterwards. A lease is then never
-            // used with the wrong view.
+            // If the lease gets shorter, update it before publishing the new view. If it gets longer, update it
+            // afterwards. This keeps other threads from using a lease with the wrong view.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {

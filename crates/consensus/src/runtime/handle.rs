@@ -178,8 +178,8 @@ impl ClusterHandle {
     ///
     /// Call this once, before the first report with `ready` set.
     pub fn loaded(&self, kept: bool) {
-        // It is safe to drop this command if the queue is full. The leader then does not count on this node's data, but
-        // does not assume that the data is lost either.
+        // It is safe to drop this command if the queue is full. The leader then treats the state of this node's data as
+        // unknown.
         let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
     }
 

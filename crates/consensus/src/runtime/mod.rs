@@ -142,7 +142,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let tls = options.security.tls()?;
     let client_tls = tls.as_ref().map(|(_, client)| client.clone());
     let publisher = publish::start(options.security.clone(), client_tls, Arc::clone(&shared))?;
-    let (ready, readied) = oneshot::channel();
+    let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();
     let driver = driver::Driver {
         engine,
@@ -167,7 +167,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         driver::run(driver, bus, output, stopped, ready)
     })?;
     // Report an unusable listener now rather than at the first message.
-    match readied.blocking_recv() {
+    match ready_receiver.blocking_recv() {
         Ok(Ok(())) => Ok(ClusterHandle::new(
             inputs,
             shared,

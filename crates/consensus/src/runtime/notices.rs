@@ -16,7 +16,7 @@ const MAX_TRACKED_NOTICES: usize = 256;
 /// A rate limiter for log messages. It records when each message was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
-    told: Mutex<BTreeMap<String, Instant>>,
+    logged_at: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Notices {
@@ -26,18 +26,18 @@ impl Notices {
     }
 
     fn due_at(&self, what: &str, now: Instant) -> bool {
-        let mut told = self.told.lock();
-        told.retain(|_, at| now.saturating_duration_since(*at) < REPEAT_INTERVAL);
-        let due = told.len() < MAX_TRACKED_NOTICES && !told.contains_key(what);
+        let mut logged_at = self.logged_at.lock();
+        logged_at.retain(|_, at| now.saturating_duration_since(*at) < REPEAT_INTERVAL);
+        let due = logged_at.len() < MAX_TRACKED_NOTICES && !logged_at.contains_key(what);
         if due {
-            told.insert(what.to_owned(), now);
+            logged_at.insert(what.to_owned(), now);
         }
         due
     }
 
     /// Marks a problem as resolved, so that its next occurrence is logged immediately.
     pub(super) fn over(&self, what: &str) {
-        self.told.lock().remove(what);
+        self.logged_at.lock().remove(what);
     }
 }
 
@@ -78,6 +78,6 @@ mod tests {
         for n in 0..2 * MAX_TRACKED_NOTICES {
             notices.due_at(&n.to_string(), start + REPEAT_INTERVAL);
         }
-        assert_eq!(notices.told.lock().len(), MAX_TRACKED_NOTICES);
+        assert_eq!(notices.logged_at.lock().len(), MAX_TRACKED_NOTICES);
     }
 }

@@ -39,7 +39,7 @@ const MAX_PRE_AUTH_BYTES: usize = 64 << 10;
 #[derive(Default)]
 pub(super) struct PreauthPool {
     /// The connections, in order of arrival.
-    places: Mutex<Vec<Arc<PreauthPermit>>>,
+    permits: Mutex<Vec<Arc<PreauthPermit>>>,
 }
 
 /// A connection's authentication state.
@@ -48,7 +48,7 @@ enum Standing {
     #[default]
     InRoom,
     Peer,
-    SentAway,
+    Evicted,
 }
 
 /// An entry in the pool of unauthenticated connections.
@@ -81,38 +81,38 @@ impl PreauthPermit {
 impl PreauthPool {
     /// Adds a connection to the pool. If the pool is full, another connection is closed.
     pub(super) fn enter(self: &Arc<Self>, from: IpAddr) -> Stay {
-        let place = Arc::new(PreauthPermit {
+        let permit = Arc::new(PreauthPermit {
             origin: origin(from),
             state: Mutex::default(),
         });
-        let mut places = self.places.lock();
-        if places.len() >= MAX_UNAUTHENTICATED {
-            let sent_away = oldest_of_busiest_address(&places);
-            places.remove(sent_away).set(Standing::SentAway);
+        let mut permits = self.permits.lock();
+        if permits.len() >= MAX_UNAUTHENTICATED {
+            let evicted = oldest_of_busiest_address(&permits);
+            permits.remove(evicted).set(Standing::Evicted);
         }
-        places.push(Arc::clone(&place));
-        drop(places);
+        permits.push(Arc::clone(&permit));
+        drop(permits);
         Stay {
             room: Arc::clone(self),
-            place,
+            permit,
             until: Instant::now() + AUTH_TIMEOUT,
         }
     }
 
-    fn leave(&self, place: &Arc<PreauthPermit>) {
-        self.places.lock().retain(|other| !Arc::ptr_eq(other, place));
+    fn leave(&self, permit: &Arc<PreauthPermit>) {
+        self.permits.lock().retain(|other| !Arc::ptr_eq(other, permit));
     }
 }
 
 /// Finds the address with the most connections, and returns the index of its oldest connection.
-fn oldest_of_busiest_address(places: &[Arc<PreauthPermit>]) -> usize {
+fn oldest_of_busiest_address(permits: &[Arc<PreauthPermit>]) -> usize {
     let mut counts = BTreeMap::<IpAddr, usize>::new();
-    for place in places {
-        *counts.entry(place.origin).or_default() += 1;
+    for permit in permits {
+        *counts.entry(permit.origin).or_default() += 1;
     }
     let most = counts.values().copied().max().unwrap_or_default();
-    let is_busiest = |place: &Arc<PreauthPermit>| counts.get(&place.origin) == Some(&most);
-    places.iter().position(is_busiest).unwrap_or_default()
+    let is_busiest = |permit: &Arc<PreauthPermit>| counts.get(&permit.origin) == Some(&most);
+    permits.iter().position(is_busiest).unwrap_or_default()
 }
 
 /// Reduces an IPv6 address to its network prefix, because one host can use any number of addresses in its network.
@@ -126,21 +126,21 @@ fn origin(ip: IpAddr) -> IpAddr {
 /// Guard for an entry in the pool of unauthenticated connections. Dropping it removes the entry.
 pub(super) struct Stay {
     room: Arc<PreauthPool>,
-    place: Arc<PreauthPermit>,
+    permit: Arc<PreauthPermit>,
     until: Instant,
 }
 
 impl Stay {
     /// Waits until the connection times out or is evicted.
     pub(super) async fn over(&self) {
-        let sent_away = std::future::poll_fn(|cx| self.place.poll_auth_state(cx));
-        let _late_or_sent_away = tokio::time::timeout_at(self.until, sent_away).await;
+        let evicted = std::future::poll_fn(|cx| self.permit.poll_auth_state(cx));
+        let _late_or_sent_away = tokio::time::timeout_at(self.until, evicted).await;
     }
 }
 
 impl Drop for Stay {
     fn drop(&mut self) {
-        self.room.leave(&self.place);
+        self.room.leave(&self.permit);
     }
 }
 
@@ -150,7 +150,7 @@ pub(super) struct BusCaller {
     pub(super) from: Option<SocketAddr>,
     pub(super) to: Option<SocketAddr>,
     room: Arc<PreauthPool>,
-    place: Arc<PreauthPermit>,
+    permit: Arc<PreauthPermit>,
 }
 
 impl BusCaller {
@@ -167,8 +167,8 @@ impl BusCaller {
 
     /// Marks the connection as authenticated.
     pub(super) fn is_peer(&self) {
-        self.place.set(Standing::Peer);
-        self.room.leave(&self.place);
+        self.permit.set(Standing::Peer);
+        self.room.leave(&self.permit);
     }
 }
 
@@ -200,7 +200,7 @@ impl Guarded {
         if self.is_peer {
             return Poll::Ready(true);
         }
-        self.is_peer = match self.stay.place.poll_auth_state(cx) {
+        self.is_peer = match self.stay.permit.poll_auth_state(cx) {
             Poll::Ready(standing) => standing == Standing::Peer,
             Poll::Pending => {
                 ready!(self.time_limit.as_mut().poll(cx));
@@ -267,7 +267,7 @@ impl Connected for Guarded {
             from: self.stream.peer_addr().ok(),
             to: self.stream.local_addr().ok(),
             room: Arc::clone(&self.stay.room),
-            place: Arc::clone(&self.stay.place),
+            permit: Arc::clone(&self.stay.permit),
         }
     }
 }
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     fn is_in(stay: &Stay) -> bool {
-        stay.place.state.lock().0 == Standing::InRoom
+        stay.permit.state.lock().0 == Standing::InRoom
     }
 
     #[test]
@@ -298,9 +298,9 @@ mod tests {
         let more = many(MAX_UNAUTHENTICATED);
         assert!(is_in(&newcomer) && is_in(&peer));
         assert!(!silent.iter().any(is_in));
-        assert_eq!(room.places.lock().len(), MAX_UNAUTHENTICATED);
+        assert_eq!(room.permits.lock().len(), MAX_UNAUTHENTICATED);
         drop((silent, more, newcomer));
-        assert_eq!(room.places.lock().len(), 1);
+        assert_eq!(room.permits.lock().len(), 1);
     }
 
     #[tokio::test]
@@ -332,7 +332,7 @@ mod tests {
         });
         assert!(waits.await);
         guarded.connect_info().is_peer();
-        assert!(room.places.lock().is_empty());
+        assert!(room.permits.lock().is_empty());
         let all = std::future::poll_fn(|cx| read(&mut guarded, cx, 4 * MAX_PRE_AUTH_BYTES)).await;
         assert_eq!(all, 4 * MAX_PRE_AUTH_BYTES);
         sender.join().unwrap();

@@ -151,7 +151,7 @@ impl PublishDelivery {
         for node in receivers(&view, message.sharded).filter(|node| !down.contains(&node.id)) {
             let to = BusAddress::from(&node.endpoint);
             if to.host.is_empty() || to.port == 0 {
-                continue; // not known yet
+                continue; // the address is not known yet
             }
             let queue = self.sender.queue(&to);
             let envelope = Envelope {

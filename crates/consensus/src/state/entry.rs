@@ -178,8 +178,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// How many times the replica had started when the leader checked its data, or 0 if unknown. A higher count
-        /// later reveals a restart. The leader sets this field when it appends the entry.
+        /// The replica's restart counter when the leader checked its data, or 0 if unknown. It is used to detect a
+        /// later restart of the replica. The leader sets this field when it appends the entry.
         life: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).

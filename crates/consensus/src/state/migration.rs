@@ -51,7 +51,8 @@ pub struct OpenSlot {
     pub importing: Option<NodeGroupId>,
 }
 
-/// The two node groups of a key-by-key migration, as one of them sees it.
+/// The source and target node groups of a key-by-key migration, from the perspective of the node that proposes a
+/// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReshardPair {
     /// The proposer's node group.
@@ -82,15 +83,18 @@ impl ReshardPair {
     }
 }
 
-/// The changes that one side of a reshard commits together (ADR 0037). A slot that fails its condition is skipped.
+/// SETSLOT changes that the source or the target of a reshard commits in one Raft entry (ADR 0037). Each field states a
+/// precondition. Slots that do not meet it are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardBatch {
-    /// The node groups. If the partner has failed over, only `release` is applied.
+    /// The source and target node groups. If `pair.partner` has failed over, only the `release` field is applied.
     pub pair: ReshardPair,
-    /// Slots that get the proposer's mark. A MIGRATING mark requires the target's IMPORTING mark.
+    /// Slots to mark as MIGRATING (if the source proposes the batch) or IMPORTING (if the target does). A slot must be
+    /// IMPORTING before it can become MIGRATING.
     pub reserve: SlotSet,
-    /// Slots that lose the proposer's mark. An IMPORTING mark stays while the matching MIGRATING mark exists.
+    /// Slots whose MIGRATING state (for the source) or IMPORTING state (for the target) is cleared. The target can
+    /// clear a slot only after the source has done so.
     pub release: SlotSet,
-    /// Slots that the target now owns. They must have both marks.
+    /// Slots to transfer to the target. Each must be MIGRATING on the source and IMPORTING on the target.
     pub finish: SlotSet,
 }

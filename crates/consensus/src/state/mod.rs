@@ -75,7 +75,7 @@ pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, Node>,
     /// All node groups, including those without slots.
     pub node_groups: BTreeMap<NodeGroupId, NodeGroup>,
-    /// CLUSTER SETSLOT marks, by slot.
+    /// The slots that CLUSTER SETSLOT has put in the MIGRATING or IMPORTING state.
     pub open_slots: BTreeMap<u16, OpenSlot>,
     /// Running atomic migrations.
     pub migrations: BTreeMap<MigrationId, Migration>,
@@ -85,8 +85,8 @@ pub struct ClusterState {
     pub acl: BTreeMap<Bytes, Bytes>,
     /// Function library code, by name.
     pub functions: BTreeMap<Bytes, Bytes>,
-    /// Index of the last entry about function libraries, or 0 if there has been no such entry. While it is 0, nodes
-    /// keep the libraries from their own files.
+    /// Log index of the last change to the function libraries, or 0 before the first change. Until the first change,
+    /// nodes keep the libraries from their own files.
     pub functions_index: u64,
     /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,

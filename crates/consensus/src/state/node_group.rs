@@ -24,8 +24,8 @@ pub struct NodeGroup {
     /// from the cluster's counter. The new epoch invalidates any lease, in-sync update or slot change that carries the
     /// old epoch.
     pub epoch: u64,
-    /// How many times the primary had started when it was promoted, or 0 if unknown. If its count is higher now, it has
-    /// restarted and may have lost its data.
+    /// The primary's restart counter at the time of its promotion, or 0 if unknown. If the counter is higher now, the
+    /// primary has restarted and may have lost its data.
     pub life: u64,
 }
 

@@ -54,7 +54,7 @@ impl DiskStore {
             let database = store.database.as_mut();
             database
                 .map_or(Ok(true), Database::check_integrity)
-                .map_err(unread)
+                .map_err(open_error)
         })?;
         Ok(store)
     }
@@ -115,7 +115,7 @@ impl DiskStore {
                     .create(&self.path)
                     .map_err(|error| match error {
                         DatabaseError::DatabaseAlreadyOpen => StoreError::InUse,
-                        error => unread(error),
+                        error => open_error(error),
                     })?;
                 let write = database.begin_write().map_err(failed)?;
                 write.open_table(LOG).map_err(failed)?;
@@ -251,7 +251,7 @@ fn perform(
 }
 
 /// Converts an error from opening the database into a store error.
-fn unread(error: DatabaseError) -> StoreError {
+fn open_error(error: DatabaseError) -> StoreError {
     match error {
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() != ErrorKind::InvalidData => {
             failed(error)

@@ -181,7 +181,7 @@ pub fn samples() -> &'static Samples {
 }
 
 /// Runs an engine for a few ticks, completing its writes and checking how many messages it sends.
-fn go_on(engine: &mut ConsensusEngine, output: ConsensusOutput, now_ms: &mut u64) {
+fn run_ticks(engine: &mut ConsensusEngine, output: ConsensusOutput, now_ms: &mut u64) {
     let mut outputs = VecDeque::from([output]);
     let mut ticks = 0;
     while let Some(output) = outputs.pop_front() {
@@ -216,7 +216,7 @@ pub fn bus(data: &[u8]) {
     let mut now_ms = 5000;
     let started = ConsensusEngine::start(config(*node), disk.clone(), founding(*node), now_ms);
     let (mut engine, output) = started.expect("what was written is read");
-    go_on(&mut engine, output, &mut now_ms);
+    run_ticks(&mut engine, output, &mut now_ms);
     while let Ok(mut envelope) = Envelope::decode_length_delimited(&mut rest) {
         if is_right {
             let mut others = engine.state().nodes.values().map(|node| node.raft_id);
@@ -229,7 +229,7 @@ pub fn bus(data: &[u8]) {
             }
         }
         let output = engine.step(now_ms, ConsensusInput::Message(Box::new(envelope)));
-        go_on(&mut engine, output, &mut now_ms);
+        run_ticks(&mut engine, output, &mut now_ms);
         if rest.is_empty() {
             break;
         }
@@ -257,7 +257,7 @@ pub fn log(data: &[u8]) {
     for restored in std::iter::once(restored).chain(recovered) {
         let mut now_ms = 5000;
         if let Ok((mut engine, output)) = ConsensusEngine::start(config(0), restored, founding(0), now_ms) {
-            go_on(&mut engine, output, &mut now_ms);
+            run_ticks(&mut engine, output, &mut now_ms);
         }
     }
 }

@@ -45,8 +45,8 @@ fn run(target: &str, rounds: usize, seeds: &[Vec<u8>], body: fn(&[u8])) {
         for _ in 0..rng.random_range(0..5) {
             mutate(&mut data, &mut rng);
         }
-        let told = std::panic::catch_unwind(|| body(&data));
-        assert!(told.is_ok(), "round {round}: {}", data.escape_ascii());
+        let outcome = std::panic::catch_unwind(|| body(&data));
+        assert!(outcome.is_ok(), "round {round}: {}", data.escape_ascii());
     }
 }
 
@@ -103,8 +103,8 @@ fn extreme_numbers_in_messages_of_raft_are_taken_or_refused() {
                 .encode_length_delimited(&mut data)
                 .expect("a vector grows");
         }
-        let told = std::panic::catch_unwind(|| bodies::bus(&data));
-        assert!(told.is_ok(), "round {round}: {}", data.escape_ascii());
+        let outcome = std::panic::catch_unwind(|| bodies::bus(&data));
+        assert!(outcome.is_ok(), "round {round}: {}", data.escape_ascii());
     }
 }
 

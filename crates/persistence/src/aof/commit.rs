@@ -1,7 +1,7 @@
 //! Inline AOF writes: a worker writes the file instead of waiting for the writer thread. This avoids a round trip to
 //! the writer thread, which costs more than a write to a fast disk.
 //!
-//! A worker writes inline when it is about to sleep and has replies waiting at the reply gate. It writes the pending
+//! A worker writes inline when it is about to sleep and has replies that are waiting for the AOF. It writes the pending
 //! log, and syncs the file if `appendfsync` is `always`. One write serves all waiting clients. If a second worker needs
 //! the file meanwhile, it waits briefly and usually finds that its data has been written too.
 //!
@@ -199,8 +199,9 @@ impl Writer {
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };
-        // Check for a pending switch to a new incremental file only after reading the log. The switch is requested
-        // before any write for the new file is logged, so such a write cannot end up in the old file.
+        // Read the log first, and only then check for a pending switch to a new incremental file. In the opposite
+        // order, a switch could be requested between the two steps, and commands for the new file would go to the old
+        // file.
         if chunk.end - self.written.offset > MAX_INLINE_WRITE_BYTES || aof.rotates.load(Ordering::Acquire) {
             return false;
         }

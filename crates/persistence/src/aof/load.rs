@@ -409,8 +409,8 @@ impl Loader<'_, '_> {
     }
 }
 
-/// Adjusts the repair hint when a truncated file is not the last one in the AOF. Cutting off its incomplete end would
-/// not repair it, because later files depend on the missing data.
+/// Adjusts the repair hint for a truncated file in the middle of the AOF. Removing the incomplete command is not a
+/// valid repair there, because later files depend on the missing data.
 fn not_last(error: StartError) -> StartError {
     match error {
         StartError::Part {

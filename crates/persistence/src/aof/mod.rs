@@ -197,9 +197,9 @@ impl Aof {
             .map_or_else(Vec::new, |dir| dir.lock().parts().map(|(path, _)| path).collect())
     }
 
-    /// Starts the writer thread, which copies the log from `reader` to the incremental file `file` in `dir`. If `file`
-    /// is an error, writing starts once the disk recovers. The thread is stopped immediately if the AOF has been turned
-    /// off in the meantime.
+    /// Starts the writer thread, which copies the log from `reader` to the incremental file in `dir`. If creating that
+    /// file failed, `file` holds the error and writing starts once the disk recovers. The thread is stopped immediately
+    /// if the AOF has been turned off in the meantime.
     fn start(
         &self,
         persistence: &Arc<Persistence>,
@@ -284,7 +284,7 @@ impl Aof {
         self.refuse(asked, TURNED_OFF);
         persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
         if self.is_owed.load(Ordering::Acquire) {
-            persistence.engine.gate.set_stuck(false); // an error stays until there is a base
+            persistence.engine.gate.set_stuck(false); // keep any error until a base file exists
         } else {
             self.set_write_error(persistence, None);
         }
@@ -333,7 +333,7 @@ impl Aof {
                 .engine
                 .gate
                 .turn_on(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
-            // Report the offset again. The AOF may have advanced just before `turn_on`, and that update was ignored.
+            // Report the AOF offset again, because any progress reported just before `turn_on` was ignored.
             persistence
                 .engine
                 .gate
@@ -495,9 +495,9 @@ impl Aof {
         }
     }
 
-    /// Records that the log has been written up to `offset`, and releases the replies unless `appendfsync` is `always`.
-    /// The setting is read after the write, so that a switch to `always` covers every command that ran after the
-    /// switch.
+    /// Records that the log has been written up to `offset`. Releases the waiting replies unless `appendfsync` is
+    /// `always`. The setting must be read after the write. With an older value, a command that ran just after a switch
+    /// to `always` could be answered without an fsync.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {

@@ -88,7 +88,7 @@ pub(super) enum WriteFailure {
 #[derive(Debug)]
 pub(super) struct RetryState {
     retry_at: Instant,
-    told_at: Instant,
+    logged_at: Instant,
 }
 
 /// The writer that copies the replication log into the append-only file.
@@ -118,7 +118,7 @@ pub struct Writer {
     /// How many times workers had tried to fsync directly, as of the last call to [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The written offset when the thread last slept.
-    napped_at: u64,
+    offset_at_last_sleep: u64,
     /// Reply channel of the pending stop request.
     pub(super) ending: Option<Sender<Result<(), String>>>,
     waker: Waker,
@@ -170,7 +170,7 @@ impl Writer {
             trouble: None,
             stamped_s: 0,
             seen_visits: 0,
-            napped_at: place.offset,
+            offset_at_last_sleep: place.offset,
             ending: None,
             waker: Waker::from(Arc::new(Parked(here))),
         })
@@ -244,7 +244,7 @@ impl Writer {
                 self.persistence.disk.retry_interval
             }
         };
-        self.tell();
+        self.publish_progress();
         Ok(self.sleep_duration(sleep))
     }
 
@@ -269,12 +269,14 @@ impl Writer {
     /// Writes up to the end of the log, which is always a record boundary.
     fn write_new(&mut self) -> Result<(), WriteFailure> {
         let chunk = self.reader.read_changes(self.written.offset, usize::MAX)?;
-        // Check for a pending switch to a new incremental file only after reading the log. The switch is requested
-        // before any write for the new file is logged, so such a write cannot end up in the old file.
+        // Read the log first, and only then check for a pending switch to a new incremental file. In the opposite
+        // order, a switch could be requested between the two steps, and commands for the new file would go to the old
+        // file.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // The old file must end exactly at `rotation.at`, so read again up to that offset. The writer may already
-            // be past it, but only by commands such as PING that are not stored in the AOF. Then nothing is read.
+            // The old file must end exactly at `rotation.at`, so read the log again up to that offset. If the writer is
+            // already past that offset, nothing is read. That is harmless, because the extra bytes can only be commands
+            // such as PING, which the AOF does not store.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -382,9 +384,9 @@ impl Writer {
         // After an I/O error, the file's contents past `self.safe` cannot be trusted. Recovery writes them again.
         self.file = None;
         let now = Instant::now();
-        let told = self.trouble.as_ref().map(|trouble| trouble.told_at);
-        let told_at = match told.filter(|told| now - *told < ERROR_LOG_INTERVAL) {
-            Some(told) => told,
+        let last_logged = self.trouble.as_ref().map(|trouble| trouble.logged_at);
+        let logged_at = match last_logged.filter(|last_logged| now - *last_logged < ERROR_LOG_INTERVAL) {
+            Some(last_logged) => last_logged,
             None => {
                 tracing::warn!("Error writing to the AOF file: {failure}");
                 now
@@ -392,7 +394,7 @@ impl Writer {
         };
         self.trouble = Some(RetryState {
             retry_at: now + self.persistence.disk.retry_interval,
-            told_at,
+            logged_at,
         });
         self.persistence.aof.refuse_rotation(CANNOT_WRITE);
         self.persistence
@@ -459,7 +461,7 @@ impl Writer {
         self.write_new().map_err(|e| e.to_string())?;
         self.finish().map_err(|e| e.to_string())?;
         self.write_last_line();
-        self.tell();
+        self.publish_progress();
         Ok(())
     }
 
@@ -487,7 +489,7 @@ impl Writer {
         self.sync_now()
     }
 
-    fn tell(&self) {
+    fn publish_progress(&self) {
         self.persistence.aof.note_len(self.written.len);
         memory::publish();
         self.persistence.aof.balance(&self.persistence);
@@ -500,13 +502,14 @@ impl Writer {
         came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.trouble.is_none()
     }
 
-    /// Returns how long the thread should sleep, up to `most`. Also arranges for new log data to wake the thread early,
-    /// unless the thread is sleeping for `BATCH_DELAY` to collect changes.
+    /// Returns how long the thread should sleep, up to `most`. Normally also arranges for new log data to wake the
+    /// thread early. A `BATCH_DELAY` sleep is the exception, because its purpose is to collect changes.
     fn sleep_duration(&mut self, most: Duration) -> Duration {
         if self.trouble.is_some() || most.is_zero() {
             return most;
         }
-        let wrote = std::mem::replace(&mut self.napped_at, self.written.offset) != self.written.offset;
+        let wrote =
+            std::mem::replace(&mut self.offset_at_last_sleep, self.written.offset) != self.written.offset;
         if wrote && self.policy() != Appendfsync::Always {
             return BATCH_DELAY.min(most);
         }

@@ -108,7 +108,7 @@ impl LoadProgress {
 /// Slows a load down, for tests (`key-load-delay`).
 #[derive(Debug, Default)]
 pub(crate) struct LoadDelay {
-    owed: Duration,
+    pending_delay: Duration,
 }
 
 impl LoadDelay {
@@ -121,15 +121,15 @@ impl LoadDelay {
             // As in Redis, `-n` means one microsecond per `n` keys.
             keys => Duration::from_nanos(1000 / keys.unsigned_abs()),
         };
-        self.owed += wait;
-        while self.owed >= MIN_SLEEP && !progress.is_cancelled() {
+        self.pending_delay += wait;
+        while self.pending_delay >= MIN_SLEEP && !progress.is_cancelled() {
             if progress.key_delay.load(Ordering::Relaxed) == 0 {
-                self.owed = Duration::ZERO;
+                self.pending_delay = Duration::ZERO;
                 break;
             }
             let began = Instant::now();
-            std::thread::sleep(self.owed.min(DELAY_POLL_INTERVAL));
-            self.owed = self.owed.saturating_sub(began.elapsed());
+            std::thread::sleep(self.pending_delay.min(DELAY_POLL_INTERVAL));
+            self.pending_delay = self.pending_delay.saturating_sub(began.elapsed());
         }
         true
     }
@@ -138,19 +138,21 @@ impl LoadDelay {
 /// Logs a load's progress once a second.
 #[derive(Debug)]
 pub(crate) struct ProgressLogger {
-    told: Instant,
+    logged_at: Instant,
 }
 
 impl ProgressLogger {
     pub(crate) fn new() -> Self {
-        Self { told: Instant::now() }
+        Self {
+            logged_at: Instant::now(),
+        }
     }
 
     pub(crate) fn look(&mut self, progress: &LoadProgress) {
-        if self.told.elapsed() < PROGRESS_LOG_INTERVAL {
+        if self.logged_at.elapsed() < PROGRESS_LOG_INTERVAL {
             return;
         }
-        self.told = Instant::now();
+        self.logged_at = Instant::now();
         let (bytes, keys) = (progress.bytes(), progress.keys());
         if progress.total() > 0 {
             let percent = progress.percent();

@@ -58,7 +58,7 @@ pub struct AttachedReplica {
     /// When the replica last sent anything, in monotonic ms.
     heard_ms: AtomicI64,
     /// When the socket last accepted data, in monotonic ms.
-    took_ms: AtomicI64,
+    last_send_ms: AtomicI64,
     /// True once the whole snapshot has been written to the socket.
     has_snapshot: AtomicBool,
     /// The end offset of the log data that has been written to the socket. Meaningless until the primary starts
@@ -85,7 +85,7 @@ impl AttachedReplica {
             synced: AtomicU64::new(0),
             has_acked: AtomicBool::new(false),
             heard_ms: AtomicI64::new(steady_ms),
-            took_ms: AtomicI64::new(steady_ms),
+            last_send_ms: AtomicI64::new(steady_ms),
             has_snapshot: AtomicBool::new(false),
             place: AtomicU64::new(0),
             is_catching_up: AtomicBool::new(false),
@@ -157,7 +157,7 @@ impl AttachedReplica {
 
     /// Records that the socket accepted data.
     pub(super) fn record_send_progress(&self, steady_ms: i64) {
-        self.took_ms.store(steady_ms, Ordering::Relaxed);
+        self.last_send_ms.store(steady_ms, Ordering::Relaxed);
     }
 
     /// Records that the whole snapshot has been written to the socket.
@@ -169,7 +169,7 @@ impl AttachedReplica {
     /// Once the whole snapshot is sent, the replica's keepalives count as progress too. They do not count earlier,
     /// because a replica could send them even though it has stopped reading.
     pub(super) fn stuck_ms(&self, steady_ms: i64) -> i64 {
-        let stuck_ms = (steady_ms - self.took_ms.load(Ordering::Relaxed)).max(0);
+        let stuck_ms = (steady_ms - self.last_send_ms.load(Ordering::Relaxed)).max(0);
         match self.has_snapshot.load(Ordering::Relaxed) {
             true => stuck_ms.min(self.silent_ms(steady_ms)),
             false => stuck_ms,

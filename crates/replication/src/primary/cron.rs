@@ -170,8 +170,8 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 /// than a quarter of their memory budget.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. The throttle is updated often enough that clients writing at this rate
-/// fill at most a quarter of `repl-full-sync-buffer` between two updates.
+/// Assumed peak write rate, in bytes per ms. It determines how often the throttle is updated. At this rate, clients
+/// must fill at most a quarter of `repl-full-sync-buffer` between two updates.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -208,7 +208,8 @@ fn pace(replication: &Arc<Replication>) {
                 .throttle
                 .set(&replication.engine.clients, Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
-            // Check again before exiting. A replica that has just attached saw this thread running and relies on it.
+            // Check again before exiting. A replica may have just attached while this thread was still marked as
+            // running, in which case no new thread was started for it.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
                 || oldest_migration_offset(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
@@ -233,8 +234,8 @@ fn pace(replication: &Arc<Replication>) {
         if look.is_full() {
             drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Whenever writers are blocked, disconnect stalled replicas. A stalled replica can also block writers
-        // indirectly: it stops the snapshot scan, so the old values kept for the snapshot reach their limit.
+        // Disconnect stalled replicas whenever writers are blocked, whatever the cause. A stalled replica also stalls
+        // the snapshot scan. The old values kept for the snapshot then reach their memory limit, which blocks writers.
         if replication.engine.throttle.stops() {
             drop_stalled(replication, &replicas);
         }

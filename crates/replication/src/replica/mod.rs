@@ -364,7 +364,8 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     if !replication.become_primary(all) {
         return false;
     }
-    // Treat every shard as last changed by the old primary's final write, so that replies wait for that offset.
+    // Other replicas may still lack the old primary's last writes. Record the final offset on every shard, so that
+    // replies for any key wait until those writes are replicated.
     all.note_logged(replication.engine.log.last_change_offset());
     let history = replication.history();
     if let Some(second) = history.second() {
@@ -422,19 +423,19 @@ mod tests {
         replication.engine.set_loading(true);
         let link = Arc::new(PrimaryLink::new("127.0.0.1".into(), 1, None, 0));
         replication.follower.replace(Some(Arc::clone(&link)));
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn({
             let replication = Arc::clone(&replication);
             move || {
                 while replication.engine.is_loading() {
-                    tell.send("it waits").unwrap();
+                    sender.send("it waits").unwrap();
                     replication.follower.wait_for_load(&replication, &link, LONG);
                 }
-                tell.send("it goes on").unwrap();
+                sender.send("it goes on").unwrap();
             }
         });
-        assert_eq!(told.recv(), Ok("it waits"));
+        assert_eq!(receiver.recv(), Ok("it waits"));
         replication.engine.set_loading(false);
-        assert_eq!(told.recv_timeout(LONG / 60), Ok("it goes on"));
+        assert_eq!(receiver.recv_timeout(LONG / 60), Ok("it goes on"));
     }
 }

@@ -41,9 +41,9 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // The replication id of a stream that this replica failed to apply correctly, if any. While the replica has this
-    // id, its data may differ from the primary's, so it requests a full sync.
-    let mut spoiled = None;
+    // Set to the replication id if this replica fails to apply the stream correctly. The data may then differ from the
+    // primary's, so the replica requests a full sync as long as it has that id.
+    let mut diverged_id = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
             continue;
@@ -55,20 +55,20 @@ pub fn run(replication: &Arc<Replication>) {
         if !served.as_ref().is_some_and(|s| Arc::ptr_eq(s, &link)) {
             (pace, served) = (ReconnectBackoff::default(), Some(Arc::clone(&link)));
         }
-        let distrust = spoiled == Some(replication.history().id());
+        let distrust = diverged_id == Some(replication.history().id());
         let Err(broken) = follow(replication, &link, &mut pace, distrust);
         let reached = link.state();
         link.set_state(LinkState::Connect, replication.engine.steady_ms());
         memory::publish();
         if broken.invalidates_history() {
-            spoiled = Some(replication.history().id());
+            diverged_id = Some(replication.history().id());
         } else if reached == LinkState::Connected {
-            spoiled = None;
+            diverged_id = None;
         }
         if matches!(broken, LinkError::Stopped) {
             continue;
         }
-        say(&link, reached, &broken);
+        log_disconnect(&link, reached, &broken);
         let failure = if reached == LinkState::Transfer || broken.invalidates_history() {
             follower.broken_syncs.fetch_add(1, Ordering::Relaxed);
             AttemptFailure::Sync
@@ -81,7 +81,7 @@ pub fn run(replication: &Arc<Replication>) {
 
 /// Logs why a connection ended. The messages begin with the same text as in Redis, because monitoring alerts search for
 /// that text.
-fn say(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
+fn log_disconnect(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
     let line = match (reached, broken) {
         // Match on the message text, because the standard library has no error kind for a failed DNS lookup.
         (LinkState::Connecting, LinkError::Io(error))
@@ -180,8 +180,8 @@ fn follow(
         begin: replication.engine.log.end_offset(),
         taken: 0,
         ack_wanted: true,
-        told_to: 0,
-        told: None,
+        acked_offset: 0,
+        error_logged_at: None,
     };
     let end = stream.run(pace);
     follower.set_stream_db(stream.applier.db());
@@ -313,9 +313,9 @@ struct Mirror<'l> {
     taken: u64,
     ack_wanted: bool,
     /// The last offset acknowledged to the primary.
-    told_to: u64,
+    acked_offset: u64,
     /// When a failed command was last logged.
-    told: Option<Instant>,
+    error_logged_at: Option<Instant>,
 }
 
 impl Mirror<'_> {
@@ -341,7 +341,7 @@ impl Mirror<'_> {
             // In a cluster, the primary delays its replies until this acknowledgement arrives. Send one acknowledgement
             // for all commands from one socket read.
             let is_awaited = self.replication.engine.routing.get().is_some()
-                && self.replication.offset_to_acknowledge() != self.told_to;
+                && self.replication.offset_to_acknowledge() != self.acked_offset;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
             if is_wanted {
                 acked = Instant::now();
@@ -361,7 +361,7 @@ impl Mirror<'_> {
 
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.offset_to_acknowledge();
-        self.told_to = end;
+        self.acked_offset = end;
         // After a full sync, the offset of the last AOF fsync may still refer to the old log. Report 0 in that case,
         // because no part of the current log has been fsynced yet.
         let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
@@ -465,8 +465,11 @@ impl Mirror<'_> {
             Err(error @ (ApplyError::Unknown(_) | ApplyError::Failed { .. } | ApplyError::TooLong)) => {
                 let failed = &self.replication.follower.failed_commands;
                 let count = failed.fetch_add(1, Ordering::Relaxed) + 1;
-                if self.told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
-                    self.told = Some(Instant::now());
+                if self
+                    .error_logged_at
+                    .is_none_or(|error_logged_at| error_logged_at.elapsed() >= ERROR_LOG_INTERVAL)
+                {
+                    self.error_logged_at = Some(Instant::now());
                     tracing::error!(
                         count,
                         "== CRITICAL == This replica failed to apply a command from its master: {error}"

@@ -88,9 +88,9 @@ pub struct Socket<'l> {
     read: Box<[u8]>,
     has_backlog: bool,
     lines: LineBuffer,
-    heard: Instant,
+    last_received_at: Instant,
     /// The write error that stopped all further sending, if any.
-    deaf: Option<io::Error>,
+    write_error: Option<io::Error>,
     /// The connection's CLIENT LIST entry, once it has one.
     pub client: Option<Arc<Client>>,
 }
@@ -101,7 +101,7 @@ impl<'l> Socket<'l> {
     /// # Errors
     /// Returns an error if none of the primary's addresses accepts the connection.
     pub fn connect(replication: &'l Arc<Replication>, link: &'l PrimaryLink) -> Result<Self, LinkError> {
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let waiting = std::thread::current();
         *link.connecting.lock() = Some(waiting.clone());
         let (host, port, on) = (link.host.clone(), link.port, Arc::clone(replication));
@@ -110,11 +110,11 @@ impl<'l> Socket<'l> {
         holdfast_threads::spawn("replica-connect", move || {
             let within = CONNECT_TIMEOUT.min(timeout(&on));
             let connect = |address| outbound::connect(&on.engine.config, address, within);
-            let _stopped_meanwhile = tell.send(outbound::try_addresses(&host, port, connect));
+            let _stopped_meanwhile = sender.send(outbound::try_addresses(&host, port, connect));
             waiting.unpark();
         })?;
         loop {
-            match told.try_recv() {
+            match receiver.try_recv() {
                 Ok(tcp) => return Self::over(replication, link, tcp?),
                 Err(TryRecvError::Empty)
                     if link.is_stopped() || replication.engine.shutdown.is_cancelled() =>
@@ -149,8 +149,8 @@ impl<'l> Socket<'l> {
             read: vec![0; READ_BUFFER_BYTES].into(),
             has_backlog: false,
             lines: LineBuffer::default(),
-            heard: Instant::now(),
-            deaf: None,
+            last_received_at: Instant::now(),
+            write_error: None,
             client: None,
         })
     }
@@ -171,11 +171,11 @@ impl<'l> Socket<'l> {
     /// Sends bytes to the primary. A write error is reported only after all incoming data has been read. Even if the
     /// primary has died, the replica must still apply the commands that were already sent.
     pub fn send(&mut self, bytes: &[u8]) {
-        if self.deaf.is_some() {
+        if self.write_error.is_some() {
             return;
         }
         if let Err(error) = self.stream.send(bytes) {
-            self.deaf = Some(error);
+            self.write_error = Some(error);
         } else if let Some(client) = &self.client {
             client.net_out.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
@@ -232,7 +232,7 @@ impl<'l> Socket<'l> {
         match self.stream.read(buf) {
             Ok(Some(0)) => Err(self.ended(LinkError::Closed)),
             Ok(Some(n)) => {
-                self.heard = Instant::now();
+                self.last_received_at = Instant::now();
                 let (now, n64) = (self.replication.engine.steady_ms(), n as u64);
                 self.link.last_io_ms.store(now, Ordering::Relaxed);
                 self.replication
@@ -246,7 +246,7 @@ impl<'l> Socket<'l> {
                 Ok(n)
             }
             Ok(None) => {
-                if self.deaf.is_some() || self.heard.elapsed() > timeout(self.replication) {
+                if self.write_error.is_some() || self.last_received_at.elapsed() > timeout(self.replication) {
                     return Err(self.ended(LinkError::Silence));
                 }
                 Ok(0)
@@ -257,7 +257,7 @@ impl<'l> Socket<'l> {
 
     /// Returns the reason why the link is down. Called when there is nothing left to read.
     fn ended(&mut self, seen: LinkError) -> LinkError {
-        let first = self.deaf.take().map(LinkError::Io);
+        let first = self.write_error.take().map(LinkError::Io);
         self.check().err().or(first).unwrap_or(seen)
     }
 
@@ -328,7 +328,7 @@ mod tests {
         let (mut primary, _) = listener.accept().unwrap();
         primary.write_all(b"data").unwrap();
         drop(primary);
-        while socket.deaf.is_none() {
+        while socket.write_error.is_none() {
             socket.send(b"an acknowledgement");
         }
         assert!(socket.fill().unwrap());

@@ -59,7 +59,7 @@ pub fn full_sync(
         link,
         socket,
         left: matches!(payload, PayloadHeader::Length(_)).then_some(total),
-        told: Instant::now(),
+        last_keepalive: Instant::now(),
         broken: None,
     };
     let shown = replication
@@ -139,7 +139,7 @@ struct Transfer<'t, 'l> {
     socket: &'t mut Socket<'l>,
     /// Number of bytes remaining, if known.
     left: Option<u64>,
-    told: Instant,
+    last_keepalive: Instant,
     /// The error that ended the transfer, if any.
     broken: Option<LinkError>,
 }
@@ -153,14 +153,14 @@ impl Transfer<'_, '_> {
         if most == 0 {
             return Ok(0);
         }
-        let told = &mut self.told;
-        let mut say = |socket: &mut Socket<'_>| {
-            if told.elapsed() >= KEEPALIVE_INTERVAL {
-                *told = Instant::now();
+        let last_keepalive = &mut self.last_keepalive;
+        let mut send_keepalive = |socket: &mut Socket<'_>| {
+            if last_keepalive.elapsed() >= KEEPALIVE_INTERVAL {
+                *last_keepalive = Instant::now();
                 socket.send(b"\n");
             }
         };
-        let n = self.socket.read(&mut buf[..most], &mut say)?;
+        let n = self.socket.read(&mut buf[..most], &mut send_keepalive)?;
         if let Some(left) = &mut self.left {
             *left -= n as u64;
         }

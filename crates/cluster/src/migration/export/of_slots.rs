@@ -12,7 +12,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 pub(super) struct OfSlots<'a> {
     slots: &'a SlotSet,
     pub(super) commands: Commands,
-    /// True if the current collection's key is not in `slots`. Its elements are then skipped.
+    /// True while skipping the elements of a collection whose key is outside `slots`.
     skips: bool,
 }
 

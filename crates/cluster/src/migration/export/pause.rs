@@ -47,6 +47,8 @@ impl Drop for Pause<'_> {
     fn drop(&mut self) {
         let ms = self.pause_duration().as_millis() as u64;
         let (id, now_ms) = (self.migration.id, self.engine.now_ms());
-        self.migrations.table.note(id, now_ms, |told| told.pause_ms = ms);
+        self.migrations
+            .table
+            .note(id, now_ms, |status| status.pause_ms = ms);
     }
 }

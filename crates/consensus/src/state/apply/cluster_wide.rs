@@ -24,8 +24,8 @@ impl ClusterState {
         })
     }
 
-    /// Sets or deletes a function library. From the first such entry on, nodes use only the cluster's libraries, and
-    /// drop any others that they loaded from their own files.
+    /// Sets or deletes a function library. After the cluster's first library change, nodes use only the libraries in
+    /// the cluster state. They drop any other libraries that they loaded from their own files.
     pub(super) fn set_function(&mut self, index: u64, library: &Bytes, code: Option<&Bytes>) -> Outcome {
         set(&mut self.functions, library, code)?;
         self.functions_index = index;

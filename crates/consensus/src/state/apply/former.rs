@@ -67,8 +67,9 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // The former primary had no slots. Keep replicating from it, unless it is empty and this
-                        // replica has keys: a sync would then wipe the only copy of those keys.
+                        // The former primary had no slots, but this node normally stays its replica. The exception is a
+                        // replica with keys whose primary is empty, because a sync would wipe the only copy of those
+                        // keys.
                         let known = told.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -80,7 +81,7 @@ impl ClusterState {
         }
         for (id, former) in &told {
             // Find the node that now acts as primary for `id`: either `id` itself or one of its former replicas.
-            let is_heir = |now: &NodeId| {
+            let is_successor = |now: &NodeId| {
                 now == id
                     || told
                         .get(now)
@@ -89,7 +90,7 @@ impl ClusterState {
             let Some(now) = self
                 .node_group_of(*id)
                 .map(|node_group| node_group.primary)
-                .filter(is_heir)
+                .filter(is_successor)
             else {
                 continue;
             };
@@ -383,7 +384,7 @@ mod tests {
         let mut s = Story::of(3);
         s.reports(1, 5, &[(0, 16383)], None).unwrap();
         s.reports(2, 5, &[(0, 16383)], Some(1)).unwrap();
-        s.reports(3, 2, &[(0, 16383)], Some(2)).unwrap(); // it was offline when 1 took over
+        s.reports(3, 2, &[(0, 16383)], Some(2)).unwrap(); // node 3 missed the failover to node 1
         assert_eq!(s.state.slots_of(node_group(1)).ranges(), [(0, 16383)]);
         assert_eq!([2, 3].map(|n| s.primary_of(n)), [node(1), node(1)]);
     }

@@ -80,9 +80,9 @@ impl ClusterState {
         if !window.note(number) {
             return Err(Rejected::Duplicate);
         }
-        // Reject changes to the in-sync set that arrive out of order. A delayed entry could otherwise add a removed
-        // replica back to the set, although the primary no longer waits for that replica. Likewise, a delayed
-        // reshard batch could release a mark that is now in use.
+        // Reject in-sync changes and reshard batches that arrive out of order. A delayed in-sync change could add back
+        // a replica that the primary no longer waits for. A delayed reshard batch could clear the MIGRATING or
+        // IMPORTING state of a slot that is now being migrated.
         if number < window.last && matches!(entry, ClusterEntry::InSync { .. } | ClusterEntry::Reshard(_)) {
             return Err(Rejected::Overtaken);
         }

@@ -86,8 +86,8 @@ impl ClusterState {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // A `life` of 0 means that the leader did not confirm that the replica's data is complete. The replica may
-            // have restarted empty.
+            // The leader sets `life` to 0 if it cannot confirm that the replica's data is complete. The replica may
+            // then have restarted without data.
             FailoverKind::Automatic | FailoverKind::Manual
                 if life == 0 || !node_group.in_sync.contains(&to) =>
             {

@@ -79,7 +79,8 @@ mod tests {
     use crate::state::testing::{founded, newcomer, node, node_group};
     use crate::state::{ClusterEntry, Fence, Rejected};
 
-    /// Returns a cluster for moving slots from group 2 to group 1, the source's `ReshardPair`, and the target's.
+    /// Creates a cluster in which slots can move from group 2 to group 1. Returns
+    /// `(state, source's pair, target's pair)`.
     fn cluster() -> (ClusterState, ReshardPair, ReshardPair) {
         let mut state = founded();
         state

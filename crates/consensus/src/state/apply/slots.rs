@@ -1,4 +1,4 @@
-//! Applies changes to slot ownership and CLUSTER SETSLOT marks.
+//! Applies changes to slot ownership and to the MIGRATING and IMPORTING states of slots.
 
 use std::collections::BTreeMap;
 
@@ -133,8 +133,8 @@ impl ClusterState {
         vec![ClusterChange::Marks]
     }
 
-    /// Sets the owner of these slots, clears their SETSLOT marks, and appends the ownership changes to `changes`. No
-    /// change is appended for a slot whose owner stays the same.
+    /// Sets the owner of these slots and clears their MIGRATING and IMPORTING states. Records in `changes` the slots
+    /// whose owner has actually changed.
     pub(super) fn give(
         &mut self,
         slots: &SlotSet,

@@ -77,8 +77,8 @@ impl Writer {
             .file
             .as_mut()
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
-        // Sync and trim any preallocated space first, so that its write errors are reported here and not to the
-        // background fsync.
+        // If the file has preallocated space, sync and trim it first. Any errors from writing to that space then
+        // surface here instead of in the background fsync.
         file.trim_preallocation()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
@@ -133,7 +133,8 @@ impl Writer {
     }
 
     pub(in crate::aof) fn make_safe(&mut self, place: AofPosition) {
-        // `file` is `None` after an I/O error. A later successful fsync does not prove that the data is on disk.
+        // Ignore this fsync if an I/O error has closed the file. After such an error, even a successful fsync does not
+        // prove that the data is on disk.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;
         }
