@@ -31,7 +31,7 @@ pub fn fill(dir: &Path) -> Result<()> {
 /// removed when this value is dropped.
 pub struct SmallDisk {
     /// A sleeping process that keeps the mount namespace alive.
-    keeper: Child,
+    namespace_holder: Child,
     mount: TempDir,
 }
 
@@ -47,15 +47,18 @@ impl SmallDisk {
             mount.path().display()
         );
         // Map the current user to root inside the namespace, because mounting requires root.
-        let mut keeper = Command::new(tool("unshare", "apt-get install util-linux")?)
+        let mut namespace_holder = Command::new(tool("unshare", "apt-get install util-linux")?)
             .args(["--map-root-user", "--mount", "sh", "-c", &script])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()?;
-        let said = keeper.stdout.take().context("it was asked for")?;
-        let disk = SmallDisk { keeper, mount };
+        let pipe = namespace_holder.stdout.take().context("it was asked for")?;
+        let disk = SmallDisk {
+            namespace_holder,
+            mount,
+        };
         let mut line = String::new();
-        BufReader::new(said).read_line(&mut line)?;
+        BufReader::new(pipe).read_line(&mut line)?;
         ensure!(line == "mounted\n", "no file system could be mounted");
         Ok(disk)
     }
@@ -67,7 +70,7 @@ impl SmallDisk {
     pub fn wrapper(&self) -> Result<Vec<String>> {
         let nsenter = tool("nsenter", "apt-get install util-linux")?;
         let mut words = vec![nsenter.to_string_lossy().into_owned()];
-        words.extend(["--target".to_owned(), self.keeper.id().to_string()]);
+        words.extend(["--target".to_owned(), self.namespace_holder.id().to_string()]);
         words.extend(["--mount", "--user", "--preserve-credentials"].map(str::to_owned));
         Ok(words)
     }
@@ -82,7 +85,7 @@ impl SmallDisk {
         let inside = self.mount.path();
         let inside = inside.strip_prefix("/").unwrap_or(inside);
         Path::new("/proc")
-            .join(self.keeper.id().to_string())
+            .join(self.namespace_holder.id().to_string())
             .join("root")
             .join(inside)
     }
@@ -151,8 +154,8 @@ impl Deref for OnSmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // These calls fail only if the process has already exited.
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
+        let _ = self.namespace_holder.kill();
+        let _ = self.namespace_holder.wait();
     }
 }
 
@@ -186,8 +189,8 @@ impl Failing {
             .stdin(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()?;
-        let said = tracer.stderr.take().context("it was asked for")?;
-        let mut lines = BufReader::new(said).lines();
+        let pipe = tracer.stderr.take().context("it was asked for")?;
+        let mut lines = BufReader::new(pipe).lines();
         let first = lines.next().transpose()?.unwrap_or_default();
         ensure!(first.contains("attached"), "strace: {first}");
         // Keep draining the output of strace, because it prints a message for each new thread.

@@ -164,7 +164,9 @@ pub fn one_shard(more: usize) -> Result<Vec<Node>> {
     let primary = nodes[0].text(&["CLUSTER", "MYID"])?;
     nodes[1].text(&["CLUSTER", "REPLICATE", &primary])?;
     wait_until("the cluster serves", || {
-        Ok(nodes[0].text(&["SET", "a", "1"]).is_ok_and(|said| said == "OK"))
+        Ok(nodes[0]
+            .text(&["SET", "a", "1"])
+            .is_ok_and(|response| response == "OK"))
     })?;
     wait_until("the replica has the data", || {
         Ok(nodes[1].call(&["DBSIZE"])? == Reply::Integer(1))

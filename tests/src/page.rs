@@ -99,8 +99,8 @@ fn matches_expected(printed: &str, expected: &str) -> bool {
         && printed
             .lines()
             .zip(expected.lines())
-            .all(|(line, said)| match said.split_once("...") {
-                None => line == said,
+            .all(|(line, expected_text)| match expected_text.split_once("...") {
+                None => line == expected_text,
                 Some((before, after)) => line
                     .strip_prefix(before)
                     .and_then(|rest| rest.strip_suffix(after))

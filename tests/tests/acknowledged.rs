@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask::info;
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::counting::{Counting, Told};
+use holdfast_tests::cluster::counting::{AckMode, Counting};
 use holdfast_tests::cluster::load::{PROBES, wait_until_writable};
 use holdfast_tests::cluster::{Cluster, Setup, slot_of, tags};
 use holdfast_tests::faults::Failing;
@@ -58,17 +58,17 @@ fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
     let _one = run_exclusively();
     let cluster = Cluster::start(setup())?;
     let (primary, _, key) = follower(&cluster)?;
-    for told in [Told::ByIncr, Told::ByWait] {
-        let counting = Counting::start(&cluster, primary, &key, told);
+    for ack_mode in [AckMode::ByIncr, AckMode::ByWait] {
+        let counting = Counting::start(&cluster, primary, &key, ack_mode);
         counting.wait_for(200)?;
         cluster.network()?.isolate(primary);
         wait_until_writable(&cluster, &PROBES, Instant::now())?;
         cluster.network()?.heal_all();
         cluster.wait_until_healthy()?;
-        let (told, there) = counting.finish(&cluster)?;
+        let (acked, there) = counting.finish(&cluster)?;
         ensure!(
-            told <= there,
-            "{told} were answered, {there} are there\n{}",
+            acked <= there,
+            "{acked} were answered, {there} are there\n{}",
             cluster.logs()
         );
         // Fail back, so that the next round has the same primary.
@@ -90,7 +90,7 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
     let mut cluster = Cluster::start(durable)?;
     let (primary, replicas, key) = follower(&cluster)?;
     let replica = replicas[0];
-    let counting = Counting::start(&cluster, primary, &key, Told::ByIncr);
+    let counting = Counting::start(&cluster, primary, &key, AckMode::ByIncr);
     counting.wait_for(50)?;
     cluster.network()?.cut(primary, replica);
     wait_until("the primary goes on alone", || {
@@ -109,10 +109,10 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
     ensure!(info(&mut cluster.connect(replica)?, "replication", "role")? == "slave");
     cluster.restart_node(primary)?;
     cluster.wait_until_healthy()?;
-    let (told, there) = counting.finish(&cluster)?;
+    let (acked, there) = counting.finish(&cluster)?;
     ensure!(
-        told <= there,
-        "{told} were answered, {there} are there\n{}",
+        acked <= there,
+        "{acked} were answered, {there} are there\n{}",
         cluster.logs()
     );
     Ok(())
@@ -125,9 +125,9 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
     setup.replicas = 2;
     let cluster = Cluster::start(setup)?;
     let (primary, replicas, key) = follower(&cluster)?;
-    let waits = Counting::start(&cluster, primary, &key, Told::ByWait);
+    let waits = Counting::start(&cluster, primary, &key, AckMode::ByWait);
     let other = format!("{{{key}}}other");
-    let plain = Counting::start(&cluster, primary, &other, Told::ByIncr);
+    let plain = Counting::start(&cluster, primary, &other, AckMode::ByIncr);
     waits.wait_for(50)?;
     plain.wait_for(50)?;
     let minority = [primary, replicas[0]];
@@ -139,10 +139,10 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
     cluster.network()?.heal_all();
     cluster.wait_until_healthy()?;
     for counting in [waits, plain] {
-        let (told, there) = counting.finish(&cluster)?;
+        let (acked, there) = counting.finish(&cluster)?;
         ensure!(
-            told <= there,
-            "{told} were confirmed, {there} are there\n{}",
+            acked <= there,
+            "{acked} were confirmed, {there} are there\n{}",
             cluster.logs()
         );
     }

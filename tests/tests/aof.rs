@@ -243,18 +243,21 @@ fn torn_group_is_truncated_but_corrupt_group_is_not() -> Result<()> {
             Role::Subject,
             &options(strict.path()).directive("aof-load-truncated", "no"),
         );
-        let said = format!("{:#}", strict.err().context("it does not start")?);
-        assert!(said.contains(error), "{said}");
+        let output_text = format!("{:#}", strict.err().context("it does not start")?);
+        assert!(output_text.contains(error), "{output_text}");
         let lenient = copy()?;
         match start(Role::Subject, lenient.path()) {
             Ok(server) => assert_eq!(text(&mut server.connect()?, "DBSIZE")?, found),
             Err(_) => assert_eq!(error, damaged, "it is a torn end"),
         }
         let mended = copy()?;
-        let (good, said) = holdfast_check(mended.path(), &[])?;
-        assert!(!good && said.contains("Use the --fix option"), "{said}");
-        let (good, said) = holdfast_check(mended.path(), &["--fix", "--yes"])?;
-        assert!(good, "{said}");
+        let (good, output_text) = holdfast_check(mended.path(), &[])?;
+        assert!(
+            !good && output_text.contains("Use the --fix option"),
+            "{output_text}"
+        );
+        let (good, output_text) = holdfast_check(mended.path(), &["--fix", "--yes"])?;
+        assert!(good, "{output_text}");
         check_aof(mended.path())?;
         for role in [Role::Oracle, Role::Subject] {
             let server = start(role, mended.path())?;

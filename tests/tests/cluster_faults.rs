@@ -1,6 +1,6 @@
 //! Tests six-node clusters whose primaries fail under write load. The faults are kills, partitions, frozen processes,
 //! slow links, skewed clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin
-//! cluster -- --rounds 20`, then run it again with `--parted`.
+//! cluster -- --rounds 20`, then run it again with `--partitions`.
 //!
 //! These tests do not depend on timing. They check that only the right node acknowledges a write, and that no
 //! acknowledged write is lost.
@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use holdfast_tests::cluster::kills::campaign;
 use holdfast_tests::cluster::moved;
 use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
-use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, freeze_primary, slow_links};
+use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
 

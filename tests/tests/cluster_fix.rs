@@ -11,8 +11,8 @@ fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
     const KEYS: usize = 10;
     let nodes = nodes::start(2, &[])?;
     let ok = |node: &Node, words: &[&str]| -> Result<()> {
-        let said = node.text(words)?;
-        ensure!(said == "OK", "{words:?}: {said}");
+        let response = node.text(words)?;
+        ensure!(response == "OK", "{words:?}: {response}");
         Ok(())
     };
     ok(&nodes[0], &["CLUSTER", "ADDSLOTSRANGE", "0", "8191"])?;
@@ -45,15 +45,15 @@ fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
                 &["MIGRATE", "127.0.0.1", &port, &key(number), "0", "5000"],
             )?;
         }
-        let (said, _) = run_redis_cli(&["--cluster", "fix", &address])?;
+        let (response, _) = run_redis_cli(&["--cluster", "fix", &address])?;
         let owner = nodes.iter().find(|node| {
             let found = node.text(&["GET", &key(0)]);
             found.is_ok_and(|found| found == "0")
         });
-        let owner = owner.with_context(|| format!("nobody has the key: {said}"))?;
+        let owner = owner.with_context(|| format!("nobody has the key: {response}"))?;
         for number in 0..KEYS {
             let found = owner.text(&["GET", &key(number)])?;
-            ensure!(found == number.to_string(), "{tag} {number}: {found}\n{said}");
+            ensure!(found == number.to_string(), "{tag} {number}: {found}\n{response}");
         }
         let found = redis_cli(&["--cluster", "check", &address])?;
         ensure!(

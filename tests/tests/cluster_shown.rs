@@ -37,8 +37,8 @@ fn redis_cli_removes_a_replica_with_data() -> Result<()> {
     let nodes = one_shard(1)?;
     let address = nodes[0].address()?.to_string();
     let id = nodes[1].text(&["CLUSTER", "MYID"])?;
-    let said = redis_cli(&["--cluster", "del-node", &address, &id])?;
-    ensure!(!said.contains("ERR"), "{said}");
+    let response = redis_cli(&["--cluster", "del-node", &address, &id])?;
+    ensure!(!response.contains("ERR"), "{response}");
     assert_eq!(nodes[1].call(&["DBSIZE"])?, Reply::Integer(0));
     assert_eq!(nodes[0].text(&["CLUSTER", "NODES"])?.lines().count(), 2);
     Ok(())
@@ -99,8 +99,8 @@ fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
     // Send the command to every node, as redis-cli does.
     for id in &ids[..2] {
         for node in &nodes[2..] {
-            let said = forget(node, id)?;
-            ensure!(said == Reply::ok(), "{said:?}");
+            let response = forget(node, id)?;
+            ensure!(response == Reply::ok(), "{response:?}");
         }
     }
     assert_eq!(nodes[3].text(&["CLUSTER", "NODES"])?.lines().count(), 3);

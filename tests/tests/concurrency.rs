@@ -487,10 +487,10 @@ fn every_subscriber_gets_every_message_in_order() -> Result<()> {
         if index < PUBLISHERS {
             subscribed.wait();
             for message in 0..MESSAGES {
-                let heard = integer(client.command(&format!("PUBLISH news:{index} {message}"))?)?;
+                let receivers = integer(client.command(&format!("PUBLISH news:{index} {message}"))?)?;
                 anyhow::ensure!(
-                    heard == (CONNECTIONS - PUBLISHERS) as i64,
-                    "{heard} subscribers heard it"
+                    receivers == (CONNECTIONS - PUBLISHERS) as i64,
+                    "{receivers} subscribers heard it"
                 );
             }
             return Ok(());

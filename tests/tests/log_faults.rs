@@ -51,10 +51,10 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     let checked = Command::new(tool("redis-check-aof", "apt-get install redis-tools")?)
         .arg(files.path().join("appendonlydir/appendonly.aof.manifest"))
         .output()?;
-    let said = String::from_utf8_lossy(&checked.stdout).into_owned();
+    let output_text = String::from_utf8_lossy(&checked.stdout).into_owned();
     ensure!(
-        checked.status.success() && said.contains("All AOF files and manifest are valid"),
-        "{said}"
+        checked.status.success() && output_text.contains("All AOF files and manifest are valid"),
+        "{output_text}"
     );
     for role in [Role::Subject, Role::Oracle] {
         let again = Server::start(role, &options("everysec").files_of(files.path()))?;

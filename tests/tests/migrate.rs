@@ -317,7 +317,7 @@ fn migrating_key_is_served_by_the_source_until_transferred() -> Result<()> {
     wait_until("the cluster serves", || {
         Ok(nodes[0]
             .text(&["SET", "lock", "mine"])
-            .is_ok_and(|said| said == "OK"))
+            .is_ok_and(|response| response == "OK"))
     })?;
     let slot = nodes[0].call(&["CLUSTER", "KEYSLOT", "lock"])?;
     let slot = slot.integer().context("a slot")?.to_string();

@@ -215,8 +215,8 @@ fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_
     let reported = info(&nodes[0])?;
     ensure!(reported.contains("cluster_slots_assigned:0"), "{reported}");
     for node in forgotten_on {
-        let said = nodes[*node].connect()?.text(&["CLUSTER", "FORGET", &id(gone)])?;
-        assert_eq!(said, "OK");
+        let response = nodes[*node].connect()?.text(&["CLUSTER", "FORGET", &id(gone)])?;
+        assert_eq!(response, "OK");
     }
     for server in &nodes {
         wait_until("they serve", || Ok(info(server)?.contains("cluster_state:ok")))

@@ -272,11 +272,11 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
         }
         for (server, listener) in [&replica, &last].into_iter().zip(&mut listeners) {
             for message in ["1", "2", "3", "4"] {
-                let told = listener.receive()?;
-                let said = told.elements().and_then(|words| words.last().copied());
+                let response = listener.receive()?;
+                let payload = response.elements().and_then(|words| words.last().copied());
                 ensure!(
-                    said.and_then(Reply::text) == Some(message),
-                    "{role:?}: {told:?} in place of {message}"
+                    payload.and_then(Reply::text) == Some(message),
+                    "{role:?}: {response:?} in place of {message}"
                 );
             }
             assert_eq!(server.connect()?.command("GET k")?, Reply::Bulk(b"v".to_vec()));
@@ -387,10 +387,10 @@ fn stalled_replica_is_dropped_at_its_limit() -> Result<()> {
 fn load(primary: &Server) -> Result<impl FnOnce() -> Result<u64>> {
     let mut client = primary.connect()?;
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let told = std::sync::Arc::clone(&stop);
+    let stop_flag = std::sync::Arc::clone(&stop);
     let thread = std::thread::spawn(move || -> Result<u64> {
         let (mut written, value) = (0u64, "y".repeat(1000));
-        while !told.load(std::sync::atomic::Ordering::Relaxed) {
+        while !stop_flag.load(std::sync::atomic::Ordering::Relaxed) {
             let batch: Vec<Vec<String>> = (0..20)
                 .map(|i| {
                     let key = format!("key:{}", (written * 20 + i) * 7919 % 20_000);

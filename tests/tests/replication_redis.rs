@@ -181,9 +181,9 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
             let wanted: &[&str] = if number % 2 == 0 { &["1", "3"] } else { &["2"] };
             for wanted in wanted {
                 let message = listener.receive()?;
-                let heard = message.elements().and_then(|words| words.last()?.text());
+                let payload = message.elements().and_then(|words| words.last()?.text());
                 ensure!(
-                    heard == Some(wanted),
+                    payload == Some(wanted),
                     "{first:?}, {second:?}, {third:?}: {message:?}"
                 );
             }

@@ -796,10 +796,10 @@ fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> 
             seen.starts_with("ip=replica.example,port=1234,state=online"),
             "{role:?}: {seen}"
         );
-        let told = client.command("ROLE")?.lines().join(" ");
+        let response = client.command("ROLE")?.lines().join(" ");
         ensure!(
-            told.contains("\"replica.example\"") && told.contains("\"1234\""),
-            "{role:?}: {told}"
+            response.contains("\"replica.example\"") && response.contains("\"1234\""),
+            "{role:?}: {response}"
         );
         if role == Role::Subject {
             let found = client.command("FAILOVER TO replica.example 1234 TIMEOUT 1000")?;

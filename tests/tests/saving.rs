@@ -234,7 +234,7 @@ fn startup_error_is_reported_once() -> Result<()> {
     let dir = tempfile::tempdir()?;
     std::fs::write(dir.path().join("dump.rdb"), "no file")?;
     let binary = Binary::find(Role::Subject)?;
-    for (arguments, told) in [
+    for (arguments, expected_text) in [
         (
             &["--port", "0", "--unixsocket", "s"][..],
             "Fatal error loading the DB",
@@ -256,10 +256,10 @@ fn startup_error_is_reported_once() -> Result<()> {
             assert!(!output.status.success());
             let text = [output.stdout, output.stderr].concat();
             let text = String::from_utf8_lossy(&text);
-            assert_eq!(text.matches(told).count(), 1, "{text}");
+            assert_eq!(text.matches(expected_text).count(), 1, "{text}");
         }
         let log = std::fs::read_to_string(dir.path().join("log"))?;
-        assert_eq!(log.matches(told).count(), 1, "{log}");
+        assert_eq!(log.matches(expected_text).count(), 1, "{log}");
     }
     Ok(())
 }

@@ -87,7 +87,7 @@ fn read(server: &Server, known: &Known, how: &str, in_exec: bool, seed: u64) -> 
     reader.call("HELLO 3")?;
     reader.call(&format!("CLIENT TRACKING on{how}"))?;
     let mut hits = 0;
-    for look in 0..READS_PER_READER {
+    for read_index in 0..READS_PER_READER {
         let index = rng.random_range(0..KEYS);
         let (key, at_least) = (key(index), known.values[index].load(Ordering::Acquire));
         reader.call("PING")?;
@@ -95,7 +95,7 @@ fn read(server: &Server, known: &Known, how: &str, in_exec: bool, seed: u64) -> 
             hits += 1;
             anyhow::ensure!(
                 cached >= at_least,
-                "look {look}{how}: {key} was {at_least} already, and the cache says {cached}"
+                "look {read_index}{how}: {key} was {at_least} already, and the cache says {cached}"
             );
             if rng.random_bool(0.9) {
                 continue;

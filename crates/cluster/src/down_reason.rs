@@ -15,7 +15,7 @@ const MAX_LISTED_NODES: usize = 10;
 impl Cluster {
     /// Returns the reason why `cluster_state` is `fail`, as far as this node knows. Returns `None` if the state is
     /// `ok`.
-    pub fn trouble(&self, config: &Config, view: &View) -> Option<String> {
+    pub fn down_reason(&self, config: &Config, view: &View) -> Option<String> {
         if self.routing.is_ok(config, view) {
             return None;
         }

@@ -204,7 +204,7 @@ fn failed(why: &str) -> PlaneError {
 
 /// Advances the primary's side of a manual failover. Called on every request or new view, and several times a second.
 /// Must be called inside a runtime with no locks held.
-pub fn look(cluster: &Arc<Cluster>) {
+pub fn reconcile(cluster: &Arc<Cluster>) {
     let manual_failover = &cluster.manual_failover;
     let view = cluster.view();
     let offer = manual_failover.offer.lock().take();
@@ -316,19 +316,19 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
             if let Some(in_sync) = in_sync {
                 in_sync.await?;
             }
-            let (to, kind, life) = (request.to, FailoverKind::Manual, 0);
+            let (to, kind, incarnation) = (request.to, FailoverKind::Manual, 0);
             cluster
                 .plane()
                 .propose(ClusterEntry::Failover {
                     fence,
                     to,
                     kind,
-                    life,
+                    incarnation,
                 })
                 .await
         };
         let error = match agreed.await {
-            Ok(_) => return look(&cluster),
+            Ok(_) => return reconcile(&cluster),
             Err(error) => error,
         };
         tracing::warn!("Manual failover: {error}");

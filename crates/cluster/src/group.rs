@@ -167,7 +167,7 @@ impl RaftControlPlane {
     /// Returns `true` if there is no leader and `node` is a voter that has stopped replying
     /// ([`PeerStatus::suspected`]). Without a leader, every node contacts the voters directly, so a silent voter is
     /// probably down.
-    fn suspects(&self, view: &View, node: NodeId, heard_ms: i64) -> bool {
+    fn suspects(&self, view: &View, node: NodeId, last_contact_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {
             return false;
@@ -175,7 +175,7 @@ impl RaftControlPlane {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
         let has_waited = self.started.elapsed().as_millis() as i64 > self.failover_ms;
-        has_waited && now - heard_ms > self.failover_ms
+        has_waited && now - last_contact_ms > self.failover_ms
     }
 }
 
@@ -252,9 +252,9 @@ impl ControlPlane for RaftControlPlane {
                 .unwrap_or_else(|| node_group.in_sync.contains(&node))
         };
         PeerStatus {
-            heard_ms: leader_report_ms().max(peer.heard_ms as i64),
+            last_contact_ms: leader_report_ms().max(peer.last_contact_ms as i64),
             failed: peer.down,
-            suspected: self.suspects(&view, node, peer.heard_ms as i64),
+            suspected: self.suspects(&view, node, peer.last_contact_ms as i64),
             lacks_data: node_group.is_some_and(lacks_data),
             // A live node counts as linked even without a direct connection. Nodes normally talk to the leader, which
             // tells them which other nodes are alive.

@@ -182,14 +182,14 @@ impl Cluster {
     /// Logs the cluster state (`ok` or `fail`) if it has changed, with the reason for `fail`. The state can also change
     /// without a new view, when this node loses contact with the majority.
     fn log_state_change(&self, config: &Config, view: &View) {
-        let trouble = self.trouble(config, view);
+        let down_reason = self.down_reason(config, view);
         let mut logged_state = self.logged_state.lock();
-        if logged_state.as_ref() != Some(&trouble) {
-            match &trouble {
+        if logged_state.as_ref() != Some(&down_reason) {
+            match &down_reason {
                 None => tracing::warn!("Cluster state changed: ok"),
                 Some(why) => tracing::warn!("Cluster state changed: fail: {why}"),
             }
-            *logged_state = Some(trouble);
+            *logged_state = Some(down_reason);
         }
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// Returns the number of keys in a slot across all databases. The slot's shard must be locked.
 pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
-    let shard = locked.look(keyspace.shard_of(slot));
+    let shard = locked.shard_ref(keyspace.shard_of(slot));
     shard
         .dbs
         .iter()
@@ -33,7 +33,7 @@ pub struct SlotCursor {
 impl SlotCursor {
     /// Returns up to `most` keys of a slot in one database. The slot's shard must be locked.
     pub fn keys(&self, locked: &Locked<'_>, db: u32, slot: u16, most: usize) -> Vec<Box<[u8]>> {
-        let table = &locked.look(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
+        let table = &locked.shard_ref(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
         let (last_slot, resume_at) = *self.position.lock();
         let mut keys = Vec::new();
         // If too few keys follow the cursor, scan again from the start.
@@ -66,7 +66,7 @@ impl SlotCursor {
 pub fn total(keyspace: &Keyspace) -> u64 {
     let shard = |shard: u16| {
         let locked = keyspace.lock_one(shard);
-        let dbs = &locked.look(shard).dbs;
+        let dbs = &locked.shard_ref(shard).dbs;
         dbs.iter().map(|db| db.table.len() as u64).sum::<u64>()
     };
     (0..keyspace.shard_count() as u16).map(shard).sum()
@@ -77,7 +77,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         let locked = keyspace.lock_one(shard as u16);
-        for db in &locked.look(shard as u16).dbs {
+        for db in &locked.shard_ref(shard as u16).dbs {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }
@@ -90,7 +90,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
-        for db in &locked.look(shard as u16).dbs {
+        for db in &locked.shard_ref(shard as u16).dbs {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }

@@ -133,14 +133,14 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
             loop {
                 tokio::select! {
                     _ = reports.tick() => {
-                        in_sync::watch::look(&cluster);
+                        in_sync::watch::reconcile(&cluster);
                         react::report(&cluster);
-                        failover::look(&cluster);
+                        failover::reconcile(&cluster);
                     }
-                    () = manual_failover.changed.notified() => failover::look(&cluster),
+                    () = manual_failover.changed.notified() => failover::reconcile(&cluster),
                     () = changed.notified() => {
                         react::on_view_change(&cluster);
-                        failover::look(&cluster);
+                        failover::reconcile(&cluster);
                     }
                     () = cluster.engine.shutdown.cancelled() => return,
                 }

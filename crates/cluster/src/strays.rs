@@ -32,7 +32,7 @@ fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     }
     let locked = keyspace.lock_one(shard);
     let mut keys = Vec::new();
-    for (db, data) in (0..).zip(&locked.look(shard).dbs) {
+    for (db, data) in (0..).zip(&locked.shard_ref(shard).dbs) {
         let all = data.table.iter().map(|entry| entry.key());
         keys.extend(
             all.filter(|key| slots.contains(key_slot(key)))
@@ -141,8 +141,11 @@ pub fn flush_slots(w: &mut Worker, locked: &mut Locked<'_>, slots: &SlotSet) {
 }
 
 fn flush_slots_of_shard(w: &mut Worker, locked: &mut Locked<'_>, shard: u16, slots: &SlotSet) {
-    for db in 0..locked.look(shard).dbs.len() {
-        let all = locked.look(shard).dbs[db].table.iter().map(|entry| entry.key());
+    for db in 0..locked.shard_ref(shard).dbs.len() {
+        let all = locked.shard_ref(shard).dbs[db]
+            .table
+            .iter()
+            .map(|entry| entry.key());
         let keys: Vec<Box<[u8]>> = all
             .filter(|key| slots.contains(key_slot(key)))
             .map(Box::from)

@@ -131,7 +131,7 @@ bit_set! {
         ALL_SHARDS = 23, "";
         /// The command locks the shards one at a time, like SCAN. This flag is specific to Holdfast and has no Redis
         /// name.
-        ROAM = 25, "";
+        SHARD_BY_SHARD = 25, "";
         /// The command is intended for use between servers or in tests. This flag appears in COMMAND DOCS, but not in
         /// COMMAND INFO.
         SYSCMD = 24, "";

@@ -299,7 +299,7 @@ fn shards_of(keyspace: &Keyspace, spec: &Spec, frame: &holdfast_resp::Frame<'_>)
         return ShardSet::All;
     }
     let (mut set, mut keys) = (ShardSet::none(), KeyRefs::new());
-    if spec.flags.has(Flags::ROAM) {
+    if spec.flags.has(Flags::SHARD_BY_SHARD) {
         set.add(0);
     }
     let _malformed = find_keys(spec, frame, &mut keys);

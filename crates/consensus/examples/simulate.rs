@@ -31,8 +31,8 @@ fn main() -> ExitCode {
     }
     if let Some(seed) = value("--seed") {
         return match simulation::links::run(seed).and_then(|()| simulation::story::run(seed)) {
-            Ok(told) => {
-                println!("seed {seed}: {told:?}");
+            Ok(run_stats) => {
+                println!("seed {seed}: {run_stats:?}");
                 ExitCode::SUCCESS
             }
             Err(what) => failed(&format!("seed {seed}: {what}")),
@@ -59,16 +59,16 @@ fn many(from: u64, seeds: u64) -> ExitCode {
                     if seed >= from + seeds {
                         return;
                     }
-                    let told = std::panic::catch_unwind(|| {
+                    let run_stats = std::panic::catch_unwind(|| {
                         simulation::links::run(seed).and_then(|()| simulation::story::run(seed))
                     });
-                    match told.unwrap_or_else(|_| Err("it panicked".to_owned())) {
-                        Ok(told) => {
-                            steps.fetch_add(told.steps, Ordering::Relaxed);
+                    match run_stats.unwrap_or_else(|_| Err("it panicked".to_owned())) {
+                        Ok(run_stats) => {
+                            steps.fetch_add(run_stats.steps, Ordering::Relaxed);
                             healed
                                 .lock()
                                 .expect("no thread panics")
-                                .push(told.healed_us / 1000);
+                                .push(run_stats.healed_us / 1000);
                         }
                         Err(what) => {
                             println!("seed {seed}: {what}");

@@ -18,7 +18,7 @@ const MAX_MACHINES: usize = 10;
 
 /// Statistics from one run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Told {
+pub struct SimulationStats {
     pub steps: u64,
     pub faults: u64,
     /// Time from clearing all faults until every slot is served again, in microseconds.
@@ -30,8 +30,8 @@ pub struct Told {
 ///
 /// # Errors
 /// Returns a description of the check that failed.
-pub fn run(seed: u64) -> Result<Told, String> {
-    let mut story = Story {
+pub fn run(seed: u64) -> Result<SimulationStats, String> {
+    let mut story = RandomScenario {
         world: World::new(seed),
         is_mixed: seed % 3 == 2,
         settings: BTreeMap::new(),
@@ -49,7 +49,7 @@ pub fn run(seed: u64) -> Result<Told, String> {
     story.heal()
 }
 
-struct Story {
+struct RandomScenario {
     world: World,
     /// True if nodes may restart with different settings.
     is_mixed: bool,
@@ -58,7 +58,7 @@ struct Story {
     faults: u64,
 }
 
-impl Story {
+impl RandomScenario {
     fn check_no_violation(&self) -> Result<(), String> {
         self.world.checks.violation.clone().map_or(Ok(()), Err)
     }
@@ -309,7 +309,7 @@ impl Story {
                     fence: fence(node_group),
                     to: *to,
                     kind: FailoverKind::Manual,
-                    life: 0,
+                    incarnation: 0,
                 },
                 None => ClusterEntry::SetReplica {
                     node: some_node,
@@ -363,7 +363,7 @@ impl Story {
 
     /// Clears all faults. The cluster must then serve every slot, and all nodes must have the same log, including every
     /// acknowledged entry.
-    fn heal(mut self) -> Result<Told, String> {
+    fn heal(mut self) -> Result<SimulationStats, String> {
         let healed_weather = super::world::Network::default();
         self.world.network = healed_weather;
         self.world.disk_us = (100, 3_000);
@@ -434,7 +434,7 @@ impl Story {
             }
         }
         let steps = self.world.checks.steps;
-        Ok(Told {
+        Ok(SimulationStats {
             steps,
             faults: self.faults,
             healed_us,

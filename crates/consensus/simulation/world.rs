@@ -48,7 +48,7 @@ pub struct Machine {
     pub engine: Option<ConsensusEngine>,
     pub store: MemoryStore,
     /// Identifies the current run of this node. It changes on restart, so that events from earlier runs can be dropped.
-    pub life: u64,
+    pub incarnation: u64,
     /// The speed of this machine's clock. At 1,000,000, the clock runs exactly as fast as simulated time.
     rate: u64,
     /// Sum of all clock jumps, in milliseconds.
@@ -85,7 +85,7 @@ pub struct Machine {
     tick_us: u64,
 }
 
-enum Happening {
+enum SimulationEvent {
     Tick(u64),
     Deliver(Box<Envelope>),
     Written(u64, u64, bool),
@@ -96,7 +96,7 @@ struct Queued {
     at: u64,
     order: u64,
     node: usize,
-    what: Happening,
+    what: SimulationEvent,
 }
 
 impl PartialEq for Queued {
@@ -194,7 +194,7 @@ impl World {
         self.machines.push(Machine {
             engine: None,
             store: MemoryStore::default(),
-            life: 0,
+            incarnation: 0,
             rate,
             jumped: self.random.random_range(0..100_000),
             paused_until: 0,
@@ -329,7 +329,7 @@ impl World {
         let (engine, output) = ConsensusEngine::start(config, restored, founding, now_ms)
             .expect("the disk has what was written");
         let machine = &mut self.machines[node];
-        machine.life += 1;
+        machine.incarnation += 1;
         machine.down.clear();
         machine.tick_us = machine.failover_ms * 25;
         self.ids.insert(engine.node_id(), node);
@@ -337,14 +337,14 @@ impl World {
         machine.held.clear();
         machine.unwritten.clear();
         machine.paused_until = 0;
-        let life = machine.life;
+        let incarnation = machine.incarnation;
         self.say(|| format!("n{node} starts"));
         self.perform(node, output);
         let kept = self.machines[node].data.is_some();
         self.input(node, ConsensusInput::Loaded { kept });
         self.report(node);
         let delay = self.random.random_range(0..25_000);
-        self.later(delay, node, Happening::Tick(life));
+        self.later(delay, node, SimulationEvent::Tick(incarnation));
     }
 
     /// Kills the node's process. Only a random portion of its unsynced writes survives.
@@ -374,7 +374,7 @@ impl World {
     pub fn pause(&mut self, node: usize, micros: u64) {
         self.machines[node].paused_until = self.now + micros;
         self.say(|| format!("n{node} stands still for {} ms", micros / 1000));
-        self.later(micros, node, Happening::Resume);
+        self.later(micros, node, SimulationEvent::Resume);
     }
 
     /// Makes the node's disk stop accepting writes.
@@ -386,9 +386,9 @@ impl World {
     /// Frees space on the node's disk and completes the pending writes.
     pub fn free_disk(&mut self, node: usize) {
         self.machines[node].full = false;
-        let life = self.machines[node].life;
+        let incarnation = self.machines[node].incarnation;
         for (number, sync) in std::mem::take(&mut self.machines[node].unwritten) {
-            self.schedule_write_completion(1_000, node, Happening::Written(life, number, sync));
+            self.schedule_write_completion(1_000, node, SimulationEvent::Written(incarnation, number, sync));
         }
         self.say(|| format!("n{node}'s disk has room"));
     }
@@ -464,7 +464,7 @@ impl World {
         self.perform(node, output);
     }
 
-    fn later(&mut self, delay: u64, node: usize, what: Happening) {
+    fn later(&mut self, delay: u64, node: usize, what: SimulationEvent) {
         self.order += 1;
         self.queue.push(Reverse(Queued {
             at: self.now + delay,
@@ -475,14 +475,14 @@ impl World {
     }
 
     /// Schedules a write completion event, ordered after all earlier writes to the same disk.
-    fn schedule_write_completion(&mut self, delay: u64, node: usize, what: Happening) {
+    fn schedule_write_completion(&mut self, delay: u64, node: usize, what: SimulationEvent) {
         let at = (self.now + delay).max(self.machines[node].busy_until);
         self.machines[node].busy_until = at;
         self.later(at - self.now, node, what);
     }
 
     fn perform(&mut self, node: usize, output: ConsensusOutput) {
-        let life = self.machines[node].life;
+        let incarnation = self.machines[node].incarnation;
         if let Some(until) = output.lease_until_ms {
             self.machines[node].lease_until = until;
         }
@@ -499,7 +499,7 @@ impl World {
             } else {
                 1
             };
-            self.schedule_write_completion(delay, node, Happening::Written(life, number, sync));
+            self.schedule_write_completion(delay, node, SimulationEvent::Written(incarnation, number, sync));
         }
         for mut message in output.messages {
             self.traffic.messages += 1;
@@ -527,7 +527,11 @@ impl World {
                 if self.random.random_range(0..1000) < self.network.late.0 {
                     delay += self.random.random_range(0..=self.network.late.1);
                 }
-                self.later(delay, to, Happening::Deliver(Box::new(message.envelope.clone())));
+                self.later(
+                    delay,
+                    to,
+                    SimulationEvent::Deliver(Box::new(message.envelope.clone())),
+                );
             }
         }
         for event in output.events {
@@ -692,24 +696,24 @@ impl World {
         self.now = self.now.max(next.at);
         let node = next.node;
         match next.what {
-            Happening::Tick(life) => {
-                if self.machines[node].life == life && self.alive(node) {
+            SimulationEvent::Tick(incarnation) => {
+                if self.machines[node].incarnation == incarnation && self.alive(node) {
                     self.input(node, ConsensusInput::Tick);
                     self.serve(node);
                     let tick = self.machines[node].tick_us;
-                    self.later(tick, node, Happening::Tick(life));
+                    self.later(tick, node, SimulationEvent::Tick(incarnation));
                 }
             }
-            Happening::Deliver(envelope) => self.input(node, ConsensusInput::Message(envelope)),
-            Happening::Written(life, number, sync) => {
-                if self.machines[node].life == life && self.alive(node) {
+            SimulationEvent::Deliver(envelope) => self.input(node, ConsensusInput::Message(envelope)),
+            SimulationEvent::Written(incarnation, number, sync) => {
+                if self.machines[node].incarnation == incarnation && self.alive(node) {
                     if sync {
                         self.machines[node].store.sync(number);
                     }
                     self.input(node, ConsensusInput::Persisted(number));
                 }
             }
-            Happening::Resume => {
+            SimulationEvent::Resume => {
                 if self.machines[node].paused_until <= self.now {
                     for input in std::mem::take(&mut self.machines[node].held) {
                         self.input(node, input);

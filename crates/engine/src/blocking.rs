@@ -314,7 +314,12 @@ pub fn awaited(keyspace: &Keyspace) -> Vec<Key> {
     let mut keys = Vec::new();
     for shard in 0..keyspace.shard_count() as u16 {
         let locked = keyspace.lock_one(shard);
-        keys.extend(locked.look(shard).all_awaited().map(|(db, key)| (db, key.into())));
+        keys.extend(
+            locked
+                .shard_ref(shard)
+                .all_awaited()
+                .map(|(db, key)| (db, key.into())),
+        );
     }
     keys
 }

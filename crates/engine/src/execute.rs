@@ -47,7 +47,7 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
     match entry.keys {
         KeyPlan::None => {}
         KeyPlan::All => return ShardSet::All,
-        KeyPlan::Roam => set.add(0),
+        KeyPlan::ShardByShard => set.add(0),
         KeyPlan::One(i) => {
             if let Some(key) = frame.get(i as usize) {
                 set.add(keyspace.shard_of(keyspace.hash(key).slot));
@@ -144,8 +144,10 @@ pub fn run_locked(
     match entry.keys {
         // The command locked the shards one at a time, so it is unknown which writes it saw. To be safe, make its reply
         // wait for the latest write to any shard.
-        KeyPlan::Roam => w.saw(w.engine.log.last_change_offset()),
-        KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => w.saw(locked.logged_to()),
+        KeyPlan::ShardByShard => w.record_read_dependency(w.engine.log.last_change_offset()),
+        KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => {
+            w.record_read_dependency(locked.logged_to())
+        }
     }
     if entry.is(Flags::WRITE) && w.transaction.is_none() {
         crash::end_change();
@@ -293,7 +295,7 @@ fn append(w: &mut Worker, db: u32, count: usize) {
                 db,
                 commands: &w.log_buf,
             });
-            w.saw(w.written_to);
+            w.record_read_dependency(w.written_to);
             w.logged = true;
             crash::point(PanicPhase::Logged);
         }
@@ -378,7 +380,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
         encode_command(&mut w.log_buf, &[b"EXEC"]);
     }
     w.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
-    w.saw(w.written_to);
+    w.record_read_dependency(w.written_to);
     w.logged = true;
     messages
 }
@@ -412,7 +414,9 @@ pub fn after_unlock(w: &mut Worker) {
         w.engine.publish_events(&events);
     }
     if !w.effects.garbage.is_empty() {
-        w.engine.reclaim.throw(std::mem::take(&mut w.effects.garbage));
+        w.engine
+            .reclaim
+            .free_in_background(std::mem::take(&mut w.effects.garbage));
         w.meter.skip(); // values are freed inline when the reclaim queue is full
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn lock<'k>(
     let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy.flag);
     let set = execute::shards_of(keyspace, entry, frame);
     if let ShardSet::Some(shards) = &set
-        && entry.keys != KeyPlan::Roam
+        && entry.keys != KeyPlan::ShardByShard
     {
         if let Some(locked) = keyspace.try_lock(shards) {
             return Ok(locked);
@@ -82,7 +82,7 @@ pub(crate) fn narrow_if_slow(
     let (keyspace, keys) = (locked.keyspace(), keys_of(entry, &args.frame()));
     let elements = keys.iter().filter_map(|key| {
         let hash = keyspace.hash(key);
-        let table = &locked.look(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+        let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
         Some(cost::elements(table.get(table.find(hash.hash, key)?).value()))
     });
     if elements.sum::<usize>() >= MIN_SLOW_ELEMENTS {

@@ -34,7 +34,7 @@ impl Reclaim {
     }
 
     /// Hands garbage to the reclaim thread.
-    pub fn throw(&self, garbage: Vec<Garbage>) {
+    pub fn free_in_background(&self, garbage: Vec<Garbage>) {
         let (n, bytes) = (garbage.len() as u64, bytes_of(&garbage));
         self.pending.fetch_add(n, Ordering::Relaxed);
         self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);

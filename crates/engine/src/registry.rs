@@ -32,7 +32,7 @@ pub enum KeyPlan {
     /// All shards.
     All,
     /// The command visits the shards in turn and locks only one at a time.
-    Roam,
+    ShardByShard,
 }
 
 /// One command, or one subcommand.
@@ -356,8 +356,8 @@ fn key_plan(spec: &Spec) -> KeyPlan {
     if spec.flags.has(Flags::ALL_SHARDS) {
         return KeyPlan::All;
     }
-    if spec.flags.has(Flags::ROAM) {
-        return KeyPlan::Roam;
+    if spec.flags.has(Flags::SHARD_BY_SHARD) {
+        return KeyPlan::ShardByShard;
     }
     match spec.keys {
         [] => KeyPlan::None,
@@ -377,7 +377,7 @@ pub fn locks_all_shards(entry: &CommandEntry) -> bool {
             entry.spec.name,
             "ping" | "echo" | "time" | "select" | "publish" | "spublish" | "wait" | "waitaof" | "unwatch"
         ),
-        (_, KeyPlan::All | KeyPlan::Roam) => true,
+        (_, KeyPlan::All | KeyPlan::ShardByShard) => true,
         (Run::Data(_) | Run::Container, KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs) => false,
     }
 }

@@ -58,7 +58,7 @@ pub struct Worker {
     /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
     pub written_to: u64,
     /// The highest log offset that this batch's replies depend on. It is stored as offset + 1, so that 0 can mean "no
-    /// dependency". See [`Worker::saw`].
+    /// dependency". See [`Worker::record_read_dependency`].
     seen: u64,
     /// The value of the role change counter when the batch began. The [reply gate](crate::gate) compares it with the
     /// current value to detect a role change.
@@ -275,11 +275,11 @@ impl Worker {
     /// Records that the command saw the writes up to log offset `logged_to`. The [reply gate](crate::gate) delays the
     /// reply until those writes are durable. The data must still be locked.
     #[inline]
-    pub fn saw(&mut self, logged_to: u64) {
+    pub fn record_read_dependency(&mut self, logged_to: u64) {
         self.seen = self.seen.max(logged_to + 1);
     }
 
-    /// Returns and resets the log offset that the pending replies must wait for. See [`Self::saw`].
+    /// Returns and resets the log offset that the pending replies must wait for. See [`Self::record_read_dependency`].
     #[inline]
     pub fn take_read_dependency(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)

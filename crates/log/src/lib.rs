@@ -14,6 +14,6 @@ mod sync_throttle;
 
 pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, to_psync_offset};
 pub use log::{Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog};
-pub use peer::{Introduction, Misfit, Said, SnapshotContent};
+pub use peer::{Introduction, ReplconfError, ReplconfOutcome, SnapshotContent};
 pub use position::{LogPosition, MAX_OFFSET};
 pub use sync_throttle::{FullSyncThrottle, ThrottleSample};

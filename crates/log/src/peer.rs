@@ -43,7 +43,7 @@ pub struct Introduction {
 
 /// The result of handling one REPLCONF option and its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ReplconfOutcome {
     /// The option was recorded.
     Noted,
     /// `ack`: the replica has received the log up to this offset.
@@ -57,7 +57,7 @@ pub enum Said {
 /// A REPLCONF error. The messages match Redis 7.0.15.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
-pub enum Misfit {
+pub enum ReplconfError {
     #[error("ERR value is not an integer or out of range")]
     NotInteger,
     #[error("ERR value is out of range, value must between 0 and 1")]
@@ -77,27 +77,29 @@ const MAX_ADDRESS_BYTES: usize = 1024;
 /// Length of a node ID, in hex digits.
 const NODE_ID_LEN: usize = 40;
 
-fn node_id(text: &[u8]) -> Result<String, Misfit> {
+fn node_id(text: &[u8]) -> Result<String, ReplconfError> {
     let is_id = text.len() == NODE_ID_LEN && text.iter().all(u8::is_ascii_hexdigit);
     let id = std::str::from_utf8(text).ok().filter(|_| is_id);
-    id.map(str::to_owned).ok_or(Misfit::NotNodeId)
+    id.map(str::to_owned).ok_or(ReplconfError::NotNodeId)
 }
 
 impl Introduction {
     /// Handles one option and its value. `number` is the server's integer parser.
     ///
     /// # Errors
-    /// See [`Misfit`]. Nothing is recorded on error.
-    pub fn hear(
+    /// See [`ReplconfError`]. Nothing is recorded on error.
+    pub fn handle_replconf(
         &mut self,
         option: &[u8],
         value: &[u8],
         number: impl Fn(&[u8]) -> Option<i64>,
-    ) -> Result<Said, Misfit> {
+    ) -> Result<ReplconfOutcome, ReplconfError> {
         let offset = |text: &[u8]| number(text).map(|offset| u64::try_from(offset).unwrap_or(0));
         match option.to_ascii_lowercase().as_slice() {
-            b"listening-port" => self.port = number(value).ok_or(Misfit::NotInteger)?,
-            b"ip-address" if value.len() > MAX_ADDRESS_BYTES => return Err(Misfit::LongAddress(value.len())),
+            b"listening-port" => self.port = number(value).ok_or(ReplconfError::NotInteger)?,
+            b"ip-address" if value.len() > MAX_ADDRESS_BYTES => {
+                return Err(ReplconfError::LongAddress(value.len()));
+            }
             b"ip-address" => {
                 let ip = String::from_utf8_lossy(value).into_owned();
                 self.ip = Some(ip).filter(|ip| !ip.is_empty());
@@ -111,15 +113,15 @@ impl Introduction {
                 self.rdb_only = match number(value) {
                     Some(0) => false,
                     Some(1) => true,
-                    Some(_) => return Err(Misfit::NotBit),
-                    None => return Err(Misfit::NotInteger),
+                    Some(_) => return Err(ReplconfError::NotBit),
+                    None => return Err(ReplconfError::NotInteger),
                 }
             }
             b"rdb-filter-only" => {
                 let mut content = SnapshotContent::Nothing;
                 for word in value.split(|b| *b == b' ').filter(|word| !word.is_empty()) {
                     if !word.eq_ignore_ascii_case(b"functions") {
-                        return Err(Misfit::Filter(String::from_utf8_lossy(word).into_owned()));
+                        return Err(ReplconfError::Filter(String::from_utf8_lossy(word).into_owned()));
                     }
                     content = SnapshotContent::Functions;
                 }
@@ -127,15 +129,23 @@ impl Introduction {
             }
             b"set-cluster-node-id" => self.node = Some(node_id(value)?),
             b"cluster-primary-id" => self.primary = Some(node_id(value)?),
-            b"ack" => return offset(value).map(Said::Received).ok_or(Misfit::NotInteger),
-            b"fack" => return offset(value).map(Said::Synced).ok_or(Misfit::NotInteger),
-            b"getack" => return Ok(Said::AckWanted),
+            b"ack" => {
+                return offset(value)
+                    .map(ReplconfOutcome::Received)
+                    .ok_or(ReplconfError::NotInteger);
+            }
+            b"fack" => {
+                return offset(value)
+                    .map(ReplconfOutcome::Synced)
+                    .ok_or(ReplconfError::NotInteger);
+            }
+            b"getack" => return Ok(ReplconfOutcome::AckWanted),
             _ => {
                 let option = String::from_utf8_lossy(option).into_owned();
-                return Err(Misfit::Unknown(option));
+                return Err(ReplconfError::Unknown(option));
             }
         }
-        Ok(Said::Noted)
+        Ok(ReplconfOutcome::Noted)
     }
 }
 
@@ -147,8 +157,12 @@ mod tests {
         std::str::from_utf8(text).ok()?.parse().ok()
     }
 
-    fn hear(who: &mut Introduction, option: &str, value: &str) -> Result<Said, Misfit> {
-        who.hear(option.as_bytes(), value.as_bytes(), number)
+    fn handle_replconf(
+        who: &mut Introduction,
+        option: &str,
+        value: &str,
+    ) -> Result<ReplconfOutcome, ReplconfError> {
+        who.handle_replconf(option.as_bytes(), value.as_bytes(), number)
     }
 
     #[test]
@@ -166,7 +180,11 @@ mod tests {
             ("set-cluster-node-id", &"1a".repeat(20)),
             ("cluster-primary-id", &"2b".repeat(20)),
         ] {
-            assert_eq!(hear(&mut who, option, value), Ok(Said::Noted), "{option}");
+            assert_eq!(
+                handle_replconf(&mut who, option, value),
+                Ok(ReplconfOutcome::Noted),
+                "{option}"
+            );
         }
         let want = Introduction {
             port: 6380,
@@ -180,12 +198,24 @@ mod tests {
             primary: Some("2b".repeat(20)),
         };
         assert_eq!(who, want);
-        assert_eq!(hear(&mut who, "ack", "12"), Ok(Said::Received(12)));
-        assert_eq!(hear(&mut who, "ack", "-1"), Ok(Said::Received(0)));
-        assert_eq!(hear(&mut who, "fack", "9"), Ok(Said::Synced(9)));
-        assert_eq!(hear(&mut who, "getack", "*"), Ok(Said::AckWanted));
-        hear(&mut who, "rdb-filter-only", "").unwrap();
-        hear(&mut who, "ip-address", "").unwrap();
+        assert_eq!(
+            handle_replconf(&mut who, "ack", "12"),
+            Ok(ReplconfOutcome::Received(12))
+        );
+        assert_eq!(
+            handle_replconf(&mut who, "ack", "-1"),
+            Ok(ReplconfOutcome::Received(0))
+        );
+        assert_eq!(
+            handle_replconf(&mut who, "fack", "9"),
+            Ok(ReplconfOutcome::Synced(9))
+        );
+        assert_eq!(
+            handle_replconf(&mut who, "getack", "*"),
+            Ok(ReplconfOutcome::AckWanted)
+        );
+        handle_replconf(&mut who, "rdb-filter-only", "").unwrap();
+        handle_replconf(&mut who, "ip-address", "").unwrap();
         assert_eq!((who.content, who.ip), (SnapshotContent::Nothing, None));
     }
 
@@ -215,7 +245,7 @@ mod tests {
             ),
         ] {
             let mut who = Introduction::default();
-            let error = hear(&mut who, option, value).unwrap_err();
+            let error = handle_replconf(&mut who, option, value).unwrap_err();
             assert_eq!(error.to_string(), format!("ERR {text}"));
             assert_eq!(who, Introduction::default());
         }

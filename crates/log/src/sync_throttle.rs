@@ -104,7 +104,7 @@ mod tests {
     /// Runs the simulation. Returns the peak number of retained bytes, the total number of written bytes, and the
     /// longest time that writers were blocked, in ms.
     fn run_and_wait(ms: u64, rate: u64, drain: u64) -> (u64, u64, u64) {
-        let mut door = FullSyncThrottle::default();
+        let mut throttle = FullSyncThrottle::default();
         let (mut end, mut place, mut most, mut open) = (0, 0, 0, true);
         let (mut waited, mut longest) = (0, 0);
         for now_ms in 0..ms {
@@ -112,7 +112,7 @@ mod tests {
             if now_ms.is_multiple_of(SAMPLE_INTERVAL_MS) {
                 let held = end - place;
                 let bound = BOUND;
-                open = door.is_open(ThrottleSample {
+                open = throttle.is_open(ThrottleSample {
                     now_ms,
                     held,
                     bound,

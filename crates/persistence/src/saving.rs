@@ -217,7 +217,7 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
         let Some((shard, db)) = places.next() else {
             return false;
         };
-        holdfast_storage::snapshot::write_all(locked.look(shard), db, file);
+        holdfast_storage::snapshot::write_all(locked.shard_ref(shard), db, file);
         true
     });
     match saved {

@@ -99,7 +99,7 @@ local base = {
 }
 
 -- Guard against huge ranges. Lua counts the values in 32 bits, and an overflow would make it write beyond its stack.
-local MOST_VALUES = 8000
+local MAX_VALUES = 8000
 base.unpack = function(...)
   local t, i, j = ...
   if type(t) ~= "table" then bad_table(1, "unpack", 2, ...) end
@@ -107,7 +107,7 @@ base.unpack = function(...)
   if not from then bad_number(2, "unpack", i) end
   if not to then bad_number(3, "unpack", j) end
   if from > to then return end
-  if not (to - from < MOST_VALUES) then error("too many results to unpack", 2) end
+  if not (to - from < MAX_VALUES) then error("too many results to unpack", 2) end
   return unpack(t, from, to)
 end
 

@@ -52,7 +52,9 @@ const JOBS: &[(&str, u32, Job)] = &[
     }),
     ("cluster-announce", 0, |cron, _| cron.in_cluster(react::announce)),
     ("cluster-form", 0, |cron, _| cron.in_cluster(form::form)),
-    ("cluster-convert", 0, |cron, _| cron.in_cluster(convert::look)),
+    ("cluster-convert", 0, |cron, _| {
+        cron.in_cluster(convert::reconcile)
+    }),
     ("cluster-wide", 0, |cron, _| cron.in_cluster(wide::announce)),
 ];
 

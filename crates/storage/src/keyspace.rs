@@ -140,7 +140,7 @@ impl Keyspace {
     pub fn is_empty(&self) -> bool {
         (0..self.shard_count() as u16).all(|shard| {
             let locked = self.lock_one(shard);
-            locked.look(shard).dbs.iter().all(|db| db.table.is_empty())
+            locked.shard_ref(shard).dbs.iter().all(|db| db.table.is_empty())
         })
     }
 

@@ -51,19 +51,19 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     assert_exact("when what they left is free", 2);
 
     // A runtime's thread publishes its memory usage when it goes idle.
-    let (tell, told) = channel();
+    let (sender, receiver) = channel();
     let (go_on, wait) = tokio::sync::oneshot::channel::<()>();
     let thread = spawn("runtime", move || {
         let runtime = runtime().build().expect("a runtime");
         runtime.block_on(async move {
             let own = vec![1u8; 10 * MB];
             let pooled = blocking(|| vec![1u8; 10 * MB]).await.expect("it does not panic");
-            tokio::spawn(async move { tell.send(()) });
+            tokio::spawn(async move { sender.send(()) });
             let _told = wait.await;
             drop((own, pooled));
         });
     });
-    told.recv().expect("it tells");
+    receiver.recv().expect("it tells");
     let sum = || memory::used() as usize;
     while sum() < 20 * MB {
         std::thread::yield_now();

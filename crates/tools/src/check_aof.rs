@@ -91,7 +91,7 @@ macro_rules! say {
 struct AofFault {
     what: String,
     /// True if truncating the file repairs it, because all data before the problem is known to be valid.
-    mendable: bool,
+    repairable: bool,
 }
 
 /// The result of reading a file.
@@ -163,7 +163,7 @@ impl Check<'_> {
         let Some(fault) = read.fault else {
             return Ok(true);
         };
-        if !fault.mendable {
+        if !fault.repairable {
             say!(self, "AOF {name} is not valid, and truncating it would not help.");
             return Ok(false);
         }
@@ -277,7 +277,7 @@ impl Check<'_> {
         if let Some(what) = cut {
             read.fault = Some(AofFault {
                 what: format!("{valid_up_to:#18x}: {what}"),
-                mendable: true,
+                repairable: true,
             });
         }
         if let Some(error) = end {
@@ -344,11 +344,11 @@ fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
     match error {
         AofError::Truncated { .. } => Ok(AofFault {
             what: format!("{seen:#18x}: {what}"),
-            mendable: true,
+            repairable: true,
         }),
         AofError::Format { at, .. } => Ok(AofFault {
             what: format!("{at:#18x}: {what}"),
-            mendable: true,
+            repairable: true,
         }),
         AofError::Io(error) => {
             let block = match error.get_ref().and_then(|error| error.downcast_ref()) {
@@ -360,7 +360,7 @@ fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
             // wrong. Do not offer to truncate the file in that case.
             Ok(AofFault {
                 what,
-                mendable: block > 0,
+                repairable: block > 0,
             })
         }
     }

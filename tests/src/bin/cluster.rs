@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use holdfast_tests::cluster::Setup;
-use holdfast_tests::cluster::parted::{Cut, Outcome, cut_off, freeze_primary, slow_links};
+use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{kills, moved};
 use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::server::Role;
@@ -23,7 +23,7 @@ struct Options {
     redis_rounds: usize,
     /// Test partitions, slow links and frozen processes instead of kills. Requires root.
     #[arg(long)]
-    parted: bool,
+    partitions: bool,
     /// Run this many rounds of address changes instead of kills. In each round, all nodes restart with each other's
     /// addresses, and some restart 15 s late.
     #[arg(long)]
@@ -54,7 +54,7 @@ fn main() -> anyhow::Result<()> {
     if !options.alone {
         let redis = Setup::new(Role::Oracle);
         let quick = redis.clone().directive("cluster-node-timeout", "1000");
-        if !options.parted {
+        if !options.partitions {
             sides.push(("redis, defaults", redis));
         }
         sides.push(("redis, node-timeout 1000", quick));
@@ -62,8 +62,8 @@ fn main() -> anyhow::Result<()> {
     let mut lost = Vec::new();
     for (name, setup) in sides {
         let ours = setup.role == Role::Subject;
-        let gone = match options.parted {
-            true => parted(name, &setup)?,
+        let gone = match options.partitions {
+            true => partitions(name, &setup)?,
             false => {
                 let rounds = if ours {
                     options.rounds
@@ -147,7 +147,7 @@ fn killed(name: &str, setup: Setup, rounds: usize) -> anyhow::Result<Vec<String>
 /// A failure scenario to run on a cluster.
 type Scenario = Box<dyn Fn(Setup) -> anyhow::Result<Outcome>>;
 
-fn parted(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
+fn partitions(name: &str, setup: &Setup) -> anyhow::Result<Vec<String>> {
     let scenarios: Vec<(&str, Scenario)> = vec![
         ("cut off", Box::new(|setup| cut_off(setup, Cut::Both))),
         ("hears nothing", Box::new(|setup| cut_off(setup, Cut::Deaf))),

@@ -22,7 +22,7 @@ const BACK_OFF: Duration = Duration::from_millis(2);
 
 /// The point at which a value counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum AckMode {
     /// A value counts as acknowledged once INCR has returned it.
     ByIncr,
     /// A value counts as acknowledged once WAIT 1 has confirmed it. The connection is configured so that INCR does not
@@ -45,7 +45,7 @@ pub struct Counting {
 
 impl Counting {
     /// Starts incrementing `key`, which must belong to `node`.
-    pub fn start(cluster: &Cluster, node: usize, key: &str, told: Told) -> Counting {
+    pub fn start(cluster: &Cluster, node: usize, key: &str, ack_mode: AckMode) -> Counting {
         let shared = Arc::<Shared>::default();
         let connect = cluster.connect_from(node, TIMEOUT);
         let address = cluster.addresses()[node];
@@ -55,10 +55,10 @@ impl Counting {
             while !own.stop.load(Ordering::Relaxed) {
                 let open = match client.take() {
                     Some(open) => Ok(open),
-                    None => connect(address).and_then(|new| prepare(new, told)),
+                    None => connect(address).and_then(|new| prepare(new, ack_mode)),
                 };
                 let counted = open.and_then(|mut open| {
-                    let number = increment(&mut open, &words, told)?;
+                    let number = increment(&mut open, &words, ack_mode)?;
                     own.highest.fetch_max(number, Ordering::Relaxed);
                     Ok(open)
                 });
@@ -116,9 +116,9 @@ impl Drop for Counting {
     }
 }
 
-fn prepare(mut client: Client, told: Told) -> Result<Client> {
+fn prepare(mut client: Client, ack_mode: AckMode) -> Result<Client> {
     client.set_timeout(TIMEOUT);
-    if told == Told::ByWait {
+    if ack_mode == AckMode::ByWait {
         let reply = client.call(&["CLIENT", "REPLICATION-ACKS", "none"])?;
         anyhow::ensure!(reply == Reply::ok(), "{reply:?}");
     }
@@ -126,10 +126,10 @@ fn prepare(mut client: Client, told: Told) -> Result<Client> {
 }
 
 /// Increments the counter and returns the acknowledged value.
-fn increment(client: &mut Client, key: &str, told: Told) -> Result<i64> {
+fn increment(client: &mut Client, key: &str, ack_mode: AckMode) -> Result<i64> {
     let reply = client.call(&["INCR", key])?;
     let number = reply.integer().with_context(|| format!("INCR: {reply:?}"))?;
-    if told == Told::ByWait {
+    if ack_mode == AckMode::ByWait {
         let reply = client.call(&["WAIT", "1", "300"])?;
         let replicas = reply.integer().with_context(|| format!("WAIT: {reply:?}"))?;
         anyhow::ensure!(replicas > 0, "no replica has it");

@@ -236,7 +236,7 @@ fn client_with_timeout(cluster: &Cluster, wait: Duration) -> Routed {
 
 /// Starts a writer that stays on the same side of a partition as the isolated `node`. The writer does not use WAIT, and
 /// fetches the slot map only from `node`.
-pub fn stubborn_writer(cluster: &Cluster, slot: u16, node: usize) -> Writer {
+pub fn pinned_writer(cluster: &Cluster, slot: u16, node: usize) -> Writer {
     let connect = cluster.connect_from(cluster.clients() + 1, TIMEOUT);
     let client = Routed::new(connect, vec![cluster.addresses()[node]], TIMEOUT);
     Writer::start(&tags()[usize::from(slot)], client, false)

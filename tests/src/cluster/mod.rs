@@ -8,7 +8,7 @@
 //! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes
 //! counting.rs   a counter on one node, and its highest acknowledged value
 //! kills.rs      repeated primary kills
-//! parted.rs     partitions and frozen processes
+//! partitions.rs partitions and frozen processes
 //! moved.rs      all nodes restart with each other's addresses
 //! odd.rs        clock skew and clock jumps; a full disk under the Raft log
 //! ```
@@ -37,7 +37,7 @@ pub mod kills;
 pub mod load;
 pub mod moved;
 pub mod odd;
-pub mod parted;
+pub mod partitions;
 mod redis_cli;
 mod setup;
 pub mod torture;
@@ -59,7 +59,7 @@ pub type Connect = Arc<dyn Fn(SocketAddr) -> Result<Client> + Send + Sync>;
 
 /// The host and ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct NodeLocation {
     /// Index of the node's host, if each node runs on its own host.
     host: usize,
     port: u16,
@@ -70,7 +70,7 @@ pub struct Place {
 struct Node {
     /// The server's start options, except for its address and ports.
     options: Options,
-    place: Place,
+    place: NodeLocation,
     address: SocketAddr,
     id: String,
     server: Option<Server>,
@@ -117,7 +117,7 @@ impl Cluster {
                 true => (6379, 16379),
                 false => free_cluster_ports()?,
             };
-            let place = Place {
+            let place = NodeLocation {
                 host: number,
                 port,
                 bus,
@@ -146,8 +146,11 @@ impl Cluster {
         words.push("--cluster-replicas".to_owned());
         words.push(cluster.setup.replicas.to_string());
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let said = cluster.redis_cli(&words).with_context(|| cluster.logs())?;
-        ensure!(said.contains("[OK] All 16384 slots covered."), "{said}");
+        let output_text = cluster.redis_cli(&words).with_context(|| cluster.logs())?;
+        ensure!(
+            output_text.contains("[OK] All 16384 slots covered."),
+            "{output_text}"
+        );
         cluster.wait_until_healthy()?;
         Ok(cluster)
     }
@@ -167,7 +170,7 @@ impl Cluster {
             .program(self.setup.program.clone()))
     }
 
-    fn launch(&self, place: Place, options: &Options) -> Result<Server> {
+    fn launch(&self, place: NodeLocation, options: &Options) -> Result<Server> {
         let options = options
             .clone()
             .port(place.port)
@@ -384,7 +387,7 @@ impl Cluster {
     }
 
     /// Returns a node's current or most recent host and ports.
-    pub fn place(&self, node: usize) -> Place {
+    pub fn place(&self, node: usize) -> NodeLocation {
         self.nodes[node].place
     }
 
@@ -392,7 +395,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the node does not start.
-    pub fn start_at(&mut self, node: usize, place: Place) -> Result<()> {
+    pub fn start_at(&mut self, node: usize, place: NodeLocation) -> Result<()> {
         ensure!(self.nodes[node].server.is_none(), "node {node} runs");
         let server = self.launch(place, &self.nodes[node].options)?;
         let node = &mut self.nodes[node];

@@ -10,7 +10,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 use super::load::{client, wait_until_writable};
-use super::{Cluster, Place, Setup, slot_of};
+use super::{Cluster, NodeLocation, Setup, slot_of};
 use crate::reply::Reply;
 use crate::wait::wait_until;
 
@@ -67,7 +67,7 @@ pub fn campaign(setup: Setup, seeds: impl Iterator<Item = u64>, late: Duration) 
 #[derive(Debug)]
 struct Round {
     /// The nodes in restart order, each with its new address.
-    order: Vec<(usize, Place)>,
+    order: Vec<(usize, NodeLocation)>,
     /// Number of nodes that restart late.
     late: usize,
 }
@@ -76,7 +76,7 @@ impl Round {
     fn new(cluster: &Cluster, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let mut order: Vec<usize> = (0..cluster.count()).collect();
-        let mut places: Vec<Place> = order.iter().map(|node| cluster.place(*node)).collect();
+        let mut places: Vec<NodeLocation> = order.iter().map(|node| cluster.place(*node)).collect();
         order.shuffle(&mut random);
         places.shuffle(&mut random);
         Self {

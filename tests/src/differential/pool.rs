@@ -51,7 +51,7 @@ const MIXING: [Kind; 7] = [
 
 /// Numbers, malformed numbers and other edge cases. No value here makes a server allocate hundreds of megabytes or sets
 /// a TTL that expires during a run.
-const NASTY: &[&str] = &[
+const EDGE_CASES: &[&str] = &[
     "",
     "-1",
     "0",
@@ -247,7 +247,7 @@ impl Pool {
             14 | 15 => self.one_of(WORDS).into(),
             16 => self.long(44, 66),
             17 => self.long(100, 300),
-            18 => self.nasty(),
+            18 => self.edge_case(),
             _ => (0..self.below(12)).map(|_| self.rng.random::<u8>()).collect(),
         }
     }
@@ -295,7 +295,7 @@ impl Pool {
     /// Returns an index or a range bound.
     pub fn index(&mut self) -> Vec<u8> {
         match self.below(12) {
-            0 => self.nasty(),
+            0 => self.edge_case(),
             1 => self.between(-1000, 1000).to_string().into_bytes(),
             2 | 3 => b"-1".to_vec(),
             4 | 5 => b"0".to_vec(),
@@ -306,7 +306,7 @@ impl Pool {
     /// Returns a count, usually small and positive.
     pub fn count(&mut self) -> Vec<u8> {
         match self.below(14) {
-            0 => self.nasty(),
+            0 => self.edge_case(),
             1 => self.between(-6, -1).to_string().into_bytes(),
             2 => self.between(50, 600).to_string().into_bytes(),
             _ => self.between(0, 8).to_string().into_bytes(),
@@ -316,7 +316,7 @@ impl Pool {
     /// Returns an increment for a counter.
     pub fn step(&mut self) -> Vec<u8> {
         match self.below(10) {
-            0 | 1 => self.nasty(),
+            0 | 1 => self.edge_case(),
             2 => self.between(i64::MIN / 2, i64::MAX / 2).to_string().into_bytes(),
             _ => self.between(-100, 100).to_string().into_bytes(),
         }
@@ -326,7 +326,7 @@ impl Pool {
     /// floating-point format.
     pub fn float(&mut self) -> Vec<u8> {
         match self.below(12) {
-            0 => self.nasty(),
+            0 => self.edge_case(),
             1 => self
                 .one_of(&["1e3", "-1.5e2", "3.0", ".5", "5.", "0", "-0"])
                 .into(),
@@ -337,7 +337,7 @@ impl Pool {
     /// Returns a score.
     pub fn score(&mut self) -> Vec<u8> {
         match self.below(24) {
-            0 => self.nasty(),
+            0 => self.edge_case(),
             1 => self
                 .one_of(&[
                     "inf", "-inf", "+inf", "1e308", "-1e308", "1e-300", "infinity", "Inf",
@@ -387,21 +387,21 @@ impl Pool {
             0 => b"-".to_vec(),
             1 => b"+".to_vec(),
             2 | 3 => [b"(".to_vec(), self.member()].concat(),
-            4 if self.chance(1, 3) => self.nasty(),
+            4 if self.chance(1, 3) => self.edge_case(),
             _ => [b"[".to_vec(), self.member()].concat(),
         }
     }
 
     /// Returns an edge-case value.
-    pub fn nasty(&mut self) -> Vec<u8> {
-        self.one_of(NASTY).into()
+    pub fn edge_case(&mut self) -> Vec<u8> {
+        self.one_of(EDGE_CASES).into()
     }
 
     /// Returns an edge-case stream ID. Excludes `*`, which would give a different ID on each server.
-    pub fn nasty_id(&mut self) -> Vec<u8> {
-        match self.nasty() {
-            nasty if nasty == b"*" => b"1-1-1".to_vec(),
-            nasty => nasty,
+    pub fn edge_case_id(&mut self) -> Vec<u8> {
+        match self.edge_case() {
+            edge_case if edge_case == b"*" => b"1-1-1".to_vec(),
+            edge_case => edge_case,
         }
     }
 

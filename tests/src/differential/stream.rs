@@ -301,10 +301,10 @@ fn damage(args: &mut Args, pool: &mut Pool) {
                 args.push(b"GET".to_vec());
             }
         }
-        1 if !careful => args.push(pool.nasty()),
+        1 if !careful => args.push(pool.edge_case()),
         2 if !careful && args.len() > 1 => {
             let at = 1 + pool.below(args.len() as u64 - 1) as usize;
-            args[at] = pool.nasty();
+            args[at] = pool.edge_case();
         }
         3 if !careful && args.len() > 1 => {
             let at = 1 + pool.below(args.len() as u64 - 1) as usize;

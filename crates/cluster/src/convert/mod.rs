@@ -303,7 +303,7 @@ impl Cluster {
 }
 
 /// Reports this node's former role to the Raft group until roles and slots are restored. Called once a second.
-pub fn look(cluster: &Arc<Cluster>) {
+pub fn reconcile(cluster: &Arc<Cluster>) {
     let Some(conversion) = cluster.conversion.lock().clone() else {
         return;
     };
@@ -356,8 +356,8 @@ async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), Plan
 /// Returns `true` if this node has reported its former role and the report is still accurate. The report says whether
 /// the node has any keys, so it can be out of date after a restart.
 fn has_reported(cluster: &Cluster, view: &View) -> bool {
-    let told = view.state.former.told.get(&view.me);
-    told.is_some_and(|told| (told.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))
+    let own_report = view.state.former.reports.get(&view.me);
+    own_report.is_some_and(|own_report| (own_report.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))
 }
 
 fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {

@@ -204,7 +204,7 @@ impl NodeGroupSimulation {
                 fence: fence(self.node_group()),
                 to,
                 kind,
-                life: 1,
+                incarnation: 1,
             };
             if self.state.apply(self.state.index + 1, &entry).is_ok() {
                 self.agreed.push((self.node_group().clone(), None));
@@ -310,7 +310,7 @@ impl NodeGroupSimulation {
         Ok(())
     }
 
-    /// Evaluates the replicas and proposes changes to the in-sync set, like `watch::look`.
+    /// Evaluates the replicas and proposes changes to the in-sync set, like `watch::reconcile`.
     fn evaluate_replicas(&mut self, me: usize) {
         let node = &mut self.nodes[me];
         let (Some(primary), (node_group, _)) = (&mut node.primary, &self.agreed[node.applied]) else {

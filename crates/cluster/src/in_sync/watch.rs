@@ -145,7 +145,7 @@ pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
 
 /// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second, inside
 /// a runtime.
-pub fn look(cluster: &Arc<Cluster>) {
+pub fn reconcile(cluster: &Arc<Cluster>) {
     let mut inner = cluster.in_sync.0.lock();
     let view = cluster.view();
     inner.follow(cluster, &view);

@@ -372,7 +372,9 @@ impl<'a> ExportAttempt<'a> {
                 continue;
             }
             rest.sender.settle()?;
-            self.migrations().table.heard(id, self.cluster.engine.now_ms());
+            self.migrations()
+                .table
+                .record_contact(id, self.cluster.engine.now_ms());
             if !self.replicas_caught_up(&mut rest, REPLICAS)? {
                 std::thread::sleep(POLL_INTERVAL);
                 continue;

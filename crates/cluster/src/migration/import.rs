@@ -82,7 +82,7 @@ pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> R
     if importing.flushes != migrations.flushes() {
         return Err("ERR the target's data was flushed or swapped".to_owned());
     }
-    migrations.table.heard(importing.id, now_ms);
+    migrations.table.record_contact(importing.id, now_ms);
     Ok(())
 }
 

@@ -115,7 +115,7 @@ impl MigrationTable {
     }
 
     /// Records that a message from the peer was received.
-    pub(super) fn heard(&self, id: MigrationId, now_ms: i64) {
+    pub(super) fn record_contact(&self, id: MigrationId, now_ms: i64) {
         if let Some(status) = self.0.lock().get_mut(&id) {
             status.ack_ms = now_ms;
         }

@@ -27,9 +27,9 @@ pub struct Wide {
     /// the next client sees the result.
     pub turn: tokio::sync::Mutex<()>,
     /// The id of the client that is changing cluster-wide state, or 0 if there is none. If the change requires
-    /// disconnecting that client, `ends_asker` is set, and the client is disconnected after its reply.
-    asker: AtomicU64,
-    ends_asker: AtomicBool,
+    /// disconnecting that client, `disconnects_requester` is set, and the client is disconnected after its reply.
+    requester: AtomicU64,
+    disconnects_requester: AtomicBool,
     /// The state of syncing the libraries with the cluster.
     functions: functions::LibrarySync,
 }
@@ -37,14 +37,14 @@ pub struct Wide {
 impl Wide {
     /// Records that `client` is starting to change a cluster-wide user, library or setting.
     pub fn begin(&self, client: u64) {
-        self.ends_asker.store(false, Ordering::Release);
-        self.asker.store(client, Ordering::Release);
+        self.disconnects_requester.store(false, Ordering::Release);
+        self.requester.store(client, Ordering::Release);
     }
 
     /// Marks the current client's change as finished. Returns `true` if the client's connection must be closed.
     pub fn end(&self) -> bool {
-        self.asker.store(0, Ordering::Release);
-        self.ends_asker.load(Ordering::Acquire)
+        self.requester.store(0, Ordering::Release);
+        self.disconnects_requester.load(Ordering::Acquire)
     }
 
     /// Returns the sync state of the function libraries.

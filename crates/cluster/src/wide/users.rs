@@ -58,7 +58,7 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
     match users.put(name, user, &defaults(&engine.config)) {
         Ok(account) => note(
             wide,
-            acl::disconnect_denied_subscribers(engine, &account, asker(wide), None),
+            acl::disconnect_denied_subscribers(engine, &account, requester(wide), None),
         ),
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }
@@ -66,16 +66,19 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
 
 fn remove(engine: &Arc<Engine>, wide: &Wide, name: &[u8]) {
     if let Some(account) = engine.acl.users.remove(name, &defaults(&engine.config)) {
-        note(wide, acl::disconnect_user(engine, &account, asker(wide), None));
+        note(
+            wide,
+            acl::disconnect_user(engine, &account, requester(wide), None),
+        );
     }
 }
 
-fn asker(wide: &Wide) -> u64 {
-    wide.asker.load(Ordering::Acquire)
+fn requester(wide: &Wide) -> u64 {
+    wide.requester.load(Ordering::Acquire)
 }
 
-fn note(wide: &Wide, ends_asker: bool) {
-    if ends_asker {
-        wide.ends_asker.store(true, Ordering::Release);
+fn note(wide: &Wide, disconnects_requester: bool) {
+    if disconnects_requester {
+        wide.disconnects_requester.store(true, Ordering::Release);
     }
 }

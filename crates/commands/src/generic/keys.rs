@@ -16,7 +16,7 @@ pub(crate) const KEYS: Command = Command {
     spec: &Spec {
         name: "keys",
         arity: 2,
-        flags: flags!(Flags: READONLY, ROAM),
+        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
         group: CommandGroup::Generic,
         since: "1.0.0",
@@ -34,7 +34,7 @@ pub(crate) const RANDOMKEY: Command = Command {
     spec: &Spec {
         name: "randomkey",
         arity: 1,
-        flags: flags!(Flags: READONLY, ROAM),
+        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
         since: "1.0.0",
@@ -55,7 +55,7 @@ pub(crate) const DBSIZE: Command = Command {
     spec: &Spec {
         name: "dbsize",
         arity: 1,
-        flags: flags!(Flags: READONLY, FAST, ROAM),
+        flags: flags!(Flags: READONLY, FAST, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Server,
         since: "1.0.0",
@@ -79,7 +79,7 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let hidden = &locked.keyspace().hidden;
     for shard in 0..locked.keyspace().shard_count() as u16 {
         locked.switch_shard(shard);
-        for entry in locked.look(shard).dbs[db].table.iter() {
+        for entry in locked.shard_ref(shard).dbs[db].table.iter() {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             if live && !hidden.has(entry.key()) && (all || glob::matches(pattern, entry.key(), false)) {
                 ctx.reply.bulk(entry.key());

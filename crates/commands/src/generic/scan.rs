@@ -19,7 +19,7 @@ pub(crate) const SCAN: Command = Command {
     spec: &Spec {
         name: "scan",
         arity: -2,
-        flags: flags!(Flags: READONLY, ROAM),
+        flags: flags!(Flags: READONLY, SHARD_BY_SHARD),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
         since: "2.8.0",

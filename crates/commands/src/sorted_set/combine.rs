@@ -323,7 +323,7 @@ impl<'a> CombineRequest<'a> {
         args: Args<'a>,
         at: usize,
         operation: CombineOperation,
-        wish: CombineOutput,
+        output_kind: CombineOutput,
         name: &str,
     ) -> Result<Self, CmdError> {
         let numkeys = args.int(at)?;
@@ -349,12 +349,12 @@ impl<'a> CombineRequest<'a> {
             with_scores: false,
             limit: 0,
         };
-        request.options(args, first + numkeys, wish)?;
+        request.options(args, first + numkeys, output_kind)?;
         Ok(request)
     }
 
-    fn options(&mut self, args: Args<'_>, at: usize, wish: CombineOutput) -> Result<(), CmdError> {
-        let weighted = self.operation != CombineOperation::Diff && wish != CombineOutput::Count;
+    fn options(&mut self, args: Args<'_>, at: usize, output_kind: CombineOutput) -> Result<(), CmdError> {
+        let weighted = self.operation != CombineOperation::Diff && output_kind != CombineOutput::Count;
         let mut rest = args.cursor(at);
         while rest.left() > 0 {
             if weighted && rest.left() > self.sources.len() && rest.accept("WEIGHTS") {
@@ -375,9 +375,9 @@ impl<'a> CombineRequest<'a> {
                 } else {
                     return Err(CmdError::Syntax);
                 };
-            } else if wish == CombineOutput::Show && rest.accept("WITHSCORES") {
+            } else if output_kind == CombineOutput::Show && rest.accept("WITHSCORES") {
                 self.with_scores = true;
-            } else if wish == CombineOutput::Count && rest.left() > 1 && rest.accept("LIMIT") {
+            } else if output_kind == CombineOutput::Count && rest.left() > 1 && rest.accept("LIMIT") {
                 self.limit = rest
                     .int()
                     .ok()

@@ -91,7 +91,7 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
             fence,
             to,
             kind,
-            life,
+            incarnation,
         } => Kind::Failover(message::Failover {
             fence: Some(encode_fence(*fence)),
             to: to.to_string(),
@@ -100,7 +100,7 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
                 FailoverKind::Manual => 1,
                 FailoverKind::Forced => 2,
             },
-            life: *life,
+            life: *incarnation,
         }),
         ClusterEntry::MigrationBegin { id, from, to, slots } => {
             Kind::MigrationBegin(message::MigrationBegin {
@@ -234,7 +234,7 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                     2 => FailoverKind::Forced,
                     3.. => return Err(Malformed("kind of failover")),
                 },
-                life: m.life,
+                incarnation: m.life,
             },
             Kind::MigrationBegin(m) => ClusterEntry::MigrationBegin {
                 id: migration_id(&m.id)?,

@@ -46,7 +46,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
                 in_sync: node_group.in_sync.iter().map(ToString::to_string).collect(),
                 epoch: node_group.epoch,
                 slots: encode_slots(&slots.remove(&node_group.id).unwrap_or_default()),
-                life: node_group.life,
+                life: node_group.incarnation,
             })
             .collect(),
         open_slots: state
@@ -73,7 +73,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
             .collect(),
         former: state
             .former
-            .told
+            .reports
             .iter()
             .map(|(node, former)| encode_former(*node, former, &[]))
             .collect(),
@@ -114,7 +114,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             replicas: node_ids(&m.replicas)?.into_iter().collect(),
             in_sync: node_ids(&m.in_sync)?.into_iter().collect(),
             epoch: m.epoch,
-            life: m.life,
+            incarnation: m.life,
         };
         decoded.put_node_group(node_group, &decode_slots(&m.slots)?);
     }
@@ -148,7 +148,10 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
         decoded.settings.insert(name.to_owned(), pair.value.clone());
     }
     for m in &state.former {
-        decoded.former.told.insert(node_id(&m.node)?, decode_former(m)?);
+        decoded
+            .former
+            .reports
+            .insert(node_id(&m.node)?, decode_former(m)?);
     }
     decoded.former.awaited = node_ids(&state.awaited)?.into_iter().collect();
     decoded.former.given_up = node_ids(&state.given_up)?.into_iter().collect();

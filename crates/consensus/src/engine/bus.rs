@@ -265,7 +265,7 @@ impl ConsensusEngine {
                 term,
                 leader: envelope.from,
                 stamp,
-                heard: self.clock.patient,
+                last_contact: self.clock.patient,
             };
         }
         Ok(())
@@ -320,7 +320,7 @@ impl ConsensusEngine {
             silence_ms: if leads {
                 0
             } else {
-                self.clock.patient.saturating_sub(self.contact.heard)
+                self.clock.patient.saturating_sub(self.contact.last_contact)
             },
             fence_ms: if leads {
                 self.timing.fence_ms
@@ -429,13 +429,13 @@ impl ConsensusEngine {
     /// each other after their addresses have changed.
     fn redirect_to_leader(&mut self, to: RaftId) {
         if !self.in_contact() {
-            let heard: Vec<RaftId> = self
+            let candidate_voters: Vec<RaftId> = self
                 .state
                 .voters()
                 .map(|node| node.raft_id)
                 .filter(|voter| *voter != to && self.learned.contains_key(voter))
                 .collect();
-            if let Some(voter) = heard.get(self.turn(heard.len()))
+            if let Some(voter) = candidate_voters.get(self.turn(candidate_voters.len()))
                 && let Some(endpoint) = self.learned.get(voter)
             {
                 let peer = proto::Peer {
@@ -481,7 +481,7 @@ impl ConsensusEngine {
                 term: grant.term,
                 leader: from,
                 stamp,
-                heard: self.clock.patient,
+                last_contact: self.clock.patient,
             };
         }
         if grant.serve {

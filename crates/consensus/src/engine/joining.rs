@@ -44,7 +44,7 @@ pub(super) struct JoinTarget {
     /// The cluster ID, or `None` if an older version did not record it.
     pub(super) cluster: Option<ClusterId>,
     /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
-    pub(super) doors: Vec<Endpoint>,
+    pub(super) join_endpoints: Vec<Endpoint>,
     /// The ID of the only node in the cluster being joined, if that cluster has just one node. If that node moves to
     /// another cluster, the join is abandoned.
     pub(super) founder: Option<NodeId>,
@@ -61,15 +61,16 @@ impl JoinTarget {
 
     /// Replaces the fallback endpoints, which are tried when the first endpoint does not reply. Returns `true` if the
     /// list changed.
-    fn note_all(&mut self, doors: impl Iterator<Item = Endpoint>) -> bool {
-        let before = self.doors.split_off(self.doors.len().min(1));
-        for door in doors {
-            let is_new = !BusAddress::from(&door).host.is_empty() && !self.doors.contains(&door);
-            if is_new && self.doors.len() < MAX_JOIN_ENDPOINTS {
-                self.doors.push(door);
+    fn note_all(&mut self, join_endpoints: impl Iterator<Item = Endpoint>) -> bool {
+        let before = self.join_endpoints.split_off(self.join_endpoints.len().min(1));
+        for join_endpoint in join_endpoints {
+            let is_new = !BusAddress::from(&join_endpoint).host.is_empty()
+                && !self.join_endpoints.contains(&join_endpoint);
+            if is_new && self.join_endpoints.len() < MAX_JOIN_ENDPOINTS {
+                self.join_endpoints.push(join_endpoint);
             }
         }
-        self.doors[self.doors.len().min(1)..] != before
+        self.join_endpoints[self.join_endpoints.len().min(1)..] != before
     }
 }
 
@@ -326,10 +327,10 @@ impl ConsensusEngine {
         };
         if wanted.is(cluster) {
             // The sender is evidently reachable, so try its address next if the current address does not answer.
-            let known = std::mem::take(&mut wanted.doors);
+            let known = std::mem::take(&mut wanted.join_endpoints);
             let (first, others) = known.split_at(known.len().min(1));
-            let doors = [first, std::slice::from_ref(endpoint), others].concat();
-            wanted.note_all(doors.into_iter());
+            let join_endpoints = [first, std::slice::from_ref(endpoint), others].concat();
+            wanted.note_all(join_endpoints.into_iter());
         } else if wanted.founder == Some(node) {
             // The target cluster's only node has moved to another cluster. Abandon the join, so that this node can join
             // the other cluster instead.
@@ -343,7 +344,7 @@ impl ConsensusEngine {
         self.meta.joining = Some(JoinTarget {
             raft_id,
             cluster: Some(cluster),
-            doors: vec![at],
+            join_endpoints: vec![at],
             founder,
             has_answered: false,
         });
@@ -381,12 +382,12 @@ impl ConsensusEngine {
         }
         joining.is_due = false;
         if joining.unanswered > 0 && joining.unanswered.is_multiple_of(JOIN_ATTEMPTS_PER_NODE) {
-            wanted.doors.rotate_left(1);
+            wanted.join_endpoints.rotate_left(1);
         }
         joining.unanswered += 1;
         let (raft_id, challenge) = (wanted.raft_id, joining.challenge);
         let cluster = wanted.cluster;
-        let Some(at) = wanted.doors.first().cloned() else {
+        let Some(at) = wanted.join_endpoints.first().cloned() else {
             return;
         };
         if joining.unanswered.is_multiple_of(MAX_GREETINGS) {
@@ -581,7 +582,7 @@ impl ConsensusEngine {
             return;
         };
         self.persist_meta(false);
-        let Some(at) = wanted.doors.first().map(BusAddress::from) else {
+        let Some(at) = wanted.join_endpoints.first().map(BusAddress::from) else {
             return;
         };
         for address in std::mem::take(&mut self.meeting)

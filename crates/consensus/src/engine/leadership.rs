@@ -2,7 +2,7 @@
 //! decisions use information that the leader has gathered during the current term. This information is not replicated.
 //!
 //! A primary may restart and lose its data without any leader noticing the outage. The leader therefore tracks each
-//! node's restart counter (`life`), which increases on each start. A primary's data is authoritative in two cases
+//! node's restart counter (`incarnation`), which increases on each start. A primary's data is authoritative in two cases
 //! only:
 //!
 //! - The cluster state shows that the primary has not restarted since it was promoted.
@@ -25,7 +25,7 @@ use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGr
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
     /// Arrival time of the node's latest status message, on the `patient` clock.
-    heard: u64,
+    last_contact: u64,
     /// Time at which the node last received a message from this leader, as reported by the node. Measured on the
     /// `patient` clock.
     reached: u64,
@@ -49,13 +49,14 @@ impl Evidence {
     /// Returns `true` if the node can send but not receive: its latest status says that it has heard nothing from this
     /// leader for a full lease period.
     fn cannot_receive(&self, timing: &Timing) -> bool {
-        self.heard.saturating_sub(self.reached) >= timing.lease_ms
+        self.last_contact.saturating_sub(self.reached) >= timing.lease_ms
     }
 
     /// Returns `true` if this primary's data is authoritative for the node group. This requires that the primary has
     /// not restarted since its promotion, or has held a lease since restarting.
     fn has_data_of(&self, node_group: &NodeGroup) -> bool {
-        self.admitted == node_group.epoch || (node_group.life != 0 && node_group.life == self.boot)
+        self.admitted == node_group.epoch
+            || (node_group.incarnation != 0 && node_group.incarnation == self.boot)
     }
 }
 
@@ -134,16 +135,23 @@ impl Leadership {
     }
 
     /// Records a node's status message. Returns `false` if a newer status from that node is already recorded.
-    pub(crate) fn heard(&mut self, from: RaftId, now: u64, status: &proto::Status, timing: &Timing) -> bool {
+    pub(crate) fn record_status(
+        &mut self,
+        from: RaftId,
+        now: u64,
+        status: &proto::Status,
+        timing: &Timing,
+    ) -> bool {
         let evidence = self.evidence.entry(from).or_default();
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
         // The node may be back after a restart or a long silence. If so, reset `reached` to give it time to hear from
         // this leader before it counts as unreachable.
-        let is_back = status.boot > evidence.boot || now.saturating_sub(evidence.heard) >= timing.lease_ms;
+        let is_back =
+            status.boot > evidence.boot || now.saturating_sub(evidence.last_contact) >= timing.lease_ms;
         *evidence = Evidence {
-            heard: now,
+            last_contact: now,
             reached: if is_back { now } else { evidence.reached },
             sent: status.sent,
             boot: status.boot,
@@ -237,10 +245,10 @@ impl Leadership {
             && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
-    /// Returns `true` if the primary has its node group's data and its restart counter still equals `life`.
-    pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, life: u64) -> bool {
+    /// Returns `true` if the primary has its node group's data and its restart counter still equals `incarnation`.
+    pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, incarnation: u64) -> bool {
         let evidence = self.evidence.get(&primary);
-        evidence.is_some_and(|e| e.boot == life && e.has_data_of(node_group))
+        evidence.is_some_and(|e| e.boot == incarnation && e.has_data_of(node_group))
     }
 
     /// Returns the replica's restart counter if the replica may be promoted, and 0 otherwise. An automatic failover
@@ -284,10 +292,13 @@ impl Leadership {
         timing: &Timing,
     ) -> u64 {
         let open = losses
-            .filter(|loss| match loss.loser {
-                Some(loser) => {
-                    let knows = self.evidence.get(&loser).is_some_and(|e| e.applied >= loss.index);
-                    !knows && !self.lease_expired(loser, now, timing)
+            .filter(|loss| match loss.old_owner {
+                Some(old_owner) => {
+                    let knows = self
+                        .evidence
+                        .get(&old_owner)
+                        .is_some_and(|e| e.applied >= loss.index);
+                    !knows && !self.lease_expired(old_owner, now, timing)
                 }
                 None => now < self.fence_until,
             })
@@ -308,8 +319,8 @@ impl Leadership {
         self.announced_safe_index = announced.max(safe_index);
         let over = losses.filter(|loss| loss.index > announced && loss.index <= safe_index);
         over.filter_map(|loss| {
-            let gainer = loss.gainer?;
-            Some((gainer, self.evidence.get(&gainer)?.boot))
+            let new_owner = loss.new_owner?;
+            Some((new_owner, self.evidence.get(&new_owner)?.boot))
         })
         .collect()
     }
@@ -321,8 +332,11 @@ impl Leadership {
     }
 
     fn silent(&self, raft_id: RaftId, now: u64) -> u64 {
-        let heard = self.evidence.get(&raft_id).map_or(0, |evidence| evidence.heard);
-        now.saturating_sub(heard.max(self.since))
+        let last_contact = self
+            .evidence
+            .get(&raft_id)
+            .map_or(0, |evidence| evidence.last_contact);
+        now.saturating_sub(last_contact.max(self.since))
     }
 
     /// Returns `true` if the node has recently sent a status message. A result of `false` does not prove that the node
@@ -353,7 +367,7 @@ impl Leadership {
     }
 
     /// Recomputes which nodes are dead and which replicas have data. Returns `true` if either list changed.
-    pub(crate) fn look(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> bool {
+    pub(crate) fn update_health(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> bool {
         let down: Vec<RaftId> = state
             .nodes
             .values()
@@ -420,7 +434,7 @@ impl Leadership {
                 .evidence
                 .get(&primary)
                 .is_some_and(|e| self.alive(primary, now, timing) && !e.has_data_of(node_group) && !e.kept);
-            if let Some((to, life)) = self.choose(state, node_group, is_empty, now, timing) {
+            if let Some((to, incarnation)) = self.choose(state, node_group, is_empty, now, timing) {
                 self.failing.insert(node_group.id, node_group.epoch);
                 entries.push(ClusterEntry::Failover {
                     fence: Fence {
@@ -429,7 +443,7 @@ impl Leadership {
                     },
                     to,
                     kind: FailoverKind::Automatic,
-                    life,
+                    incarnation,
                 });
             }
         }
@@ -495,6 +509,6 @@ impl Leadership {
                 fit.then_some((rank, evidence.boot))
             })
             .min()
-            .map(|((_, _, _, id), life)| (id, life))
+            .map(|((_, _, _, id), incarnation)| (id, incarnation))
     }
 }

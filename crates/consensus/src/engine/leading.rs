@@ -108,7 +108,7 @@ impl ConsensusEngine {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        if leadership.look(&self.state, now, &self.timing) {
+        if leadership.update_health(&self.state, now, &self.timing) {
             let nodes = |members: &[RaftId]| {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());
                 nodes.collect()
@@ -156,7 +156,7 @@ impl ConsensusEngine {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        if !leadership.heard(from, now, status, &self.timing) {
+        if !leadership.record_status(from, now, status, &self.timing) {
             return;
         }
         if from == self.meta.raft_id {
@@ -192,10 +192,10 @@ impl ConsensusEngine {
         let losses = self.serving.losses.iter();
         let mut gainers = leadership.new_owners_up_to(safe_index, losses);
         gainers.remove(&from);
-        for (gainer, boot) in gainers {
+        for (new_owner, boot) in gainers {
             // Tell the new owner immediately that it may serve the slots. Otherwise it would have to wait for the reply
             // to its next status message.
-            self.notify_safe_index(gainer, boot, &grant);
+            self.notify_safe_index(new_owner, boot, &grant);
         }
         if from == self.meta.raft_id {
             self.apply_own_grant(&grant);
@@ -205,8 +205,8 @@ impl ConsensusEngine {
     }
 
     /// Tells the new owner of some slots that the previous owner has stopped serving them.
-    fn notify_safe_index(&mut self, gainer: RaftId, boot: u64, grant: &proto::Grant) {
-        if gainer == self.meta.raft_id {
+    fn notify_safe_index(&mut self, new_owner: RaftId, boot: u64, grant: &proto::Grant) {
+        if new_owner == self.meta.raft_id {
             self.view_stale |= self.serving.safe_up_to(grant.safe_index);
             return;
         }
@@ -216,7 +216,7 @@ impl ConsensusEngine {
             safe_index: grant.safe_index,
             ..proto::Grant::default()
         };
-        self.send(gainer, Payload::Grant(notification));
+        self.send(new_owner, Payload::Grant(notification));
     }
 
     fn apply_own_grant(&mut self, grant: &proto::Grant) {
@@ -319,10 +319,15 @@ impl ConsensusEngine {
             return false;
         };
         match entry {
-            ClusterEntry::Failover { to, kind, life, .. } => {
+            ClusterEntry::Failover {
+                to,
+                kind,
+                incarnation,
+                ..
+            } => {
                 let node = self.state.nodes.get(to);
-                *life = node.map_or(0, |node| {
-                    leadership.promotable_incarnation(node.raft_id, *kind, *life)
+                *incarnation = node.map_or(0, |node| {
+                    leadership.promotable_incarnation(node.raft_id, *kind, *incarnation)
                 });
                 true
             }

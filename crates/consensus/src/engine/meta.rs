@@ -66,7 +66,7 @@ impl ConsensusEngine {
             joining_as: wanted.map_or(0, |wanted| wanted.raft_id),
             joining_at: wanted
                 .iter()
-                .flat_map(|wanted| &wanted.doors)
+                .flat_map(|wanted| &wanted.join_endpoints)
                 .map(codec::encode_endpoint)
                 .collect(),
             joining_cluster: joining_cluster.map_or_else(String::new, |cluster| cluster.to_string()),
@@ -89,21 +89,21 @@ impl ConsensusEngine {
 }
 
 pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<NodeMetadata, Malformed> {
-    let doors = meta.joining_at.iter().map(|at| codec::decode_endpoint(Some(at)));
+    let join_endpoints = meta.joining_at.iter().map(|at| codec::decode_endpoint(Some(at)));
     let joining = JoinTarget {
         raft_id: meta.joining_as,
         cluster: match meta.joining_cluster.as_str() {
             "" => None,
             cluster => Some(codec::cluster_id(cluster)?),
         },
-        doors: doors.collect::<Result<_, _>>()?,
+        join_endpoints: join_endpoints.collect::<Result<_, _>>()?,
         founder: match meta.joining_founder.as_str() {
             "" => None,
             founder => Some(codec::node_id(founder)?),
         },
         has_answered: !meta.joining_unanswered,
     };
-    let is_joining = joining.raft_id != 0 && !joining.doors.is_empty();
+    let is_joining = joining.raft_id != 0 && !joining.join_endpoints.is_empty();
     if meta.raft_id == 0 {
         return Err(Malformed("raft id"));
     }

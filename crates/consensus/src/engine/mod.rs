@@ -71,7 +71,7 @@ struct Contact {
     leader: RaftId,
     stamp: u64,
     /// Time of the contact, on the `patient` clock.
-    heard: u64,
+    last_contact: u64,
 }
 
 /// Messages that must not be sent until a disk write completes.
@@ -141,8 +141,8 @@ pub struct ConsensusEngine {
     refused: u64,
     view_stale: bool,
     status_due: bool,
-    lease_told: u64,
-    leader_told: Option<NodeId>,
+    reported_lease: u64,
+    reported_leader: Option<NodeId>,
     out: ConsensusOutput,
 }
 
@@ -235,8 +235,8 @@ impl ConsensusEngine {
             refused: 0,
             view_stale: true,
             status_due: true,
-            lease_told: 0,
-            leader_told: None,
+            reported_lease: 0,
+            reported_leader: None,
             out: ConsensusOutput::default(),
             config,
         };
@@ -361,13 +361,13 @@ impl ConsensusEngine {
         } else {
             0
         };
-        if lease_ms != self.lease_told {
-            self.lease_told = lease_ms;
+        if lease_ms != self.reported_lease {
+            self.reported_lease = lease_ms;
             self.out.lease_until_ms = Some(lease_ms);
         }
         let leader = self.leader();
-        if leader != self.leader_told {
-            self.leader_told = leader;
+        if leader != self.reported_leader {
+            self.reported_leader = leader;
             self.out.events.push(ConsensusEvent::Leader(leader));
         }
         std::mem::take(&mut self.out)
@@ -453,7 +453,7 @@ impl ConsensusEngine {
     fn in_contact(&self) -> bool {
         let limit = self.timing.tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS) as u64;
         self.leadership.is_some()
-            || (self.contact.term > 0 && self.clock.patient.saturating_sub(self.contact.heard) < limit)
+            || (self.contact.term > 0 && self.clock.patient.saturating_sub(self.contact.last_contact) < limit)
     }
 
     /// Returns the control plane's status.

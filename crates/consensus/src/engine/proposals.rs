@@ -32,7 +32,7 @@ pub(super) enum ProposalOrigin {
 pub(super) struct PendingProposal {
     pub entry: ClusterEntry,
     pub purpose: ProposalOrigin,
-    born: u64,
+    created_tick: u64,
     sent: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ impl Proposals {
             PendingProposal {
                 entry,
                 purpose,
-                born: tick,
+                created_tick: tick,
                 sent: None,
             },
         );
@@ -180,7 +180,7 @@ impl Proposals {
         let old: Vec<u64> = self
             .pending
             .iter()
-            .filter(|(_, p)| p.born < before)
+            .filter(|(_, p)| p.created_tick < before)
             .map(|(number, _)| *number)
             .collect();
         old.into_iter()

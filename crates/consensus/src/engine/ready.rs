@@ -30,7 +30,7 @@ impl ConsensusEngine {
     /// Starts Raft after startup or a reset. A sole voter elects itself immediately.
     pub(super) fn begin_raft(&mut self) {
         self.contact = Contact {
-            heard: self.clock.patient,
+            last_contact: self.clock.patient,
             ..Contact::default()
         };
         let voters = self.raft.raft.prs().conf().to_conf_state().voters;
@@ -176,7 +176,7 @@ impl ConsensusEngine {
                 .as_ref()
                 .is_none_or(|leadership| leadership.term != term)
             {
-                let silence = self.clock.patient.saturating_sub(self.contact.heard);
+                let silence = self.clock.patient.saturating_sub(self.contact.last_contact);
                 let own = self.meta.fence_ms.saturating_sub(silence);
                 let fence = self
                     .fences
@@ -199,14 +199,14 @@ impl ConsensusEngine {
             if self.leadership.take().is_some() {
                 self.waiting.clear(); // the proposers retry with the new leader
                 self.proposals.drop_failovers();
-                self.contact.heard = self.clock.patient;
+                self.contact.last_contact = self.clock.patient;
             }
             if raft.leader_id != 0 && (self.contact.term < term || self.contact.leader != raft.leader_id) {
                 self.contact = Contact {
                     term,
                     leader: raft.leader_id,
                     stamp: 0,
-                    heard: self.clock.patient,
+                    last_contact: self.clock.patient,
                 };
                 self.status_due = true;
             }

@@ -21,9 +21,9 @@ use crate::state::{ClusterChange, ClusterState};
 pub(crate) struct Loss {
     pub index: u64,
     /// The previous owner, or `None` if it is unknown because the entry arrived as part of a snapshot.
-    pub loser: Option<RaftId>,
+    pub old_owner: Option<RaftId>,
     /// The new owner, if known. It waits for the previous owner to stop serving.
-    pub gainer: Option<RaftId>,
+    pub new_owner: Option<RaftId>,
 }
 
 /// The state that determines whether this node may serve.
@@ -72,8 +72,8 @@ impl Serving {
         if index > self.safe_index {
             self.losses.push_back(Loss {
                 index,
-                loser: None,
-                gainer: None,
+                old_owner: None,
+                new_owner: None,
             });
             self.gains.push((index, SlotSet::all()));
         }
@@ -92,16 +92,16 @@ impl Serving {
         for change in changes {
             match change {
                 ClusterChange::Slots { slots, from, to } => {
-                    let loser = from
+                    let old_owner = from
                         .and_then(|id| state.node_groups.get(&id))
                         .map(|node_group| node_group.primary);
-                    let gainer = to
+                    let new_owner = to
                         .and_then(|id| state.node_groups.get(&id))
                         .map(|node_group| node_group.primary);
                     if from.is_some() {
-                        self.lost(index, loser, gainer, state);
+                        self.lost(index, old_owner, new_owner, state);
                     }
-                    if gainer == Some(me) {
+                    if new_owner == Some(me) {
                         held |= self.gained(index, slots.clone());
                     }
                 }
@@ -138,15 +138,21 @@ impl Serving {
         held
     }
 
-    fn lost(&mut self, index: u64, loser: Option<NodeId>, gainer: Option<NodeId>, state: &ClusterState) {
-        if let Some(loser) = loser {
-            self.lost_at.insert(loser, index);
+    fn lost(
+        &mut self,
+        index: u64,
+        old_owner: Option<NodeId>,
+        new_owner: Option<NodeId>,
+        state: &ClusterState,
+    ) {
+        if let Some(old_owner) = old_owner {
+            self.lost_at.insert(old_owner, index);
         }
         let member = |id: NodeId| state.nodes.get(&id).map(|node| node.raft_id);
         let loss = Loss {
             index,
-            loser: loser.and_then(member),
-            gainer: gainer.and_then(member),
+            old_owner: old_owner.and_then(member),
+            new_owner: new_owner.and_then(member),
         };
         if loss.index <= self.safe_index {
             return;
@@ -155,7 +161,7 @@ impl Serving {
         if self.losses.len() > MAX_LOSSES {
             self.losses.pop_front();
             if let Some(oldest) = self.losses.front_mut() {
-                oldest.loser = None;
+                oldest.old_owner = None;
             }
         }
     }

@@ -355,7 +355,7 @@ impl Bus for Receiver {
                 };
                 inbound.node = Some(node);
                 self.shared.peers.note(node, |seen| {
-                    seen.heard_ms = unix_ms();
+                    seen.last_contact_ms = unix_ms();
                     seen.inbound.get_or_insert(inbound.since);
                     seen.offset = offset.unwrap_or(seen.offset);
                 });

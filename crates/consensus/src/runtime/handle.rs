@@ -49,7 +49,7 @@ pub enum MeetError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// Time of the peer's last message, in Unix milliseconds, or 0 if there was none.
-    pub heard_ms: u64,
+    pub last_contact_ms: u64,
     /// True if the leader considers the peer dead.
     pub down: bool,
     /// True if the peer is a replica that holds its node group's data. `None` until a leader has reported this.
@@ -238,7 +238,7 @@ impl ClusterHandle {
             .unwrap_or_default();
         let readable = self.shared.peers.readable.lock();
         Peer {
-            heard_ms: seen.heard_ms,
+            last_contact_ms: seen.last_contact_ms,
             down: self.shared.peers.down.lock().contains(&node),
             readable: readable.as_ref().map(|readable| readable.contains(&node)),
             offset: seen.offset,

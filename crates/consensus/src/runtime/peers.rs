@@ -14,7 +14,7 @@ use crate::ids::NodeId;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PeerActivity {
     /// Time of the peer's last message, in Unix milliseconds.
-    pub heard_ms: u64,
+    pub last_contact_ms: u64,
     /// The replication offset that the peer last reported.
     pub offset: u64,
     /// The address to which this node last sent a message for the peer.
@@ -35,7 +35,7 @@ pub(super) struct Peers {
     /// Start time of each open connection, in Unix milliseconds, by address.
     pub open: Mutex<BTreeMap<BusAddress, u64>>,
     /// The last connection failure for each address: its time in Unix milliseconds, and its cause.
-    pub troubles: Mutex<BTreeMap<BusAddress, (u64, String)>>,
+    pub last_errors: Mutex<BTreeMap<BusAddress, (u64, String)>>,
     pub sent: AtomicU64,
     pub received: AtomicU64,
     /// Number of messages dropped because a peer did not accept them.
@@ -59,13 +59,13 @@ impl Peers {
     }
 
     pub(super) fn record_failure(&self, address: &BusAddress, text: String) {
-        self.troubles.lock().insert(address.clone(), (unix_ms(), text));
+        self.last_errors.lock().insert(address.clone(), (unix_ms(), text));
     }
 
     /// Forgets an address that is no longer in use.
     pub(super) fn forget_address(&self, address: &BusAddress) {
         self.open.lock().remove(address);
-        self.troubles.lock().remove(address);
+        self.last_errors.lock().remove(address);
     }
 
     /// Returns the time at which the connection to this address was opened, in Unix milliseconds.
@@ -75,11 +75,11 @@ impl Peers {
 
     /// Returns the likely reason why an address did not reply.
     pub(super) fn no_reply_reason(&self, address: &BusAddress) -> Option<String> {
-        let trouble = self.troubles.lock().get(address).cloned();
+        let last_error = self.last_errors.lock().get(address).cloned();
         // Report a recent failure even if the connection is open. This node keeps reconnecting to a peer that rejects
         // it, and the connection is briefly open during each attempt.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
-        match (trouble, self.open.lock().contains_key(address)) {
+        match (last_error, self.open.lock().contains_key(address)) {
             (Some((at, text)), open) if !open || !is_old(at) => Some(text),
             (_, true) => Some(
                 "it was reached, but either it cannot reach this node at the address that this node announces, or the others \

@@ -180,7 +180,7 @@ pub enum ClusterEntry {
         kind: FailoverKind,
         /// The replica's restart counter when the leader checked its data, or 0 if unknown. It is used to detect a
         /// later restart of the replica. The leader sets this field when it appends the entry.
-        life: u64,
+        incarnation: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
     MigrationBegin {

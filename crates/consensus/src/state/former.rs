@@ -28,7 +28,7 @@ pub struct Former {
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct FormerCluster {
     /// The reports received so far, by node.
-    pub told: BTreeMap<NodeId, Former>,
+    pub reports: BTreeMap<NodeId, Former>,
     /// Members of the former Redis Cluster that have not reported their role yet.
     pub awaited: BTreeSet<NodeId>,
     /// Nodes that the cluster no longer waits for (CLUSTER FORGET).
@@ -38,6 +38,6 @@ pub struct FormerCluster {
 impl FormerCluster {
     /// Returns `true` if no node has reported yet or the conversion is complete.
     pub fn is_empty(&self) -> bool {
-        self.told.is_empty() && self.awaited.is_empty()
+        self.reports.is_empty() && self.awaited.is_empty()
     }
 }

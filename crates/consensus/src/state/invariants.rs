@@ -75,10 +75,10 @@ impl ClusterState {
         }
         let former = &self.former;
         ensure(
-            former.told.keys().all(|id| self.nodes.contains_key(id)),
+            former.reports.keys().all(|id| self.nodes.contains_key(id)),
             "who has told what it was is a node",
         )?;
-        let is_known = |id| former.told.contains_key(id) || former.given_up.contains(id);
+        let is_known = |id| former.reports.contains_key(id) || former.given_up.contains(id);
         ensure(
             !former.awaited.iter().any(is_known),
             "who has told, or is given up, is not awaited",

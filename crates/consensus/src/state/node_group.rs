@@ -26,7 +26,7 @@ pub struct NodeGroup {
     pub epoch: u64,
     /// The primary's restart counter at the time of its promotion, or 0 if unknown. If the counter is higher now, the
     /// primary has restarted and may have lost its data.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 impl NodeGroup {

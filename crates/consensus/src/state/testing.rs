@@ -103,11 +103,11 @@ pub(crate) fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             add: vec![add],
             remove: remove.into_iter().collect()
         }),
-        (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, life)| ClusterEntry::Failover {
+        (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, incarnation)| ClusterEntry::Failover {
             fence,
             to,
             kind,
-            life
+            incarnation
         }),
         (migration(), fences(), fences(), any_slots())
             .prop_map(|(id, from, to, slots)| ClusterEntry::MigrationBegin { id, from, to, slots }),

@@ -102,14 +102,14 @@ fn only_an_in_sync_replica_is_promoted() {
             fence: fence(&state, 1),
             to: node(4),
             kind,
-            life: 1,
+            incarnation: 1,
         };
         assert_eq!(apply(&mut state, &entry), Err(Rejected::NotInSync(node(4))));
         let foreign = ClusterEntry::Failover {
             fence: fence(&state, 2),
             to: node(4),
             kind,
-            life: 1,
+            incarnation: 1,
         };
         assert_eq!(apply(&mut state, &foreign), Err(Rejected::NotReplica(node(4))));
     }
@@ -124,7 +124,7 @@ fn only_an_in_sync_replica_is_promoted() {
         fence: stale,
         to: node(4),
         kind: FailoverKind::Automatic,
-        life: 1,
+        incarnation: 1,
     };
     apply(&mut state, &entry).unwrap();
     assert_eq!(state.node_groups[&node_group(1)].primary, node(4));
@@ -139,7 +139,7 @@ fn only_an_in_sync_replica_is_promoted() {
             fence: stale,
             to: node(1),
             kind: FailoverKind::Forced,
-            life: 1,
+            incarnation: 1,
         },
         ClusterEntry::InSync {
             fence: stale,
@@ -189,7 +189,7 @@ fn a_failover_cancels_a_migration() {
         fence: fence(&state, 1),
         to: node(4),
         kind: FailoverKind::Forced,
-        life: 1,
+        incarnation: 1,
     };
     apply(&mut state, &failover).unwrap();
     let commit = ClusterEntry::MigrationCommit { id };

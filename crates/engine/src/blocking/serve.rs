@@ -92,7 +92,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
 /// be locked.
 fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
-    let queue = locked.look(shard).queue(key.0, &key.1).into_iter();
+    let queue = locked.shard_ref(shard).queue(key.0, &key.1).into_iter();
     queue
         .flat_map(WaitQueue::fronts)
         .filter_map(|front| next_waiter(locked, key, front))
@@ -106,7 +106,7 @@ fn next_waiter(
     from: WaitTicket,
 ) -> Option<(u64, (WaitTicket, Arc<Waiter>))> {
     let shard = locked.keyspace().shard_of(key_slot(key));
-    let (place, waiting) = locked.look(shard).queue(*db, key)?.next(from)?;
+    let (place, waiting) = locked.shard_ref(shard).queue(*db, key)?.next(from)?;
     let waiter = Arc::clone(waiting).downcast().ok()?;
     Some((place.ticket, (place, waiter)))
 }

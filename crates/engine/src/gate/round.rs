@@ -29,7 +29,7 @@ pub(super) struct Round {
     back: u32,
     since: Option<Instant>,
     waited: bool,
-    vain: u32,
+    wasted_waits: u32,
     rest: u32,
 }
 
@@ -45,11 +45,11 @@ impl Round {
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;
-            self.vain = if pays { 0 } else { self.vain + 1 };
+            self.wasted_waits = if pays { 0 } else { self.wasted_waits + 1 };
         }
         self.rest = self.rest.saturating_sub(1);
-        if self.vain == MAX_UNPRODUCTIVE_WAITS {
-            (self.vain, self.rest) = (0, BACKOFF_ROUNDS);
+        if self.wasted_waits == MAX_UNPRODUCTIVE_WAITS {
+            (self.wasted_waits, self.rest) = (0, BACKOFF_ROUNDS);
         }
         self.number = self.number.wrapping_add(1).max(1);
         self.answered = u32::try_from(answered).unwrap_or(u32::MAX);

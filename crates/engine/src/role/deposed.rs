@@ -70,7 +70,7 @@ pub struct Deposed {
 impl Deposed {
     /// Processes a hello message received by this primary. `own` is the address at which the sentinel reaches this
     /// server. Returns the new primary's address the first time a message shows that this server has been replaced.
-    pub fn hear(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
+    pub fn handle_hello(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
         let hello = Hello::parse(message)?;
         let own = SocketAddr::new(own.ip().to_canonical(), own.port());
         let mut primary_in = self.primary_in.lock();
@@ -113,45 +113,51 @@ mod tests {
 
     const OWN: &str = "127.0.0.1:7000";
 
-    fn hear(deposed: &Deposed, name: &str, primary: &str, epoch: u32, now_ms: i64) -> Option<SocketAddr> {
+    fn handle_hello(
+        deposed: &Deposed,
+        name: &str,
+        primary: &str,
+        epoch: u32,
+        now_ms: i64,
+    ) -> Option<SocketAddr> {
         let primary = primary.replace(':', ",");
         let message = format!("127.0.0.1,26379,{},9,{name},{primary},{epoch}", "a".repeat(40));
-        deposed.hear(OWN.parse().unwrap(), message.as_bytes(), now_ms)
+        deposed.handle_hello(OWN.parse().unwrap(), message.as_bytes(), now_ms)
     }
 
     #[test]
     fn a_newer_epoch_with_another_primary_refuses_writes_for_a_while() {
         let deposed = Deposed::default();
         assert_eq!(
-            hear(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            handle_hello(&deposed, "m", "127.0.0.1:7001", 5, 0),
             None,
             "never was the primary"
         );
-        hear(&deposed, "m", OWN, 5, 0);
+        handle_hello(&deposed, "m", OWN, 5, 0);
         assert_eq!(
-            hear(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            handle_hello(&deposed, "m", "127.0.0.1:7001", 5, 0),
             None,
             "not a newer epoch"
         );
         assert_eq!(
-            hear(&deposed, "n", "127.0.0.1:7001", 6, 0),
+            handle_hello(&deposed, "n", "127.0.0.1:7001", 6, 0),
             None,
             "another primary"
         );
         assert!(!deposed.refuses(0));
         let new = Some("127.0.0.1:7001".parse().unwrap());
-        assert_eq!(hear(&deposed, "m", "127.0.0.1:7001", 6, 1000), new);
+        assert_eq!(handle_hello(&deposed, "m", "127.0.0.1:7001", 6, 1000), new);
         assert_eq!(
-            hear(&deposed, "m", "127.0.0.1:7001", 6, 3000),
+            handle_hello(&deposed, "m", "127.0.0.1:7001", 6, 3000),
             None,
             "it is known"
         );
         assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
         // A hello with an outdated epoch is ignored. A hello with a newer epoch that announces this server allows
         // writes again.
-        hear(&deposed, "m", OWN, 5, 3000);
+        handle_hello(&deposed, "m", OWN, 5, 3000);
         assert!(deposed.refuses(3000));
-        hear(&deposed, "m", OWN, 7, 3000);
+        handle_hello(&deposed, "m", OWN, 7, 3000);
         assert!(!deposed.refuses(3000));
     }
 

@@ -105,7 +105,7 @@ impl KeyLookup<'_, '_> {
     fn exists(&self, key: &[u8], hash: KeyHash) -> bool {
         let shard = self.keyspace.shard_of(hash.slot);
         let live = |locked: &Locked<'_>| {
-            let shard = locked.look(shard);
+            let shard = locked.shard_ref(shard);
             let table = &shard.dbs[self.db as usize].table;
             let is_live = |at| table.get(at).expire_at_ms().is_none_or(|at| at > self.now_ms);
             table.find(hash.hash, key).is_some_and(is_live) || shard.in_transit(self.db, key)
@@ -324,7 +324,7 @@ fn decide<'f>(
         if matches!(redirect, Redirect::Ask(..)) {
             // Delay the ASK reply until the replicas have all writes so far, including the deletion of the migrated
             // key. Otherwise a failover could bring the key back after the client was redirected.
-            w.saw(engine.log.last_change_offset());
+            w.record_read_dependency(engine.log.last_change_offset());
         }
         return Err(redirect);
     }

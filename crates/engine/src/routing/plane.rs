@@ -37,7 +37,7 @@ pub enum PlaneError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct PeerStatus {
     /// When the peer was last known to be alive, in Unix ms, or 0 if never.
-    pub heard_ms: i64,
+    pub last_contact_ms: i64,
     /// True if the peer is considered dead.
     pub failed: bool,
     /// True if the peer is a Raft voter that may be down. It has been silent for longer than the failover time, but no

@@ -176,7 +176,7 @@ impl ScriptHost<'_, '_> {
                 self.ensure_shard_locked(keyspace.shard_of(hash.slot))?;
                 Ok(Some((i, hash)))
             }
-            KeyPlan::All | KeyPlan::Roam => self.ensure_all_locked().map(|()| None),
+            KeyPlan::All | KeyPlan::ShardByShard => self.ensure_all_locked().map(|()| None),
             KeyPlan::Specs => {
                 if needs_all_shards(entry.spec, frame) {
                     return self.ensure_all_locked().map(|()| None);

@@ -25,7 +25,9 @@ pub fn keys_of(name: &[u8]) -> Option<Vec<KeyArgs>> {
         return None; // a container command: the key positions depend on the subcommand
     }
     let needs_all = match entry.run {
-        Run::Data(_) => matches!(entry.keys, KeyPlan::All | KeyPlan::Roam) || entry.is(Flags::ALL_SHARDS),
+        Run::Data(_) => {
+            matches!(entry.keys, KeyPlan::All | KeyPlan::ShardByShard) || entry.is(Flags::ALL_SHARDS)
+        }
         Run::Server(_) => locks_all_shards(entry),
         Run::Container => true,
     };

@@ -208,7 +208,7 @@ impl Session {
                         let shard = engine.keyspace.shard_of(hash.slot);
                         engine.keyspace.try_lock_one(shard)
                     }
-                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::Roam => None,
+                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::ShardByShard => None,
                 };
                 let mut locked = match locked {
                     Some(locked) => locked,

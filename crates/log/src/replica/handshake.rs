@@ -358,10 +358,10 @@ mod tests {
         g.ip = Some(b"10.0.0.1".to_vec());
         let (mut handshake, _) = ReplicaHandshake::begin(g.clone());
         assert_eq!(handshake.line(b""), Ok(HandshakeStep::Wait));
-        let Ok(HandshakeStep::Send(said)) = handshake.line(b"-NOAUTH Authentication required.") else {
+        let Ok(HandshakeStep::Send(request)) = handshake.line(b"-NOAUTH Authentication required.") else {
             panic!("a primary that wants a password is alive");
         };
-        let said = String::from_utf8(said).unwrap();
+        let request = String::from_utf8(request).unwrap();
         for part in [
             "AUTH\r\n$1\r\nu\r\n$1\r\np",
             "listening-port\r\n$4\r\n7000",
@@ -369,7 +369,7 @@ mod tests {
             "psync2",
             "version\r\n$5\r\n9",
         ] {
-            assert!(said.contains(part), "{said}");
+            assert!(request.contains(part), "{request}");
         }
         let (mut handshake, psync) = asked(g);
         let psync = String::from_utf8(psync).unwrap();
@@ -425,13 +425,13 @@ mod tests {
             let mut greeting = greeting(rest());
             greeting.cluster = Some(link.clone());
             let (mut handshake, _) = ReplicaHandshake::begin(greeting);
-            let Ok(HandshakeStep::Send(said)) = handshake.line(b"+PONG") else {
+            let Ok(HandshakeStep::Send(request)) = handshake.line(b"+PONG") else {
                 panic!("it introduces itself");
             };
-            let said = String::from_utf8(said).unwrap();
+            let request = String::from_utf8(request).unwrap();
             assert!(
-                said.contains(&link.replica) && said.contains(&link.primary),
-                "{said}"
+                request.contains(&link.replica) && request.contains(&link.primary),
+                "{request}"
             );
             handshake
         };

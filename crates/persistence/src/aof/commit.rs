@@ -191,7 +191,7 @@ impl Writer {
         if aof.open_to(&self.persistence) >= offset {
             return true;
         }
-        let is_simple = self.trouble.is_none() && self.ending.is_none() && self.syncing.is_none();
+        let is_simple = self.retry_state.is_none() && self.ending.is_none() && self.syncing.is_none();
         if !is_simple || self.file.is_none() {
             return false;
         }

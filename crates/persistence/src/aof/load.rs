@@ -184,8 +184,8 @@ pub fn load_parts(
         persistence,
         applier: Applier::new(&persistence.engine, &persistence.commands, row, Source::Replay),
         progress,
-        teller: ProgressLogger::new(),
-        brake: LoadDelay::default(),
+        progress_logger: ProgressLogger::new(),
+        load_delay: LoadDelay::default(),
         held,
         before: 0,
         failed: 0,
@@ -291,8 +291,8 @@ struct Loader<'a, 'k> {
     persistence: &'a Arc<Persistence>,
     applier: Applier,
     progress: &'a LoadProgress,
-    teller: ProgressLogger,
-    brake: LoadDelay,
+    progress_logger: ProgressLogger,
+    load_delay: LoadDelay,
     held: Option<Held<'a, 'k>>,
     /// Total size of the AOF files loaded so far, in bytes.
     before: u64,
@@ -368,7 +368,7 @@ impl Loader<'_, '_> {
                 break;
             }
             self.progress.note_bytes(self.before + at);
-            self.teller.look(self.progress);
+            self.progress_logger.log_if_due(self.progress);
             if self.progress.is_cancelled() {
                 return Err(StartError::Cancelled);
             }
@@ -388,7 +388,7 @@ impl Loader<'_, '_> {
             None => self.applier.command(frame, &[]),
             Some((locked, _)) => self.applier.command_locked(frame, locked),
         };
-        self.brake.key(self.progress);
+        self.load_delay.key(self.progress);
         match applied {
             Ok(()) => Ok(()),
             Err(error @ (ApplyError::Unknown(_) | ApplyError::TooLong | ApplyError::Stopped)) => Err(error),

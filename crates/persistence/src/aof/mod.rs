@@ -98,7 +98,7 @@ pub struct Aof {
     rotation: Mutex<Option<Rotation>>,
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
-    is_owed: AtomicBool,
+    needs_new_base: AtomicBool,
     /// The log is considered safe up to this offset. "Safe" means synced to disk, except with `appendfsync no`, where
     /// it means written.
     safe: AtomicU64,
@@ -132,7 +132,7 @@ impl Default for Aof {
             running: Mutex::new(None),
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
-            is_owed: AtomicBool::new(false),
+            needs_new_base: AtomicBool::new(false),
             safe: AtomicU64::new(0),
             written: AtomicU64::new(0),
             relied_on: AtomicU64::new(0),
@@ -235,7 +235,7 @@ impl Aof {
                 }
             };
             if end == WriterExit::LogGone {
-                for_writer.aof.is_owed.store(true, Ordering::Release);
+                for_writer.aof.needs_new_base.store(true, Ordering::Release);
                 for_writer.aof.ended(&for_writer);
             }
             end
@@ -267,7 +267,7 @@ impl Aof {
             }
             self.set_state(AofState::On);
         }
-        self.is_owed.store(false, Ordering::Release);
+        self.needs_new_base.store(false, Ordering::Release);
         self.report_error(persistence, None);
         self.apply_policy(persistence);
         self.note_safe(persistence, self.safe.load(Ordering::Acquire));
@@ -283,7 +283,7 @@ impl Aof {
         // Fail any pending request for a new incremental file, because no writer is left to handle it.
         self.refuse(asked, TURNED_OFF);
         persistence.engine.gate.turn_off(gate::GateSource::AppendOnlyFile);
-        if self.is_owed.load(Ordering::Acquire) {
+        if self.needs_new_base.load(Ordering::Acquire) {
             persistence.engine.gate.set_stuck(false); // keep any error until a base file exists
         } else {
             self.set_write_error(persistence, None);
@@ -320,7 +320,7 @@ impl Aof {
     /// Wakes the writer thread to check for work.
     fn wake(&self) {
         if let Some(running) = &*self.running.lock() {
-            let _it_ends = running.messages.send(Message::Look);
+            let _it_ends = running.messages.send(Message::Wake);
             running.thread.thread().unpark();
         }
     }
@@ -367,14 +367,14 @@ impl Aof {
 
     /// Returns `true` if the files still hold the data from before a full synchronization.
     pub fn is_outdated(&self) -> bool {
-        self.is_owed.load(Ordering::Acquire)
+        self.needs_new_base.load(Ordering::Acquire)
     }
 
     /// Marks the files as outdated after a full synchronization. Without this call, the writer thread would not notice
     /// until its next read of the log.
     pub fn mark_outdated(&self) {
         if self.state() == AofState::On {
-            self.is_owed.store(true, Ordering::Release);
+            self.needs_new_base.store(true, Ordering::Release);
         }
     }
 
@@ -389,7 +389,7 @@ impl Aof {
             if let Err(error) = self.stop(persistence) {
                 tracing::warn!(error, "the end of the append only file could not be written");
             }
-            if self.is_owed.swap(false, Ordering::AcqRel) {
+            if self.needs_new_base.swap(false, Ordering::AcqRel) {
                 self.report_error(persistence, None);
             }
             self.release();
@@ -538,7 +538,7 @@ impl Aof {
     /// Records that the AOF has no valid base file, so a restart could not load the data. If the AOF was working
     /// before, clients still expect durability, so writes are refused until a new base exists.
     fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
-        if self.is_owed.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
+        if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.report_error(persistence, Some(error));
         }
     }

@@ -223,8 +223,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
             }
             // Use a shorter backoff if clients cannot write until there is a new base.
-            let is_owed = persistence.aof.is_owed.load(Ordering::Acquire);
-            let most = if is_owed { 1 } else { MAX_BACKOFF_MINUTES };
+            let needs_new_base = persistence.aof.needs_new_base.load(Ordering::Acquire);
+            let most = if needs_new_base { 1 } else { MAX_BACKOFF_MINUTES };
             rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
         },
     )?;

@@ -61,7 +61,7 @@ pub enum Message {
     /// Write and sync the pending log.
     Sync(Sender<Result<(), String>>),
     /// Check whether `appendfsync` has changed or a new incremental file was requested.
-    Look,
+    Wake,
 }
 
 /// Why the writer thread exited.
@@ -112,7 +112,7 @@ pub struct Writer {
     pub(super) pace: DiskLatency,
     /// Average duration of a write that is not followed by a sync.
     write_pace: DiskLatency,
-    pub(super) trouble: Option<RetryState>,
+    pub(super) retry_state: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
     /// How many times workers had tried to fsync directly, as of the last call to [`Self::workers_are_syncing`].
@@ -167,7 +167,7 @@ impl Writer {
             last_sync: Instant::now(),
             pace: DiskLatency::for_syncs(),
             write_pace: DiskLatency::for_writes(),
-            trouble: None,
+            retry_state: None,
             stamped_s: 0,
             seen_visits: 0,
             offset_at_last_sleep: place.offset,
@@ -216,7 +216,7 @@ impl Writer {
                     }
                     let _asker_left = reply.send(synced.map_err(|e| e.to_string()));
                 }
-                Ok(Message::Look) => {}
+                Ok(Message::Wake) => {}
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => return Err(WriterExit::Asked),
             }
@@ -250,8 +250,8 @@ impl Writer {
 
     /// Writes new data and syncs if a sync is due. Returns how long to sleep.
     fn turn(&mut self) -> Result<Duration, WriteFailure> {
-        if let Some(trouble) = &self.trouble {
-            let left = trouble.retry_at.saturating_duration_since(Instant::now());
+        if let Some(retry_state) = &self.retry_state {
+            let left = retry_state.retry_at.saturating_duration_since(Instant::now());
             if !left.is_zero() {
                 return Ok(left);
             }
@@ -259,7 +259,7 @@ impl Writer {
         }
         self.write_new()?;
         let sleep = self.sync_if_due()?;
-        if self.trouble.take().is_some() {
+        if self.retry_state.take().is_some() {
             tracing::warn!("AOF write error looks solved, Holdfast can write again.");
             self.persistence.aof.set_write_error(&self.persistence, None);
         }
@@ -384,7 +384,7 @@ impl Writer {
         // After an I/O error, the file's contents past `self.safe` cannot be trusted. Recovery writes them again.
         self.file = None;
         let now = Instant::now();
-        let last_logged = self.trouble.as_ref().map(|trouble| trouble.logged_at);
+        let last_logged = self.retry_state.as_ref().map(|retry_state| retry_state.logged_at);
         let logged_at = match last_logged.filter(|last_logged| now - *last_logged < ERROR_LOG_INTERVAL) {
             Some(last_logged) => last_logged,
             None => {
@@ -392,7 +392,7 @@ impl Writer {
                 now
             }
         };
-        self.trouble = Some(RetryState {
+        self.retry_state = Some(RetryState {
             retry_at: now + self.persistence.disk.retry_interval,
             logged_at,
         });
@@ -455,7 +455,7 @@ impl Writer {
     /// Writes and syncs everything before the thread exits.
     fn end(&mut self) -> Result<(), String> {
         self.wait_for_syncer();
-        if self.trouble.is_some() {
+        if self.retry_state.is_some() {
             self.recover().map_err(|e| e.to_string())?;
         }
         self.write_new().map_err(|e| e.to_string())?;
@@ -499,13 +499,13 @@ impl Writer {
     fn workers_are_syncing(&mut self) -> bool {
         let visits = self.persistence.aof.commits.visits();
         let came = std::mem::replace(&mut self.seen_visits, visits) != visits;
-        came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.trouble.is_none()
+        came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.retry_state.is_none()
     }
 
     /// Returns how long the thread should sleep, up to `most`. Normally also arranges for new log data to wake the
     /// thread early. A `BATCH_DELAY` sleep is the exception, because its purpose is to collect changes.
     fn sleep_duration(&mut self, most: Duration) -> Duration {
-        if self.trouble.is_some() || most.is_zero() {
+        if self.retry_state.is_some() || most.is_zero() {
             return most;
         }
         let wrote =

@@ -148,7 +148,7 @@ impl ProgressLogger {
         }
     }
 
-    pub(crate) fn look(&mut self, progress: &LoadProgress) {
+    pub(crate) fn log_if_due(&mut self, progress: &LoadProgress) {
         if self.logged_at.elapsed() < PROGRESS_LOG_INTERVAL {
             return;
         }

@@ -171,7 +171,7 @@ pub fn load_locked(
     progress: &LoadProgress,
 ) -> Result<Loaded, LoadError> {
     let mut file = FileReader::new(reader, &options.limits, options.check)?;
-    let (mut loaded, mut teller, mut brake) =
+    let (mut loaded, mut progress_logger, mut load_delay) =
         (Loaded::default(), ProgressLogger::new(), LoadDelay::default());
     let mut inserter = Inserter::new(options, locked.keyspace());
     while let Some(item) = file.next_item()? {
@@ -183,11 +183,11 @@ pub fn load_locked(
             RdbItem::Record(record) => {
                 inserter.record(LockMode::Held(locked), effects, file.offset(), record)?;
                 progress.add_keys(1);
-                brake.key(progress);
+                load_delay.key(progress);
             }
             other => note(other, &mut loaded, progress),
         }
-        teller.look(progress);
+        progress_logger.log_if_due(progress);
     }
     loaded.bytes = file.offset();
     loaded.rest = file.into_rest().0;
@@ -216,17 +216,17 @@ fn read_all<R: Read>(
 ) -> Result<(), LoadError> {
     let (options, progress) = (shared.options, shared.progress);
     let (mut own, mut effects) = (Inserter::new(options, shared.target), Effects::default());
-    let (mut teller, mut brake) = (ProgressLogger::new(), LoadDelay::default());
+    let (mut progress_logger, mut load_delay) = (ProgressLogger::new(), LoadDelay::default());
     let mut batch = shared.queue.empty();
     let mut has_keys = false;
     loop {
         let step = file.next_raw(&mut batch);
         let is_key = matches!(step, Ok(Raw::Kept | Raw::Item(RdbItem::Record(_))));
-        let slowed = is_key && brake.key(progress);
+        let slowed = is_key && load_delay.key(progress);
         let over = slowed || !matches!(step, Ok(Raw::Kept | Raw::Item(_)));
         if over || batch.bytes() >= BATCH_BYTES || batch.len() >= BATCH_KEYS {
             progress.note_bytes(file.offset());
-            teller.look(progress);
+            progress_logger.log_if_due(progress);
             if !std::mem::replace(&mut has_keys, true) {
                 shared.begin_log(loaded);
             }
@@ -257,7 +257,7 @@ fn read_all<R: Read>(
                 progress.add_keys(1);
                 // Update the progress after each large value. For small values, it is updated once per batch.
                 progress.note_bytes(file.offset());
-                teller.look(progress);
+                progress_logger.log_if_due(progress);
                 if progress.is_cancelled() {
                     return Err(LoadError::Cancelled);
                 }

@@ -56,7 +56,7 @@ pub struct AttachedReplica {
     /// True once the replica has sent an acknowledgement after its snapshot.
     has_acked: AtomicBool,
     /// When the replica last sent anything, in monotonic ms.
-    heard_ms: AtomicI64,
+    last_contact_ms: AtomicI64,
     /// When the socket last accepted data, in monotonic ms.
     last_send_ms: AtomicI64,
     /// True once the whole snapshot has been written to the socket.
@@ -84,7 +84,7 @@ impl AttachedReplica {
             acked: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             has_acked: AtomicBool::new(false),
-            heard_ms: AtomicI64::new(steady_ms),
+            last_contact_ms: AtomicI64::new(steady_ms),
             last_send_ms: AtomicI64::new(steady_ms),
             has_snapshot: AtomicBool::new(false),
             place: AtomicU64::new(0),
@@ -147,12 +147,12 @@ impl AttachedReplica {
 
     /// Records activity from the replica: an acknowledgement, or the keepalive newline that it sends while loading.
     pub(super) fn record_activity(&self, steady_ms: i64) {
-        self.heard_ms.store(steady_ms, Ordering::Relaxed);
+        self.last_contact_ms.store(steady_ms, Ordering::Relaxed);
     }
 
     /// Returns the time since the replica last sent anything, in ms.
     pub fn silent_ms(&self, steady_ms: i64) -> i64 {
-        (steady_ms - self.heard_ms.load(Ordering::Relaxed)).max(0)
+        (steady_ms - self.last_contact_ms.load(Ordering::Relaxed)).max(0)
     }
 
     /// Records that the socket accepted data.

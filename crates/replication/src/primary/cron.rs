@@ -219,19 +219,19 @@ fn pace(replication: &Arc<Replication>) {
             }
             return;
         };
-        let look = ThrottleSample {
+        let sample = ThrottleSample {
             now_ms: began.elapsed().as_millis() as u64,
             held: end.saturating_sub(oldest) + replication.persistence.snapshots.images.bytes().0,
             bound: bound(replication),
             end,
         };
-        primary.held.store(look.held, Ordering::Relaxed);
-        let open = throttle.is_open(look);
+        primary.held.store(sample.held, Ordering::Relaxed);
+        let open = throttle.is_open(sample);
         replication
             .engine
             .throttle
             .set(&replication.engine.clients, Cause::FullSync, !open);
-        if look.is_full() {
+        if sample.is_full() {
             drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
         // Disconnect stalled replicas whenever writers are blocked, whatever the cause. A stalled replica also stalls
@@ -239,9 +239,9 @@ fn pace(replication: &Arc<Replication>) {
         if replication.engine.throttle.stops() {
             drop_stalled(replication, &replicas);
         }
-        let little_ms =
-            (look.bound / 4 / PEAK_WRITE_BYTES_PER_MS).clamp(MIN_PACING_INTERVAL_MS, MAX_PACING_INTERVAL_MS);
-        let ms = if look.held > look.bound / 4 {
+        let little_ms = (sample.bound / 4 / PEAK_WRITE_BYTES_PER_MS)
+            .clamp(MIN_PACING_INTERVAL_MS, MAX_PACING_INTERVAL_MS);
+        let ms = if sample.held > sample.bound / 4 {
             MIN_PACING_INTERVAL_MS
         } else {
             little_ms

@@ -20,7 +20,7 @@ use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
-use holdfast_log::{LogReader, PsyncRequest, Said, Why, to_psync_offset};
+use holdfast_log::{LogReader, PsyncRequest, ReplconfOutcome, Why, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;
@@ -252,8 +252,13 @@ impl Primary {
     }
 
     /// Handles an offset reported by an attached replica.
-    pub fn hear(&self, replication: &Replication, replica: &Arc<AttachedReplica>, said: Said) {
-        if let Said::Received(offset) | Said::Synced(offset) = said
+    pub fn handle_replconf(
+        &self,
+        replication: &Replication,
+        replica: &Arc<AttachedReplica>,
+        replconf_outcome: ReplconfOutcome,
+    ) {
+        if let ReplconfOutcome::Received(offset) | ReplconfOutcome::Synced(offset) = replconf_outcome
             && offset > replication.engine.log.end_offset()
         {
             // The replica claims data that this server never logged. Its data must come from another replication
@@ -265,10 +270,10 @@ impl Primary {
             replica.client.kill();
             return;
         }
-        match said {
-            Said::Received(offset) => replica.note_ack(Some(offset), None),
-            Said::Synced(offset) => replica.note_ack(None, Some(offset)),
-            Said::Noted | Said::AckWanted => return,
+        match replconf_outcome {
+            ReplconfOutcome::Received(offset) => replica.note_ack(Some(offset), None),
+            ReplconfOutcome::Synced(offset) => replica.note_ack(None, Some(offset)),
+            ReplconfOutcome::Noted | ReplconfOutcome::AckWanted => return,
         }
         replica.record_activity(replication.engine.steady_ms());
         if replica.stage() == ReplicaStage::Online {

@@ -135,7 +135,7 @@ impl<'k> Call<'_, 'k> {
     ) -> R {
         let run = |locked: &mut Locked<'_>, w: &mut Worker| {
             w.collect_changed_keys();
-            w.saw(locked.logged_to());
+            w.record_read_dependency(locked.logged_to());
             let result = f(locked, w);
             execute::report_changes(w, locked);
             result

@@ -223,7 +223,8 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     let next = next.map_or_else(|| "0".to_owned(), |next| next.print());
     let found = walk.found;
-    call.w.saw(server.engine.log.last_change_offset());
+    call.w
+        .record_read_dependency(server.engine.log.last_change_offset());
     answer(call, &next, found, keys.as_bytes());
     Ok(Flow::Continue)
 }
@@ -304,7 +305,7 @@ impl Walk<'_> {
 
     /// Continues scanning a shard. Stops at the end of the shard, or when this call reaches its key or bucket limit.
     fn scan_shard(&mut self, shard: u16, locked: &Locked<'_>, keys: &mut Reply) {
-        let table = &locked.look(shard).dbs[self.db].table;
+        let table = &locked.shard_ref(shard).dbs[self.db].table;
         let (options, now_ms, row) = (self.options, self.now_ms, self.at.slot..=self.at.last);
         while !table.is_empty() && self.steps > 0 && self.found < options.count {
             let found = &mut self.found;

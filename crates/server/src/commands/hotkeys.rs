@@ -302,39 +302,40 @@ fn write(reply: &mut Reply, report: &Report, local_slots: &[u16]) {
 
 #[cfg(test)]
 mod tests {
-    use crate::tests::Desk;
+    use crate::tests::ServerFixture;
 
     #[test]
     fn a_tracking_from_start_to_reset() {
-        let mut desk = Desk::new();
-        let (mut s, mut other) = (desk.session(), desk.session());
-        assert_eq!(desk.run(&mut s, "HOTKEYS GET"), "$-1 ");
-        assert_eq!(desk.run(&mut s, "HOTKEYS STOP"), "$-1 ");
+        let mut fixture = ServerFixture::new();
+        let (mut s, mut other) = (fixture.session(), fixture.session());
+        assert_eq!(fixture.run(&mut s, "HOTKEYS GET"), "$-1 ");
+        assert_eq!(fixture.run(&mut s, "HOTKEYS STOP"), "$-1 ");
         assert_eq!(
-            desk.run(&mut s, "HOTKEYS START METRICS 2 CPU NET COUNT 2\nGET hot"),
+            fixture.run(&mut s, "HOTKEYS START METRICS 2 CPU NET COUNT 2\nGET hot"),
             "+OK $-1 "
         );
         assert!(
-            desk.run(&mut s, "HOTKEYS START METRICS 1 CPU")
+            fixture
+                .run(&mut s, "HOTKEYS START METRICS 1 CPU")
                 .starts_with("-ERR")
         );
-        assert!(desk.run(&mut s, "HOTKEYS RESET").starts_with("-ERR"));
-        desk.run(&mut other, "MULTI\nSET hot x\nMSET a 1 b 2\nEXEC");
-        let found = desk.run(&mut s, "HOTKEYS GET");
+        assert!(fixture.run(&mut s, "HOTKEYS RESET").starts_with("-ERR"));
+        fixture.run(&mut other, "MULTI\nSET hot x\nMSET a 1 b 2\nEXEC");
+        let found = fixture.run(&mut s, "HOTKEYS GET");
         assert!(found.contains("$15 tracking-active :1 "), "{found}");
         // The GET request is 22 bytes and the SET request is 29 bytes. Each reply is 5 bytes.
         assert!(found.contains("by-net-bytes *4 $3 hot :61 $1 "), "{found}");
-        assert_eq!(desk.run(&mut s, "HOTKEYS STOP\nGET hot"), "+OK $1 x ");
-        let found = desk.run(&mut s, "HOTKEYS GET");
+        assert_eq!(fixture.run(&mut s, "HOTKEYS STOP\nGET hot"), "+OK $1 x ");
+        let found = fixture.run(&mut s, "HOTKEYS GET");
         assert!(found.contains("$15 tracking-active :0 "), "{found}");
         assert!(found.contains("by-net-bytes *4 $3 hot :61 $1 "), "{found}");
-        assert_eq!(desk.run(&mut s, "HOTKEYS RESET\nHOTKEYS GET"), "+OK $-1 ");
+        assert_eq!(fixture.run(&mut s, "HOTKEYS RESET\nHOTKEYS GET"), "+OK $-1 ");
     }
 
     #[test]
     fn invalid_arguments_are_reported() {
-        let mut desk = Desk::new();
-        let mut s = desk.session();
+        let mut fixture = ServerFixture::new();
+        let mut s = fixture.session();
         for (words, text) in [
             ("", "METRICS parameter"),
             (" METRICS 3 CPU NET", "> 0 and <= 2"),
@@ -347,24 +348,24 @@ mod tests {
             (" METRICS 1 CPU SLOTS 1 5", "cluster"),
             (" METRICS 1 CPU NOSUCH", "syntax"),
         ] {
-            let reply = desk.run(&mut s, &format!("HOTKEYS START{words}"));
+            let reply = fixture.run(&mut s, &format!("HOTKEYS START{words}"));
             assert!(
                 reply.starts_with("-ERR ") && reply.contains(text),
                 "{words}: {reply}"
             );
         }
-        assert!(!desk.server.engine.observe.hot_keys.is_running());
+        assert!(!fixture.server.engine.observe.hot_keys.is_running());
     }
 
     #[test]
     fn slots_count_their_costs_when_asked() {
-        let mut desk = Desk::new();
-        let mut s = desk.session();
-        desk.run(
+        let mut fixture = ServerFixture::new();
+        let mut s = fixture.session();
+        fixture.run(
             &mut s,
             "SET k v\nCONFIG SET cluster-slot-stats-enabled yes\nGET k\nMGET k other",
         );
-        let cost = desk
+        let cost = fixture
             .server
             .engine
             .observe
@@ -372,8 +373,8 @@ mod tests {
             .of(holdfast_storage::slot::key_slot(b"k"));
         // The request `*2 $3 GET $1 k` is 4 + 9 + 7 bytes, and the reply `$1 v` is 7.
         assert_eq!((cost.network_bytes_in, cost.network_bytes_out), (20, 7));
-        desk.run(&mut s, "CONFIG RESETSTAT");
-        let cost = desk
+        fixture.run(&mut s, "CONFIG RESETSTAT");
+        let cost = fixture
             .server
             .engine
             .observe

@@ -13,7 +13,7 @@ use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
-use holdfast_log::{Introduction, PsyncRequest, ReplId, Said, SnapshotContent, to_psync_offset};
+use holdfast_log::{Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset};
 use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
 use holdfast_replication::replica;
 use holdfast_resp::parse_i64;
@@ -196,9 +196,9 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     for (option, value) in args.pairs(1) {
         let who = call.session.introduction.get_or_insert_default();
-        match who.hear(option, value, parse_i64) {
-            Ok(Said::Noted) => {}
-            Ok(said @ (Said::Received(_) | Said::Synced(_))) => {
+        match who.handle_replconf(option, value, parse_i64) {
+            Ok(ReplconfOutcome::Noted) => {}
+            Ok(replconf_outcome @ (ReplconfOutcome::Received(_) | ReplconfOutcome::Synced(_))) => {
                 let Some(replica) = &server
                     .replication
                     .primary
@@ -209,13 +209,13 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 server
                     .replication
                     .primary
-                    .hear(&server.replication, replica, said);
+                    .handle_replconf(&server.replication, replica, replconf_outcome);
                 // One message can hold two option pairs: `ack <offset> fack <offset>`.
-                if args.from(3).len() == 0 || matches!(said, Said::Synced(_)) {
+                if args.from(3).len() == 0 || matches!(replconf_outcome, ReplconfOutcome::Synced(_)) {
                     return Ok(Flow::Continue);
                 }
             }
-            Ok(Said::AckWanted) => return Ok(Flow::Continue),
+            Ok(ReplconfOutcome::AckWanted) => return Ok(Flow::Continue),
             Err(options_error) => return Err(ServerError::new(options_error)),
         }
     }

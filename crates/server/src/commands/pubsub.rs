@@ -367,7 +367,7 @@ fn handle_sentinel_hello(call: &mut Call<'_, '_>, message: &[u8]) {
         return;
     }
     let deposed = &server.engine.role.deposed;
-    if let Some(primary) = deposed.hear(own, message, call.w.steady_ms) {
+    if let Some(primary) = deposed.handle_hello(own, message, call.w.steady_ms) {
         tracing::warn!("A sentinel says that {primary} is the master now: writes are refused here");
     }
     if deposed.refuses(call.w.steady_ms) {

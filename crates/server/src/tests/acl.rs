@@ -11,13 +11,13 @@ use holdfast_storage::effects::Garbage;
 use super::{Arc, Client, Server, Session, Worker};
 use crate::parse_command_line;
 
-struct Desk {
+struct ServerFixture {
     server: Arc<Server>,
     w: Worker,
     _garbage: std::sync::mpsc::Receiver<Vec<Garbage>>,
 }
 
-impl Desk {
+impl ServerFixture {
     /// Creates a server from command-line arguments. The configuration file, if any, comes first.
     fn new(words: &[&str]) -> Result<Self, String> {
         let words: Vec<_> = words.iter().chain(&["--save", ""]).map(Into::into).collect();
@@ -76,13 +76,14 @@ fn users_of_the_configuration_file_and_its_password() {
         &dir.path().join("c.conf"),
         "requirepass sesame\nuser a on >p +get (+set ~b) ~a\nacl-pubsub-default allchannels\n",
     );
-    let mut desk = Desk::new(&[&conf]).unwrap();
-    let mut s = desk.session();
-    assert_eq!(desk.run(&mut s, "PING"), "-NOAUTH Authentication required. ");
-    assert_eq!(desk.run(&mut s, "AUTH sesame\nPING"), "+OK +PONG ");
-    let list = desk.run(&mut s, "ACL LIST");
+    let mut fixture = ServerFixture::new(&[&conf]).unwrap();
+    let mut s = fixture.session();
+    assert_eq!(fixture.run(&mut s, "PING"), "-NOAUTH Authentication required. ");
+    assert_eq!(fixture.run(&mut s, "AUTH sesame\nPING"), "+OK +PONG ");
+    let list = fixture.run(&mut s, "ACL LIST");
     assert!(list.contains("~a &* -@all +get (~b &* -@all +set)"), "{list}");
-    let open = Desk::new(&["--requirepass", "x", "--user", "default", "on", "nopass", "+ping"]).unwrap();
+    let open =
+        ServerFixture::new(&["--requirepass", "x", "--user", "default", "on", "nopass", "+ping"]).unwrap();
     assert!(
         open.server.engine.acl.users.default_is_open(),
         "a declaration overrules requirepass"
@@ -93,7 +94,7 @@ fn users_of_the_configuration_file_and_its_password() {
 fn invalid_users_abort_startup() {
     let dir = tempfile::tempdir().unwrap();
     let file = write(&dir.path().join("u.acl"), "user a on\nfoo\n");
-    let error = |words: &[&str]| Desk::new(words).err().expect("it does not start");
+    let error = |words: &[&str]| ServerFixture::new(words).err().expect("it does not start");
     let lines = "user b on\nuser a on +nosuch\n";
     let conf = write(&dir.path().join("c.conf"), lines);
     let text = error(&[&conf]);
@@ -113,18 +114,18 @@ fn config_rewrite_keeps_the_users() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.conf");
     let conf = write(&path, "user a on\nhz 10\nuser gone on\n");
-    let mut desk = Desk::new(&[&conf]).unwrap();
-    let mut s = desk.session();
-    desk.run(
+    let mut fixture = ServerFixture::new(&[&conf]).unwrap();
+    let mut s = fixture.session();
+    fixture.run(
         &mut s,
         "ACL SETUSER a ~k\"q +get (+set ~'x)\nACL DELUSER gone\nACL SETUSER b nopass",
     );
-    assert_eq!(desk.run(&mut s, "CONFIG REWRITE"), "+OK ");
+    assert_eq!(fixture.run(&mut s, "CONFIG REWRITE"), "+OK ");
     let text = std::fs::read_to_string(&path).unwrap();
     assert!(text.starts_with("user a on "), "{text}");
     assert!(!text.contains("gone"), "{text}");
-    let list = desk.run(&mut s, "ACL LIST");
-    let mut again = Desk::new(&[&conf]).unwrap();
+    let list = fixture.run(&mut s, "ACL LIST");
+    let mut again = ServerFixture::new(&[&conf]).unwrap();
     let mut s = again.session();
     assert_eq!(again.run(&mut s, "ACL LIST"), list);
 }
@@ -134,43 +135,50 @@ fn the_acl_file_is_saved_and_loaded_as_a_whole() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("u.acl");
     let file = write(&path, "user a on nopass ~* +@all\nuser b on nopass +@all\n");
-    let mut desk = Desk::new(&["--aclfile", &file]).unwrap();
-    let (mut s, mut a, mut b) = (desk.session(), desk.session(), desk.session());
-    desk.run(&mut a, "AUTH a x");
-    desk.run(&mut b, "AUTH b x");
-    assert_eq!(desk.run(&mut s, "ACL SETUSER b -get\nACL SAVE"), "+OK +OK ");
+    let mut fixture = ServerFixture::new(&["--aclfile", &file]).unwrap();
+    let (mut s, mut a, mut b) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(&mut a, "AUTH a x");
+    fixture.run(&mut b, "AUTH b x");
+    assert_eq!(fixture.run(&mut s, "ACL SETUSER b -get\nACL SAVE"), "+OK +OK ");
     let saved = "user a on nopass sanitize-payload ~* resetchannels +@all\nuser b on nopass sanitize-payload resetchannels +@all -get\nuser default on nopass sanitize-payload ~* &* +@all\n";
     assert_eq!(std::fs::read_to_string(&path).unwrap(), saved);
     write(&path, "user a off\nuser b (+get\n");
-    let error = desk.run(&mut s, "ACL LOAD");
+    let error = fixture.run(&mut s, "ACL LOAD");
     assert_eq!(
         error,
         format!(
             "-ERR {file}:2: Unmatched parenthesis in selector definition. WARNING: ACL errors detected, no change to the previously active ACL rules was performed "
         )
     );
-    assert_eq!(desk.run(&mut a, "GET k"), "$-1 ", "nothing has changed");
+    assert_eq!(fixture.run(&mut a, "GET k"), "$-1 ", "nothing has changed");
     write(&path, "user a on nopass ~x +@all\n");
-    assert_eq!(desk.run(&mut s, "ACL LOAD\nACL USERS"), "+OK *2 $1 a $7 default ");
+    assert_eq!(
+        fixture.run(&mut s, "ACL LOAD\nACL USERS"),
+        "+OK *2 $1 a $7 default "
+    );
     assert!(b.client.is_killed() && !a.client.is_killed());
-    assert!(desk.run(&mut a, "GET k").starts_with("-NOPERM"));
+    assert!(fixture.run(&mut a, "GET k").starts_with("-NOPERM"));
     std::fs::remove_file(&path).unwrap();
-    assert!(desk.run(&mut s, "ACL LOAD").contains("No such file or directory"));
-    assert_eq!(desk.run(&mut s, "ACL SAVE"), "+OK ");
+    assert!(
+        fixture
+            .run(&mut s, "ACL LOAD")
+            .contains("No such file or directory")
+    );
+    assert_eq!(fixture.run(&mut s, "ACL SAVE"), "+OK ");
     assert!(path.exists());
 }
 
 #[test]
 fn blocked_client_permissions_are_rechecked_when_served() {
-    let mut desk = Desk::new(&[]).unwrap();
-    let (mut s, mut a, mut other) = (desk.session(), desk.session(), desk.session());
-    desk.run(&mut s, "ACL SETUSER a on nopass +@all ~*");
-    desk.run(&mut a, "AUTH a x");
-    let waits = desk.flow(&mut a, "BLPOP k 0");
+    let mut fixture = ServerFixture::new(&[]).unwrap();
+    let (mut s, mut a, mut other) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(&mut s, "ACL SETUSER a on nopass +@all ~*");
+    fixture.run(&mut a, "AUTH a x");
+    let waits = fixture.flow(&mut a, "BLPOP k 0");
     assert!(matches!(waits, Flow::Blocked(_)));
-    let waits = desk.flow(&mut other, "BLPOP k 0");
+    let waits = fixture.flow(&mut other, "BLPOP k 0");
     assert!(matches!(waits, Flow::Blocked(_)));
-    desk.run(&mut s, "ACL SETUSER a -blpop\nRPUSH k v");
+    fixture.run(&mut s, "ACL SETUSER a -blpop\nRPUSH k v");
     let mut out = Vec::new();
     a.client.take_mail(&mut out);
     assert!(out.starts_with(b"-NOPERM"), "{:?}", String::from_utf8_lossy(&out));
@@ -181,55 +189,58 @@ fn blocked_client_permissions_are_rechecked_when_served() {
 
 #[test]
 fn self_deleted_user_loses_all_permissions() {
-    let mut desk = Desk::new(&[]).unwrap();
-    let (mut s, mut a) = (desk.session(), desk.session());
-    desk.run(&mut s, "ACL SETUSER a on nopass +@all ~* &*");
-    desk.run(&mut a, "AUTH a x");
-    assert!(matches!(desk.flow(&mut a, "ACL DELUSER a\nSET k v"), Flow::Close));
-    assert_eq!(desk.run(&mut s, "EXISTS k"), ":0 ");
-    let mut b = desk.session();
-    desk.run(&mut s, "ACL SETUSER b on nopass +@all ~*");
-    desk.run(&mut b, "AUTH b x");
-    desk.run(&mut s, "ACL DELUSER b");
+    let mut fixture = ServerFixture::new(&[]).unwrap();
+    let (mut s, mut a) = (fixture.session(), fixture.session());
+    fixture.run(&mut s, "ACL SETUSER a on nopass +@all ~* &*");
+    fixture.run(&mut a, "AUTH a x");
+    assert!(matches!(
+        fixture.flow(&mut a, "ACL DELUSER a\nSET k v"),
+        Flow::Close
+    ));
+    assert_eq!(fixture.run(&mut s, "EXISTS k"), ":0 ");
+    let mut b = fixture.session();
+    fixture.run(&mut s, "ACL SETUSER b on nopass +@all ~*");
+    fixture.run(&mut b, "AUTH b x");
+    fixture.run(&mut s, "ACL DELUSER b");
     assert!(b.client.is_killed());
     assert!(
-        desk.run(&mut b, "SET k v").starts_with("-NOPERM"),
+        fixture.run(&mut b, "SET k v").starts_with("-NOPERM"),
         "until it is closed"
     );
 }
 
 #[test]
 fn subscriber_losing_channel_access_is_disconnected() {
-    let mut desk = Desk::new(&[]).unwrap();
-    let (mut s, mut a, mut b) = (desk.session(), desk.session(), desk.session());
-    desk.run(&mut s, "ACL SETUSER a on nopass +@all &x &y*");
-    desk.run(&mut a, "AUTH a x\nSSUBSCRIBE x");
-    desk.run(&mut b, "AUTH a x\nHELLO 3\nPSUBSCRIBE y*");
-    desk.run(&mut s, "ACL SETUSER a resetchannels &x");
+    let mut fixture = ServerFixture::new(&[]).unwrap();
+    let (mut s, mut a, mut b) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(&mut s, "ACL SETUSER a on nopass +@all &x &y*");
+    fixture.run(&mut a, "AUTH a x\nSSUBSCRIBE x");
+    fixture.run(&mut b, "AUTH a x\nHELLO 3\nPSUBSCRIBE y*");
+    fixture.run(&mut s, "ACL SETUSER a resetchannels &x");
     assert!(b.client.is_killed() && !a.client.is_killed());
-    desk.run(&mut s, "ACL SETUSER a resetchannels");
+    fixture.run(&mut s, "ACL SETUSER a resetchannels");
     assert!(a.client.is_killed());
 }
 
 #[test]
 fn databases() {
-    let mut desk = Desk::new(&[]).unwrap();
-    let (mut s, mut a) = (desk.session(), desk.session());
-    desk.run(&mut s, "ACL SETUSER a on nopass +@all ~* &* db=1");
-    desk.run(&mut a, "AUTH a x");
+    let mut fixture = ServerFixture::new(&[]).unwrap();
+    let (mut s, mut a) = (fixture.session(), fixture.session());
+    fixture.run(&mut s, "ACL SETUSER a on nopass +@all ~* &* db=1");
+    fixture.run(&mut a, "AUTH a x");
     let denied = "-NOPERM No permissions to access database ";
-    assert_eq!(desk.run(&mut a, "GET k"), denied);
-    assert_eq!(desk.run(&mut a, "SELECT 2"), denied);
-    assert_eq!(desk.run(&mut a, "SELECT 1\nGET k\nDBSIZE"), "+OK $-1 :0 ");
-    assert_eq!(desk.run(&mut a, "FLUSHALL"), denied);
-    assert_eq!(desk.run(&mut a, "MULTI\nSELECT 0"), format!("+OK {denied}"));
-    desk.run(&mut a, "DISCARD\nMULTI\nSELECT 1\nGET k");
-    desk.run(&mut s, "ACL SETUSER a db=3");
-    let reply = desk.run(&mut a, "EXEC");
+    assert_eq!(fixture.run(&mut a, "GET k"), denied);
+    assert_eq!(fixture.run(&mut a, "SELECT 2"), denied);
+    assert_eq!(fixture.run(&mut a, "SELECT 1\nGET k\nDBSIZE"), "+OK $-1 :0 ");
+    assert_eq!(fixture.run(&mut a, "FLUSHALL"), denied);
+    assert_eq!(fixture.run(&mut a, "MULTI\nSELECT 0"), format!("+OK {denied}"));
+    fixture.run(&mut a, "DISCARD\nMULTI\nSELECT 1\nGET k");
+    fixture.run(&mut s, "ACL SETUSER a db=3");
+    let reply = fixture.run(&mut a, "EXEC");
     assert!(reply.contains("no permission to access the database"), "{reply}");
-    let user = desk.run(&mut s, "ACL GETUSER a");
+    let user = fixture.run(&mut s, "ACL GETUSER a");
     assert!(user.contains("$9 databases $4 db=3 "), "{user}");
-    assert!(!desk.run(&mut s, "ACL GETUSER default").contains("databases"));
-    let log = desk.run(&mut s, "ACL LOG 1");
+    assert!(!fixture.run(&mut s, "ACL GETUSER default").contains("databases"));
+    let log = fixture.run(&mut s, "ACL LOG 1");
     assert!(log.contains("$6 reason $8 database"), "{log}");
 }

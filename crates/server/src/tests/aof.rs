@@ -14,14 +14,14 @@ use holdfast_persistence::aof::{load, *};
 use holdfast_persistence::snapshots::Purpose;
 use holdfast_storage::keyspace::ShardSet;
 
-use crate::tests::Desk;
+use crate::tests::ServerFixture;
 
 /// Timeout for any step of a test.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test server that has loaded its data from the given disk.
 struct Run {
-    desk: Desk,
+    fixture: ServerFixture,
     session: Session,
     /// Next number to be written.
     next: u32,
@@ -31,13 +31,13 @@ struct Run {
 
 impl Run {
     fn start(fs: Arc<dyn Fs>, words: &[&str]) -> Result<Self, load::StartError> {
-        let mut desk = Desk::with_files(fs, words);
-        load::at_start(&desk.server.persistence, &*desk.server.replication)?;
-        let session = desk.session();
-        let next = desk.run(&mut desk.session(), "LLEN l");
+        let mut fixture = ServerFixture::with_files(fs, words);
+        load::at_start(&fixture.server.persistence, &*fixture.server.replication)?;
+        let session = fixture.session();
+        let next = fixture.run(&mut fixture.session(), "LLEN l");
         let next = next.trim().trim_start_matches(':').parse().expect("a number");
         Ok(Self {
-            desk,
+            fixture,
             session,
             next,
             acknowledged: next,
@@ -45,7 +45,7 @@ impl Run {
     }
 
     fn run(&mut self, lines: &str) -> String {
-        self.desk.run(&mut self.session, lines)
+        self.fixture.run(&mut self.session, lines)
     }
 
     fn numbers(&mut self) -> Vec<u32> {
@@ -56,7 +56,7 @@ impl Run {
 
     /// Waits until all writes so far are durable enough to be acknowledged. Returns `false` on a disk error.
     fn synced(&self) -> bool {
-        let server = &self.desk.server;
+        let server = &self.fixture.server;
         let end = server.engine.log.end_offset();
         loop {
             if server.engine.gate.open_to() >= end {
@@ -97,7 +97,7 @@ impl Run {
     /// Simulates a full sync that replaces the data. The server abandons the current AOF, because it belongs to the old
     /// replication history.
     fn replace_log(&self) {
-        let server = &self.desk.server;
+        let server = &self.fixture.server;
         server.engine.log.start_at(10_000_000);
         while server.persistence.aof.state() != AofState::Off {
             std::thread::yield_now();
@@ -105,7 +105,7 @@ impl Run {
     }
 
     fn rewrite(&self) -> bool {
-        let server = &self.desk.server;
+        let server = &self.fixture.server;
         let claim = server
             .persistence
             .snapshots
@@ -120,13 +120,13 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        self.desk.server.persistence.snapshots.cancel();
+        self.fixture.server.persistence.snapshots.cancel();
         let _disk_may_fail = self
-            .desk
+            .fixture
             .server
             .persistence
             .aof
-            .stop(&self.desk.server.persistence);
+            .stop(&self.fixture.server.persistence);
     }
 }
 
@@ -232,7 +232,7 @@ fn without_syncs_nothing_acknowledged_is_lost_with_the_process() {
                 let _may_fail = run.write(5) && run.rewrite() && run.write(5);
                 check(&run, "while the disk fails");
                 failing.heal();
-                let server = Arc::clone(&run.desk.server);
+                let server = Arc::clone(&run.fixture.server);
                 while server.engine.aof_error().is_some()
                     || server.engine.gate.open_to() < server.engine.log.end_offset()
                 {
@@ -267,7 +267,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
             done = done && run.write(5);
             if !done {
                 let wrote = run.next;
-                assert!(run.desk.server.engine.gate.open_to() < u64::MAX);
+                assert!(run.fixture.server.engine.gate.open_to() < u64::MAX);
                 assert_eq!(
                     run.run("SELECT 0\nLLEN l"),
                     format!("+OK :{wrote} "),
@@ -275,7 +275,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
                 );
             }
             failing.heal();
-            let server = Arc::clone(&run.desk.server);
+            let server = Arc::clone(&run.fixture.server);
             while server.engine.aof_error().is_some()
                 || server.engine.gate.open_to() < server.engine.log.end_offset()
             {
@@ -304,7 +304,7 @@ fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
     drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
     let failing = FailingFs::new(disk, counter.operations() - 1, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), ALWAYS).expect("it starts");
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     run.run("SET a 1");
     while server.engine.aof_error().is_none() {
         std::thread::yield_now();
@@ -328,7 +328,7 @@ fn log_reset_triggers_a_new_base() {
     let disk = MemoryFs::new();
     let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
     assert!(run.write(3));
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     run.run("FLUSHALL");
     server.engine.log.start_at(10_000_000);
     run.next = 0;
@@ -391,7 +391,7 @@ fn disabling_an_aof_without_a_base_allows_writes() {
 #[test]
 fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let (done, set) = channel();
     let setter = std::thread::spawn({
@@ -426,7 +426,7 @@ fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
 #[test]
 fn unrelated_config_set_does_not_wait_for_aof_start() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
     let changed = server.engine.config.set_and_apply(pairs, true, |_| {
@@ -445,7 +445,7 @@ fn write_until_shutdown(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let Ok(mut run) = Run::start(fs, ALWAYS) else {
         return (0, 0, 0);
     };
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     server.replication.primary.keep_backlog(&server.replication);
     run.write(5);
     end(&server.persistence, &*server.replication);
@@ -457,12 +457,12 @@ fn history_resumes_only_after_clean_shutdown() {
     let disk = MemoryFs::new();
     let (.., end) = write_until_shutdown(Arc::new(disk.clone()));
     let mut run = Run::start(Arc::new(disk.clone()), ALWAYS).expect("it starts");
-    let second = run.desk.server.replication.history().second();
+    let second = run.fixture.server.replication.history().second();
     assert_eq!(second.map(|second| second.end), Some(end));
-    assert_eq!(run.desk.server.engine.log.end_offset(), end);
+    assert_eq!(run.fixture.server.engine.log.end_offset(), end);
     assert!(run.write(1));
     let again = Run::start(Arc::new(disk.after_crash(Survives::Synced)), ALWAYS).expect("it starts");
-    assert_eq!(again.desk.server.replication.history().second(), None);
+    assert_eq!(again.fixture.server.replication.history().second(), None);
 }
 
 #[test]
@@ -471,7 +471,7 @@ fn late_replica_resumes_from_its_file_unless_it_has_written() {
         let disk = MemoryFs::new();
         write_until_shutdown(Arc::new(disk.clone()));
         let mut run = Run::start(Arc::new(disk), ALWAYS).expect("it starts");
-        let server = Arc::clone(&run.desk.server);
+        let server = Arc::clone(&run.fixture.server);
         let own = server.replication.history();
         let old = own.second().expect("the file's");
         assert!(!writes || run.write(1));
@@ -506,7 +506,7 @@ fn the_last_line_costs_no_data_wherever_the_machine_stops_or_the_disk_fails() {
                     (acknowledged..=written).contains(&numbers),
                     "operation {at}, {fault:?}, {survives:?}"
                 );
-                let second = run.desk.server.replication.history().second();
+                let second = run.fixture.server.replication.history().second();
                 assert!(
                     second.is_none_or(|second| (second.end, numbers) == (end, written)),
                     "operation {at}, {fault:?}, {survives:?}: {second:?}"

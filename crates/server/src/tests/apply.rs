@@ -2,7 +2,7 @@ use holdfast_engine::apply::*;
 use holdfast_engine::rows::RowOwner;
 use holdfast_resp::{OwnedFrame, encode_command};
 
-use crate::tests::Desk;
+use crate::tests::ServerFixture;
 
 /// Applies commands, one per line, and returns the errors.
 fn apply(applier: &mut Applier, lines: &str) -> Vec<ApplyError> {
@@ -19,37 +19,37 @@ fn apply(applier: &mut Applier, lines: &str) -> Vec<ApplyError> {
     errors
 }
 
-fn applier(desk: &Desk, source: Source) -> Applier {
+fn applier(fixture: &ServerFixture, source: Source) -> Applier {
     Applier::new(
-        &desk.server.engine,
-        &desk.server.persistence.commands,
-        desk.server.engine.rows.of(RowOwner::Applier),
+        &fixture.server.engine,
+        &fixture.server.persistence.commands,
+        fixture.server.engine.rows.of(RowOwner::Applier),
         source,
     )
 }
 
 #[test]
 fn a_replay_changes_the_data_and_logs_nothing() {
-    let mut desk = Desk::new();
-    let mut a = applier(&desk, Source::Replay);
+    let mut fixture = ServerFixture::new();
+    let mut a = applier(&fixture, Source::Replay);
     let errors = apply(
         &mut a,
         "SELECT 3\nSET k v\nMULTI\nINCR n\nSELECT 0\nINCR n\nEXEC\nFUNCTION FLUSH\nEVAL return(redis.call('incr',KEYS[1])) 1 n",
     );
     assert_eq!(errors, []);
     assert_eq!(a.db(), 0);
-    assert_eq!(desk.log(), "");
-    let mut s = desk.session();
+    assert_eq!(fixture.log(), "");
+    let mut s = fixture.session();
     assert_eq!(
-        desk.run(&mut s, "GET n\nSELECT 3\nGET n\nGET k"),
+        fixture.run(&mut s, "GET n\nSELECT 3\nGET n\nGET k"),
         "$1 2 +OK $1 1 $1 v "
     );
 }
 
 #[test]
 fn mirror_logs_received_bytes_verbatim() {
-    let desk = Desk::new();
-    let mut a = applier(&desk, Source::Mirror);
+    let fixture = ServerFixture::new();
+    let mut a = applier(&fixture, Source::Mirror);
     let text = "SELECT 2\nSET k v EX 100\nPING\nSPOP nokey\nMULTI\nRPUSH l a b\nPUBLISH c m\nEXEC\nPUBLISH c n\nNOSUCH x";
     let errors = apply(&mut a, text);
     assert_eq!(errors, [ApplyError::Unknown("NOSUCH".into())]);
@@ -58,10 +58,10 @@ fn mirror_logs_received_bytes_verbatim() {
         let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         encode_command(&mut all, &argv);
     }
-    assert_eq!(desk.server.engine.log.read(0, usize::MAX).unwrap(), all);
-    assert_eq!(desk.server.engine.log.cut(), (all.len() as u64, Some(2)));
+    assert_eq!(fixture.server.engine.log.read(0, usize::MAX).unwrap(), all);
+    assert_eq!(fixture.server.engine.log.cut(), (all.len() as u64, Some(2)));
     // Commands that change no data are left out of the append-only file.
-    let reader = desk.server.engine.log.reader(0).unwrap();
+    let reader = fixture.server.engine.log.reader(0).unwrap();
     let changes = reader.read_changes(0, usize::MAX).unwrap().pieces.concat();
     let changes = String::from_utf8_lossy(&changes).into_owned();
     assert!(
@@ -75,49 +75,51 @@ fn mirror_logs_received_bytes_verbatim() {
 
 #[test]
 fn expired_key_stays_until_del_is_replayed() {
-    let mut desk = Desk::new();
-    let mut a = applier(&desk, Source::Replay);
+    let mut fixture = ServerFixture::new();
+    let mut a = applier(&fixture, Source::Replay);
     let errors = apply(
         &mut a,
         "SET n 5 PXAT 1000\nINCR n\nPERSIST n\nSET gone 1 PXAT 1000\nDEL gone",
     );
     assert_eq!(errors, []);
-    let mut s = desk.session();
-    assert_eq!(desk.run(&mut s, "GET n\nDBSIZE"), "$1 6 :1 ");
+    let mut s = fixture.session();
+    assert_eq!(fixture.run(&mut s, "GET n\nDBSIZE"), "$1 6 :1 ");
 }
 
 #[test]
 fn replay_ignores_acl_maxmemory_and_pause() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(
         &mut s,
         "ACL SETUSER default -@all +acl\nACL SETUSER default nopass",
     );
-    desk.server
+    fixture
+        .server
         .engine
         .pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
-    desk.server
+    fixture
+        .server
         .engine
         .config
         .store(holdfast_config::Param::Maxmemory, &[b"1"])
         .unwrap();
-    let mut a = applier(&desk, Source::Mirror);
+    let mut a = applier(&fixture, Source::Mirror);
     let errors = apply(
         &mut a,
         "SET k v\nEVAL return(redis.call('set','x','y')) 0\nMULTI\nSET z z\nEXEC",
     );
     assert_eq!(errors, []);
-    desk.server.engine.unpause();
-    let mut s = desk.session();
-    desk.run(&mut s, "ACL SETUSER default +@all");
-    assert_eq!(desk.run(&mut s, "GET k\nGET x\nGET z"), "$1 v $1 y $1 z ");
+    fixture.server.engine.unpause();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "ACL SETUSER default +@all");
+    assert_eq!(fixture.run(&mut s, "GET k\nGET x\nGET z"), "$1 v $1 y $1 z ");
 }
 
 #[test]
 fn failed_command_is_reported_and_replay_continues() {
-    let mut desk = Desk::new();
-    let mut a = applier(&desk, Source::Replay);
+    let mut fixture = ServerFixture::new();
+    let mut a = applier(&fixture, Source::Replay);
     let errors = apply(
         &mut a,
         "SET k v\nLPUSH k x\nGET\nSELECT 99\nSELECT x\nEXEC\nMULTI\nNOSUCH\nSET k w\nEXEC\nMULTI\nLPUSH k x\nSET n 1\nEXEC",
@@ -136,29 +138,30 @@ fn failed_command_is_reported_and_replay_continues() {
             "the command 'lpush' failed: WRONGTYPE Operation against a key holding the wrong kind of value",
         ]
     );
-    let mut s = desk.session();
-    assert_eq!(desk.run(&mut s, "GET k\nGET n"), "$1 v $1 1 ");
+    let mut s = fixture.session();
+    assert_eq!(fixture.run(&mut s, "GET k\nGET n"), "$1 v $1 1 ");
     apply(&mut a, "MULTI\nSET never 1");
     assert!(a.in_transaction());
     a.discard_transaction();
-    assert_eq!(desk.run(&mut s, "EXISTS never"), ":0 ");
+    assert_eq!(fixture.run(&mut s, "EXISTS never"), ":0 ");
 }
 
 #[test]
 fn mirror_notifies_clients_but_replay_does_not() {
     for (source, is_notified) in [(Source::Mirror, true), (Source::Replay, false)] {
-        let mut desk = Desk::new();
-        let (mut watcher, mut listener, mut waiter) = (desk.session(), desk.session(), desk.session());
-        desk.run(
+        let mut fixture = ServerFixture::new();
+        let (mut watcher, mut listener, mut waiter) =
+            (fixture.session(), fixture.session(), fixture.session());
+        fixture.run(
             &mut listener,
             "CONFIG SET notify-keyspace-events KA\nSUBSCRIBE __keyspace@0__:k",
         );
-        desk.run(&mut watcher, "WATCH k\nMULTI\nPING");
-        desk.run(&mut waiter, "XREAD BLOCK 0 STREAMS x 0");
-        let mut a = applier(&desk, source);
+        fixture.run(&mut watcher, "WATCH k\nMULTI\nPING");
+        fixture.run(&mut waiter, "XREAD BLOCK 0 STREAMS x 0");
+        let mut a = applier(&fixture, source);
         assert_eq!(apply(&mut a, "SET k v\nXADD x 1-1 a b"), []);
-        assert_eq!(desk.run(&mut listener, "").contains("message"), is_notified);
-        assert_eq!(desk.run(&mut watcher, "EXEC"), "*-1 ");
-        assert!(desk.run(&mut waiter, "").contains("1-1"));
+        assert_eq!(fixture.run(&mut listener, "").contains("message"), is_notified);
+        assert_eq!(fixture.run(&mut watcher, "EXEC"), "*-1 ");
+        assert!(fixture.run(&mut waiter, "").contains("1-1"));
     }
 }

@@ -14,16 +14,16 @@ fn ids(text: &str) -> Vec<u64> {
 
 #[test]
 fn filters_of_valkey_choose_connections() {
-    let mut desk = Desk::new();
-    let (mut a, mut b, mut c) = (desk.session(), desk.session(), desk.session());
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let (mut a, mut b, mut c) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(
         &mut a,
         "CLIENT SETNAME alice\nSELECT 3\nCLIENT SETINFO LIB-NAME lib\nCLIENT SETINFO LIB-VER 1.0",
     );
-    desk.run(&mut b, "CLIENT CAPA redirect other\nSUBSCRIBE x");
-    desk.run(&mut c, "MULTI");
-    let mut asker = desk.session();
-    desk.ahead_ms = 10_000;
+    fixture.run(&mut b, "CLIENT CAPA redirect other\nSUBSCRIBE x");
+    fixture.run(&mut c, "MULTI");
+    let mut asker = fixture.session();
+    fixture.ahead_ms = 10_000;
     for (filters, expected) in [
         ("NAME alice", &[1][..]),
         ("NOT-NAME alice", &[2, 3, 4]),
@@ -54,7 +54,7 @@ fn filters_of_valkey_choose_connections() {
         ("IDLE 50", &[]),
         ("NAME nobody NAME alice", &[1]),
     ] {
-        let listed = desk.run(&mut asker, &format!("CLIENT LIST {filters}"));
+        let listed = fixture.run(&mut asker, &format!("CLIENT LIST {filters}"));
         assert_eq!(ids(&listed), expected, "{filters}: {listed}");
     }
     for (filters, error) in [
@@ -74,85 +74,88 @@ fn filters_of_valkey_choose_connections() {
         ("ID 1 nosuch", "-ERR Invalid client ID "),
     ] {
         assert_eq!(
-            desk.run(&mut asker, &format!("CLIENT LIST {filters}")),
+            fixture.run(&mut asker, &format!("CLIENT LIST {filters}")),
             error,
             "{filters}"
         );
     }
     assert_eq!(
-        desk.run(&mut asker, "CLIENT KILL ID 1 nosuch"),
+        fixture.run(&mut asker, "CLIENT KILL ID 1 nosuch"),
         "-ERR syntax error "
     );
     assert_eq!(
-        desk.run(&mut asker, "CLIENT KILL NOT-NAME alice NOT-FLAGS P"),
+        fixture.run(&mut asker, "CLIENT KILL NOT-NAME alice NOT-FLAGS P"),
         ":1 "
     );
     assert!(c.client.is_killed() && !b.client.is_killed());
-    assert_eq!(desk.run(&mut asker, "CLIENT KILL ID 1 2 SKIPME no"), ":2 ");
+    assert_eq!(fixture.run(&mut asker, "CLIENT KILL ID 1 2 SKIPME no"), ":2 ");
 }
 
 #[test]
 fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
-    let mut desk = Desk::new();
-    let (mut writer, mut other) = (desk.session(), desk.session());
-    assert_eq!(desk.run(&mut writer, "WAIT 0 0\nWAIT -1 0"), ":0 :0 ");
-    desk.run(&mut writer, "SET k 1");
-    let written = desk.server.engine.log.end_offset();
+    let mut fixture = ServerFixture::new();
+    let (mut writer, mut other) = (fixture.session(), fixture.session());
+    assert_eq!(fixture.run(&mut writer, "WAIT 0 0\nWAIT -1 0"), ":0 :0 ");
+    fixture.run(&mut writer, "SET k 1");
+    let written = fixture.server.engine.log.end_offset();
     assert_eq!(
-        desk.run(&mut writer, "MULTI\nWAIT 1 0\nEXEC"),
+        fixture.run(&mut writer, "MULTI\nWAIT 1 0\nEXEC"),
         "+OK +QUEUED *1 :0 "
     );
-    assert_eq!(desk.run(&mut writer, "WAIT 2 0"), "");
+    assert_eq!(fixture.run(&mut writer, "WAIT 2 0"), "");
     assert!(writer.client.has_flag(flag::BLOCKED));
-    assert_eq!(desk.server.engine.blocking.clients(), 1);
-    let ack = |desk: &Desk, id: u64, received: u64, synced: u64| {
-        let server = Arc::clone(&desk.server);
+    assert_eq!(fixture.server.engine.blocking.clients(), 1);
+    let ack = |fixture: &ServerFixture, id: u64, received: u64, synced: u64| {
+        let server = Arc::clone(&fixture.server);
         server
             .engine
             .acks
             .acknowledged(&server.engine, id, Acked { received, synced });
     };
-    ack(&desk, 100, written, 0);
-    ack(&desk, 101, written - 1, 0);
+    ack(&fixture, 100, written, 0);
+    ack(&fixture, 101, written - 1, 0);
     assert!(writer.client.has_flag(flag::BLOCKED), "one of two");
-    ack(&desk, 101, written, 0);
+    ack(&fixture, 101, written, 0);
     assert!(!writer.client.has_flag(flag::BLOCKED));
-    assert_eq!(desk.run(&mut writer, ""), ":2 ");
+    assert_eq!(fixture.run(&mut writer, ""), ":2 ");
     // WAIT returns immediately for a client that has not read or written any data.
-    assert_eq!(desk.run(&mut other, "WAIT 2 0"), ":2 ");
-    let mut third = desk.session();
-    assert_eq!(desk.run(&mut third, "WAITAOF 0 2 0"), "*2 :0 :2 ");
-    assert_eq!(desk.run(&mut writer, "WAITAOF 0 1 0"), "");
-    ack(&desk, 100, written, written);
-    assert_eq!(desk.run(&mut writer, ""), "*2 :0 :1 ");
-    desk.server.engine.acks.forget(100);
-    assert_eq!(desk.run(&mut writer, "WAIT 2 0"), "");
+    assert_eq!(fixture.run(&mut other, "WAIT 2 0"), ":2 ");
+    let mut third = fixture.session();
+    assert_eq!(fixture.run(&mut third, "WAITAOF 0 2 0"), "*2 :0 :2 ");
+    assert_eq!(fixture.run(&mut writer, "WAITAOF 0 1 0"), "");
+    ack(&fixture, 100, written, written);
+    assert_eq!(fixture.run(&mut writer, ""), "*2 :0 :1 ");
+    fixture.server.engine.acks.forget(100);
+    assert_eq!(fixture.run(&mut writer, "WAIT 2 0"), "");
     let id = writer.client.id;
-    assert_eq!(desk.run(&mut other, &format!("CLIENT UNBLOCK {id}")), ":1 ");
-    assert_eq!(desk.run(&mut writer, ""), ":1 ");
-    assert_eq!(desk.run(&mut writer, "WAIT 2 0"), "");
-    assert_eq!(desk.run(&mut other, &format!("CLIENT UNBLOCK {id} ERROR")), ":1 ");
+    assert_eq!(fixture.run(&mut other, &format!("CLIENT UNBLOCK {id}")), ":1 ");
+    assert_eq!(fixture.run(&mut writer, ""), ":1 ");
+    assert_eq!(fixture.run(&mut writer, "WAIT 2 0"), "");
     assert_eq!(
-        desk.run(&mut writer, ""),
+        fixture.run(&mut other, &format!("CLIENT UNBLOCK {id} ERROR")),
+        ":1 "
+    );
+    assert_eq!(
+        fixture.run(&mut writer, ""),
         "-UNBLOCKED client unblocked via CLIENT UNBLOCK "
     );
-    assert_eq!(desk.server.engine.blocking.clients(), 0);
+    assert_eq!(fixture.server.engine.blocking.clients(), 0);
 }
 
 /// Replicas are served by different threads, so their acknowledgements may arrive simultaneously.
 #[test]
 fn a_wait_that_two_acknowledgements_end_at_once_is_answered_once() {
-    let mut desk = Desk::new();
-    let mut writer = desk.session();
-    desk.run(&mut writer, "SET k 1");
+    let mut fixture = ServerFixture::new();
+    let mut writer = fixture.session();
+    fixture.run(&mut writer, "SET k 1");
     for _ in 0..500 {
-        desk.run(&mut writer, "INCR k");
-        let received = desk.server.engine.log.end_offset();
-        assert_eq!(desk.run(&mut writer, "WAIT 1 0"), "");
+        fixture.run(&mut writer, "INCR k");
+        let received = fixture.server.engine.log.end_offset();
+        assert_eq!(fixture.run(&mut writer, "WAIT 1 0"), "");
         let together = std::sync::Barrier::new(2);
         std::thread::scope(|scope| {
             for id in [100, 101] {
-                let (server, together) = (Arc::clone(&desk.server), &together);
+                let (server, together) = (Arc::clone(&fixture.server), &together);
                 scope.spawn(move || {
                     together.wait();
                     server
@@ -162,16 +165,16 @@ fn a_wait_that_two_acknowledgements_end_at_once_is_answered_once() {
                 });
             }
         });
-        let answer = desk.run(&mut writer, "");
+        let answer = fixture.run(&mut writer, "");
         assert!([":1 ", ":2 "].contains(&answer.as_str()), "{answer}");
-        assert_eq!(desk.server.engine.blocking.clients(), 0);
+        assert_eq!(fixture.server.engine.blocking.clients(), 0);
     }
 }
 
 #[test]
 fn errors_of_waitaof() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     for (line, error) in [
         (
             "WAITAOF 2 0 0",
@@ -187,41 +190,41 @@ fn errors_of_waitaof() {
         ("WAITAOF 0 0 9223372036854775807", "-ERR timeout is out of range "),
         ("WAITAOF 0 0 0", "*2 :0 :0 "),
     ] {
-        assert_eq!(desk.run(&mut s, line), error, "{line}");
+        assert_eq!(fixture.run(&mut s, line), error, "{line}");
     }
 }
 
 #[test]
 fn only_the_import_source_sees_expired_keys() {
-    let mut desk = Desk::new();
-    let (mut importer, mut reader) = (desk.session(), desk.session());
+    let mut fixture = ServerFixture::new();
+    let (mut importer, mut reader) = (fixture.session(), fixture.session());
     assert_eq!(
-        desk.run(&mut importer, "CLIENT IMPORT-SOURCE ON"),
+        fixture.run(&mut importer, "CLIENT IMPORT-SOURCE ON"),
         "-ERR Server is not in import mode "
     );
     assert_eq!(
-        desk.run(&mut importer, "CLIENT IMPORT-SOURCE OFF\nCLIENT IMPORT-SOURCE x"),
+        fixture.run(&mut importer, "CLIENT IMPORT-SOURCE OFF\nCLIENT IMPORT-SOURCE x"),
         "+OK -ERR Server is not in import mode "
     );
-    desk.run(&mut importer, "CONFIG SET import-mode yes");
-    assert_eq!(desk.run(&mut importer, "CLIENT IMPORT-SOURCE ON"), "+OK ");
-    desk.run(&mut importer, "SET n 1 PX 10\nSET m 1 PX 10");
-    desk.ahead_ms = 1_000;
-    assert_eq!(desk.run(&mut reader, "GET n\nDBSIZE"), "$-1 :2 ");
-    assert_eq!(desk.run(&mut importer, "INCR n\nGET n"), ":2 $1 2 ");
-    assert!(desk.run(&mut reader, "CLIENT LIST FLAGS I").contains("id=1 "));
-    desk.run(&mut importer, "RESET");
-    assert_eq!(desk.run(&mut importer, "GET n"), "$-1 ");
+    fixture.run(&mut importer, "CONFIG SET import-mode yes");
+    assert_eq!(fixture.run(&mut importer, "CLIENT IMPORT-SOURCE ON"), "+OK ");
+    fixture.run(&mut importer, "SET n 1 PX 10\nSET m 1 PX 10");
+    fixture.ahead_ms = 1_000;
+    assert_eq!(fixture.run(&mut reader, "GET n\nDBSIZE"), "$-1 :2 ");
+    assert_eq!(fixture.run(&mut importer, "INCR n\nGET n"), ":2 $1 2 ");
+    assert!(fixture.run(&mut reader, "CLIENT LIST FLAGS I").contains("id=1 "));
+    fixture.run(&mut importer, "RESET");
+    assert_eq!(fixture.run(&mut importer, "GET n"), "$-1 ");
     // Writes from other clients behave normally.
-    assert_eq!(desk.run(&mut reader, "INCR m"), ":1 ");
-    desk.run(&mut importer, "CONFIG SET import-mode no");
-    assert_eq!(desk.run(&mut reader, "GET n\nDBSIZE"), "$-1 :1 ");
+    assert_eq!(fixture.run(&mut reader, "INCR m"), ":1 ");
+    fixture.run(&mut importer, "CONFIG SET import-mode no");
+    assert_eq!(fixture.run(&mut reader, "GET n\nDBSIZE"), "$-1 :1 ");
 }
 
 #[test]
 fn all_of_cluster_is_switched_off() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     for line in [
         "CLUSTER INFO",
         "CLUSTER HELP",
@@ -230,7 +233,7 @@ fn all_of_cluster_is_switched_off() {
         "READWRITE",
         "ASKING",
     ] {
-        let reply = desk.run(&mut s, line);
+        let reply = fixture.run(&mut s, line);
         assert_eq!(
             reply, "-ERR This instance has cluster support disabled ",
             "{line}"
@@ -239,9 +242,9 @@ fn all_of_cluster_is_switched_off() {
 }
 
 /// Returns the events that a command causes, each as `event key`.
-fn events(desk: &mut Desk, listener: &mut Session, s: &mut Session, line: &str) -> Vec<String> {
-    desk.run(s, line);
-    let mail = desk.run(listener, "");
+fn events(fixture: &mut ServerFixture, listener: &mut Session, s: &mut Session, line: &str) -> Vec<String> {
+    fixture.run(s, line);
+    let mail = fixture.run(listener, "");
     let words: Vec<&str> = mail
         .split(' ')
         .filter(|word| !word.starts_with(['$', '*']))
@@ -254,14 +257,15 @@ fn events(desk: &mut Desk, listener: &mut Session, s: &mut Session, line: &str) 
 
 #[test]
 fn overwrite_events_are_sent_when_enabled() {
-    let mut desk = Desk::new();
-    let (mut s, mut listener) = (desk.session(), desk.session());
-    desk.run(&mut s, "CONFIG SET notify-keyspace-events Eoc$");
+    let mut fixture = ServerFixture::new();
+    let (mut s, mut listener) = (fixture.session(), fixture.session());
+    fixture.run(&mut s, "CONFIG SET notify-keyspace-events Eoc$");
     assert!(
-        desk.run(&mut s, "CONFIG GET notify-keyspace-events")
+        fixture
+            .run(&mut s, "CONFIG GET notify-keyspace-events")
             .ends_with("$4 $Eoc ")
     );
-    desk.run(&mut listener, "PSUBSCRIBE __keyevent@*");
+    fixture.run(&mut listener, "PSUBSCRIBE __keyevent@*");
     for (line, expected) in [
         ("SET k v", &["set k"][..]),
         ("SET k w", &["overwritten k", "set k"]),
@@ -284,13 +288,17 @@ fn overwrite_events_are_sent_when_enabled() {
         ("COPY n fresh", &[]),
         ("SADD n b", &[]),
     ] {
-        assert_eq!(events(&mut desk, &mut listener, &mut s, line), expected, "{line}");
+        assert_eq!(
+            events(&mut fixture, &mut listener, &mut s, line),
+            expected,
+            "{line}"
+        );
     }
-    desk.run(&mut s, "CONFIG SET notify-keyspace-events EA");
-    assert_eq!(events(&mut desk, &mut listener, &mut s, "SET n 1"), ["set n"]);
+    fixture.run(&mut s, "CONFIG SET notify-keyspace-events EA");
+    assert_eq!(events(&mut fixture, &mut listener, &mut s, "SET n 1"), ["set n"]);
     for (given, shown) in [("KEAnoc", "AKEnoc"), ("oK", "Ko"), ("Ac", "Ac")] {
-        desk.run(&mut s, &format!("CONFIG SET notify-keyspace-events {given}"));
-        let reply = desk.run(&mut s, "CONFIG GET notify-keyspace-events");
+        fixture.run(&mut s, &format!("CONFIG SET notify-keyspace-events {given}"));
+        let reply = fixture.run(&mut s, "CONFIG GET notify-keyspace-events");
         assert!(reply.ends_with(&format!(" {shown} ")), "{given}: {reply}");
     }
 }

@@ -16,21 +16,21 @@ fn times_ms(replies: &str) -> Vec<i64> {
 
 #[test]
 fn clock_is_refreshed_after_a_slow_command() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let slow = "XADD s * f v\nDEBUG SLEEP 0.02\nXADD s * f v";
-    let times = times_ms(&desk.run(&mut s, slow));
+    let times = times_ms(&fixture.run(&mut s, slow));
     assert!(times[1] - times[0] >= 20, "{times:?}");
-    let times = times_ms(&desk.run(&mut s, &format!("MULTI\n{slow}\nEXEC\nXADD s * f v")));
+    let times = times_ms(&fixture.run(&mut s, &format!("MULTI\n{slow}\nEXEC\nXADD s * f v")));
     assert_eq!(times[0], times[1], "a transaction has one time");
     assert!(times[2] - times[0] >= 20, "{times:?}");
 }
 
 #[test]
 fn command_that_waited_for_its_key_uses_the_current_time() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    let server = Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    let server = Arc::clone(&fixture.server);
     for line in [
         "XADD s * f v",
         "EVAL return(redis.call('xadd','s','*','f','v')) 1 s",
@@ -55,7 +55,7 @@ fn command_that_waited_for_its_key_uses_the_current_time() {
                 now_ms
             });
             is_held.wait();
-            (desk.run(&mut s, line), holder.join().unwrap())
+            (fixture.run(&mut s, line), holder.join().unwrap())
         });
         assert!(times_ms(&replies)[0] >= freed_ms, "{line}");
     }
@@ -65,27 +65,34 @@ fn command_that_waited_for_its_key_uses_the_current_time() {
 fn durations_do_not_change_when_the_time_of_day_is_set() {
     const HOUR_MS: i64 = 3_600_000;
     for jump_ms in [-HOUR_MS, HOUR_MS] {
-        let mut desk = Desk::with(&["--save", "10", "1"], |_| {});
-        let (mut s, mut other) = (desk.session(), desk.session());
-        desk.run(&mut s, "SET k v\nCLIENT PAUSE 5000 WRITE");
-        let turned = &desk.server.engine.clock.turned;
+        let mut fixture = ServerFixture::with(&["--save", "10", "1"], |_| {});
+        let (mut s, mut other) = (fixture.session(), fixture.session());
+        fixture.run(&mut s, "SET k v\nCLIENT PAUSE 5000 WRITE");
+        let turned = &fixture.server.engine.clock.turned;
         turned.day_ms.store(jump_ms, Ordering::Relaxed);
-        assert_eq!(desk.run(&mut other, "SET j v"), "", "{jump_ms}: it is held back");
-        saving::cron(&desk.server.persistence);
-        assert!(desk.server.persistence.snapshots.running().is_none(), "{jump_ms}");
-        desk.ahead_ms = 11_500;
-        assert_eq!(desk.run(&mut other, "SET j v"), "+OK ", "{jump_ms}");
+        assert_eq!(
+            fixture.run(&mut other, "SET j v"),
+            "",
+            "{jump_ms}: it is held back"
+        );
+        saving::cron(&fixture.server.persistence);
+        assert!(
+            fixture.server.persistence.snapshots.running().is_none(),
+            "{jump_ms}"
+        );
+        fixture.ahead_ms = 11_500;
+        assert_eq!(fixture.run(&mut other, "SET j v"), "+OK ", "{jump_ms}");
         let seconds = |text: &str| text.split(' ').next().and_then(|word| word.parse().ok());
         let is_right = |seconds: Option<u64>| seconds.is_some_and(|seconds| (11..600).contains(&seconds));
-        let idle = desk.run(&mut s, "OBJECT IDLETIME k");
+        let idle = fixture.run(&mut s, "OBJECT IDLETIME k");
         assert!(is_right(seconds(&idle[1..])), "{jump_ms}: {idle}");
-        let row = desk.run(&mut s, "CLIENT INFO");
+        let row = fixture.run(&mut s, "CLIENT INFO");
         let age = row.split_once(" age=").and_then(|(_, rest)| seconds(rest));
         assert!(is_right(age), "{jump_ms}: {row}");
-        let info = desk.run(&mut s, "INFO persistence");
+        let info = fixture.run(&mut s, "INFO persistence");
         assert!(info.contains("rdb_saves:0"), "{jump_ms}: {info}");
-        saving::cron(&desk.server.persistence);
-        let is_saved = || desk.server.persistence.saving.saves() > 0;
+        saving::cron(&fixture.server.persistence);
+        let is_saved = || fixture.server.persistence.saving.saves() > 0;
         while !is_saved() {
             std::thread::yield_now();
         }
@@ -94,43 +101,43 @@ fn durations_do_not_change_when_the_time_of_day_is_set() {
 
 #[test]
 fn a_waiting_reader_claims_an_entry_that_becomes_old_enough() {
-    let mut desk = Desk::new();
-    let (mut owner, mut first, mut second) = (desk.session(), desk.session(), desk.session());
-    desk.run(&mut owner, "XADD s 1-0 f v\nXADD s 2-0 f v\nXGROUP CREATE s g 0");
-    desk.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
-    desk.ahead_ms = 200;
-    desk.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
+    let mut fixture = ServerFixture::new();
+    let (mut owner, mut first, mut second) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(&mut owner, "XADD s 1-0 f v\nXADD s 2-0 f v\nXGROUP CREATE s g 0");
+    fixture.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
+    fixture.ahead_ms = 200;
+    fixture.run(&mut owner, "XREADGROUP GROUP g a COUNT 1 STREAMS s >");
     for reader in [&mut first, &mut second] {
         let line = "XREADGROUP GROUP g b COUNT 1 BLOCK 0 CLAIM 1000 STREAMS s >";
-        assert_eq!(desk.run(reader, line), "");
+        assert_eq!(fixture.run(reader, line), "");
     }
-    let mut at = |desk: &mut Desk, ahead_ms: i64| {
-        desk.later(ahead_ms - desk.ahead_ms);
-        blocking::cron(&mut desk.w);
-        [&mut first, &mut second].map(|reader| desk.run(reader, "").contains("-0"))
+    let mut at = |fixture: &mut ServerFixture, ahead_ms: i64| {
+        fixture.later(ahead_ms - fixture.ahead_ms);
+        blocking::cron(&mut fixture.w);
+        [&mut first, &mut second].map(|reader| fixture.run(reader, "").contains("-0"))
     };
-    assert_eq!(at(&mut desk, 700), [false, false]);
-    assert_eq!(at(&mut desk, 1_100), [true, false], "the first entry");
-    assert_eq!(at(&mut desk, 2_000), [false, true], "the second entry");
-    assert_eq!(at(&mut desk, 90_000), [false, false]);
+    assert_eq!(at(&mut fixture, 700), [false, false]);
+    assert_eq!(at(&mut fixture, 1_100), [true, false], "the first entry");
+    assert_eq!(at(&mut fixture, 2_000), [false, true], "the second entry");
+    assert_eq!(at(&mut fixture, 90_000), [false, false]);
 }
 
 #[test]
 fn released_entries_are_claimed_in_release_order() {
-    let mut desk = Desk::new();
-    let (mut s, mut reader) = (desk.session(), desk.session());
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let (mut s, mut reader) = (fixture.session(), fixture.session());
+    fixture.run(
         &mut s,
         "XADD s 1-1 f v\nXADD s 1-2 f v\nXADD s 1-3 f v\nXGROUP CREATE s g 0",
     );
-    desk.run(&mut s, "XREADGROUP GROUP g a STREAMS s >");
+    fixture.run(&mut s, "XREADGROUP GROUP g a STREAMS s >");
     let waits = "XREADGROUP GROUP g b BLOCK 0 CLAIM 5000 STREAMS s >";
-    assert_eq!(desk.run(&mut reader, waits), "");
-    desk.run(
+    assert_eq!(fixture.run(&mut reader, waits), "");
+    fixture.run(
         &mut s,
         "MULTI\nXNACK s g FAIL IDS 2 1-3 1-1\nXNACK s g FAIL IDS 1 1-2\nEXEC",
     );
-    let given = desk.run(&mut reader, "");
+    let given = fixture.run(&mut reader, "");
     let ids: Vec<&str> = given.split(' ').filter(|word| word.starts_with("1-")).collect();
     assert_eq!(ids, ["1-3", "1-1", "1-2"]);
 }

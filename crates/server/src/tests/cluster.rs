@@ -20,7 +20,7 @@ const A: u16 = 15_495;
 const B: u16 = 3_300;
 
 struct Node {
-    desk: Desk,
+    fixture: ServerFixture,
     me: NodeId,
     /// The other node, which owns slots 0 to 8191.
     other: NodeId,
@@ -55,7 +55,7 @@ impl Node {
     fn new() -> Self {
         let lease = Arc::new(AtomicU64::new(ENDLESS_LEASE));
         let mut behind = Arc::default();
-        let desk = Desk::with(&["--cluster-enabled", "yes"], |server| {
+        let fixture = ServerFixture::with(&["--cluster-enabled", "yes"], |server| {
             let state = holdfast_consensus::state::ClusterState::founded(
                 holdfast_consensus::ClusterId::from_bytes([9; 20]),
                 newcomer(1, SlotSet::from_ranges([(8192, 16_383)]).expect("a range")),
@@ -67,7 +67,7 @@ impl Node {
             server.cluster.set(cluster).expect("the first one");
         });
         let mut node = Self {
-            desk,
+            fixture,
             me: name(1),
             other: name(2),
             lease,
@@ -80,11 +80,11 @@ impl Node {
 
     /// Commits and applies a cluster change.
     fn agree(&mut self, change: Change) {
-        let cluster = self.desk.server.cluster.get().expect("cluster mode");
+        let cluster = self.fixture.server.cluster.get().expect("cluster mode");
         let pending = cluster.plane().propose(change);
         let applied = futures_util::FutureExt::now_or_never(pending).expect("no runtime, no wait");
         applied.expect("a valid change");
-        cluster::react::on_view_change(&self.desk.cluster());
+        cluster::react::on_view_change(&self.fixture.cluster());
     }
 
     fn give(&mut self, slot: u16, to: NodeId) {
@@ -97,14 +97,14 @@ impl Node {
 
     fn check(&mut self, s: &mut Session, steps: &[(&str, &str)]) {
         for (line, reply) in steps {
-            assert_eq!(self.desk.run(s, line), *reply, "{line}");
+            assert_eq!(self.fixture.run(s, line), *reply, "{line}");
         }
     }
 
     /// Retries a command until it gets a reply.
     fn run_until_answered(&mut self, s: &mut Session, line: &str) -> String {
         loop {
-            let reply = self.desk.run(s, line);
+            let reply = self.fixture.run(s, line);
             if !reply.is_empty() {
                 return reply;
             }
@@ -112,7 +112,7 @@ impl Node {
     }
 
     fn set(&self, param: Param, value: &str) {
-        self.desk
+        self.fixture
             .server
             .engine
             .config
@@ -132,7 +132,7 @@ const UNBOUND: &str = "-CLUSTERDOWN Hash slot not served ";
 #[test]
 fn lagging_node_delays_redirects() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.behind.store(1, Ordering::SeqCst);
     node.check(&mut s, &[("GET b", "")]);
     // This node now receives the change that the other nodes have committed.
@@ -141,16 +141,16 @@ fn lagging_node_delays_redirects() {
     node.give(B, node.other);
     // If no change arrives, the client is redirected after a short wait.
     node.behind.store(ENDLESS_LEASE, Ordering::SeqCst);
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("GET b", "")]);
-    node.desk.ahead_ms = 1000;
+    node.fixture.ahead_ms = 1000;
     node.check(&mut s, &[("GET b", MOVED_B)]);
 }
 
 #[test]
 fn foreign_keys_are_redirected() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(
         &mut s,
         &[
@@ -174,14 +174,14 @@ fn foreign_keys_are_redirected() {
             ("ASKING\nGET b", "+OK -MOVED 3300 10.0.0.2:7002 "),
         ],
     );
-    let stats = &node.desk.server;
+    let stats = &node.fixture.server;
     assert_eq!(stats.engine.keyspace.databases(), 1);
 }
 
 #[test]
 fn redirects_use_the_right_endpoint_for_the_client() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.set(Param::ClusterPreferredEndpointType, "hostname");
     node.check(&mut s, &[("GET b", "-MOVED 3300 ?:7002 ")]);
     let mut endpoint = newcomer(2, SlotSet::new()).endpoint;
@@ -191,21 +191,21 @@ fn redirects_use_the_right_endpoint_for_the_client() {
         endpoint,
     });
     node.check(&mut s, &[("GET b", "-MOVED 3300 two.example:7002 ")]);
-    let slots = node.desk.run(&mut s, "CLUSTER SLOTS");
+    let slots = node.fixture.run(&mut s, "CLUSTER SLOTS");
     assert!(slots.contains("$11 two.example :7002 "), "{slots}");
     assert!(slots.contains("*2 $2 ip $8 10.0.0.2 "), "{slots}");
     s.client.set_flag(flag::TLS, true);
     node.check(&mut s, &[("GET b", "-MOVED 3300 two.example:8002 ")]);
     node.set(Param::ClusterPreferredEndpointType, "unknown-endpoint");
     node.check(&mut s, &[("GET b", "-MOVED 3300 :8002 ")]);
-    let slots = node.desk.run(&mut s, "CLUSTER SLOTS");
+    let slots = node.fixture.run(&mut s, "CLUSTER SLOTS");
     assert!(slots.contains("*4 $-1 :8002 "), "{slots}");
 }
 
 #[test]
 fn migrating_slot_redirects_missing_keys_with_ask() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("MSET a 1 {a}y 2", "+OK ")]);
     node.agree(Change::MarkMigrating {
         slot: A,
@@ -231,7 +231,7 @@ fn migrating_slot_redirects_missing_keys_with_ask() {
         ],
     );
     // Simulate a key that was deleted locally while MIGRATE was sending it. The target may still have a copy.
-    let server = Arc::clone(&node.desk.server);
+    let server = Arc::clone(&node.fixture.server);
     let shard = server.engine.keyspace.shard_of(A);
     server
         .engine
@@ -253,8 +253,10 @@ fn migrating_slot_redirects_missing_keys_with_ask() {
     );
     node.check(&mut s, &[("DEL a", ":1 "), ("GET a", ASK_A)]);
     let line = format!("[15495->-{}]", node.other);
-    assert!(node.desk.run(&mut s, "CLUSTER NODES").contains(&line));
-    let script = node.desk.run(&mut s, "EVAL return(redis.call('get','{a}x')) 0");
+    assert!(node.fixture.run(&mut s, "CLUSTER NODES").contains(&line));
+    let script = node
+        .fixture
+        .run(&mut s, "EVAL return(redis.call('get','{a}x')) 0");
     assert!(
         script.starts_with("-ERR Script attempted to access a non local key in a cluster node script: "),
         "{script}"
@@ -266,14 +268,14 @@ fn migrating_slot_redirects_missing_keys_with_ask() {
 #[test]
 fn importing_slot_is_served_after_asking() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.agree(Change::MarkImporting {
         slot: B,
         importer: Some(node.me),
     });
     // Without ASKING, the client is redirected. The redirect is delayed briefly, in case this node is about to learn
     // that it owns the slot.
-    assert_eq!(node.desk.run(&mut s, "GET b"), "");
+    assert_eq!(node.fixture.run(&mut s, "GET b"), "");
     assert_eq!(node.run_until_answered(&mut s, "GET b"), MOVED_B);
     node.check(
         &mut s,
@@ -293,14 +295,14 @@ fn importing_slot_is_served_after_asking() {
         ],
     );
     assert_eq!(node.run_until_answered(&mut s, "GET b"), MOVED_B);
-    let payload = node.desk.run(&mut s, "ASKING\nDUMP b");
+    let payload = node.fixture.run(&mut s, "ASKING\nDUMP b");
     assert!(payload.starts_with("+OK $"), "{payload}");
-    let restored = node.desk.run(&mut s, "RESTORE-ASKING {b}r 0 junk");
+    let restored = node.fixture.run(&mut s, "RESTORE-ASKING {b}r 0 junk");
     assert!(restored.starts_with("-ERR DUMP payload version"), "{restored}");
     let refused = node.run_until_answered(&mut s, "RESTORE {b}r 0 junk");
     assert!(refused.starts_with("-MOVED"), "{refused}");
     let line = format!("[3300-<-{}]", node.other);
-    assert!(node.desk.run(&mut s, "CLUSTER NODES").contains(&line));
+    assert!(node.fixture.run(&mut s, "CLUSTER NODES").contains(&line));
     node.give(B, node.me);
     node.check(
         &mut s,
@@ -311,7 +313,7 @@ fn importing_slot_is_served_after_asking() {
 #[test]
 fn transaction_is_routed_at_exec() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(
         &mut s,
         &[
@@ -345,7 +347,7 @@ fn transaction_is_routed_at_exec() {
 fn replica_serves_reads_after_readonly() {
     let mut node = Node::new();
     const MOVED_HERE: &str = "-MOVED 15495 127.0.0.1:1 ";
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     let endpoint = Endpoint {
         ip: "127.0.0.1".into(),
         port: 1, // nothing listens on this port
@@ -390,8 +392,8 @@ fn replica_serves_reads_after_readonly() {
         port: 1,
         node: Some(node.other),
     };
-    assert_eq!(node.desk.server.replication.role(), following);
-    let info = node.desk.run(&mut s, "CLUSTER NODES");
+    assert_eq!(node.fixture.server.replication.role(), following);
+    let info = node.fixture.run(&mut s, "CLUSTER NODES");
     let line = format!("{} :0@0 myself,slave {} 0 0 ", node.me, node.other);
     assert!(
         info.contains(&line) || info.contains(&format!("myself,slave {}", node.other)),
@@ -399,7 +401,7 @@ fn replica_serves_reads_after_readonly() {
     );
     // After promotion, the node serves all clients.
     let epoch = {
-        let view = node.desk.server.cluster.get().expect("cluster mode").view();
+        let view = node.fixture.server.cluster.get().expect("cluster mode").view();
         view.my_node_group().map_or(0, |node_group| node_group.epoch)
     };
     node.agree(Change::Failover {
@@ -409,16 +411,16 @@ fn replica_serves_reads_after_readonly() {
         },
         to: node.me,
         kind: FailoverKind::Forced,
-        life: 0,
+        incarnation: 0,
     });
-    assert_eq!(node.desk.server.replication.role(), ConfiguredRole::Primary);
+    assert_eq!(node.fixture.server.replication.role(), ConfiguredRole::Primary);
     node.check(&mut s, &[("SET a 1", "+OK "), ("GET b", "$-1 ")]);
 }
 
 #[test]
 fn serving_with_unassigned_slots() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("SET a 1", "+OK ")]);
     node.agree(Change::RemoveSlots {
         slots: SlotSet::from_iter([7]),
@@ -451,28 +453,28 @@ fn serving_with_unassigned_slots() {
 #[test]
 fn blocked_client_is_redirected_when_its_slot_moves() {
     let mut node = Node::new();
-    let (mut s, mut stays) = (node.desk.session(), node.desk.session());
+    let (mut s, mut stays) = (node.fixture.session(), node.fixture.session());
     node.check(&mut s, &[("BLPOP {a}list {a}other 0", "")]);
     node.check(&mut stays, &[("BLPOP {d}list 0", "")]);
-    assert_eq!(node.desk.server.engine.blocking.clients(), 2);
+    assert_eq!(node.fixture.server.engine.blocking.clients(), 2);
     node.give(A, node.other);
     let mut mail = Vec::new();
     s.client.take_mail(&mut mail);
     assert_eq!(String::from_utf8_lossy(&mail), "-MOVED 15495 10.0.0.2:7002\r\n");
-    assert_eq!(node.desk.server.engine.blocking.clients(), 1);
+    assert_eq!(node.fixture.server.engine.blocking.clients(), 1);
     node.agree(Change::RemoveSlots {
         slots: SlotSet::from_iter([7]),
         node: None,
     });
     stays.client.take_mail(&mut mail);
     assert!(String::from_utf8_lossy(&mail).ends_with("-CLUSTERDOWN The cluster is down\r\n"));
-    assert_eq!(node.desk.server.engine.blocking.clients(), 0);
+    assert_eq!(node.fixture.server.engine.blocking.clients(), 0);
 }
 
 #[test]
 fn subscribers_of_moved_channels_are_unsubscribed() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(
         &mut s,
         &[(
@@ -490,13 +492,14 @@ fn subscribers_of_moved_channels_are_unsubscribed() {
 #[test]
 fn only_keys_of_a_lost_slot_are_removed() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     for i in 0..200 {
-        node.desk.run(&mut s, &format!("SET {{a}}{i} x\nSET {{d}}{i} x"));
+        node.fixture
+            .run(&mut s, &format!("SET {{a}}{i} x\nSET {{d}}{i} x"));
     }
     node.give(A, node.other);
     for _ in 0..10 {
-        cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
+        cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
     }
     node.check(
         &mut s,
@@ -506,18 +509,18 @@ fn only_keys_of_a_lost_slot_are_removed() {
             ("GET {d}7", "$1 x "),
         ],
     );
-    assert!(node.desk.log().contains("$3 DEL "), "replicas lose them, too");
+    assert!(node.fixture.log().contains("$3 DEL "), "replicas lose them, too");
     // If the node has regained the slot in the meantime, the slot's keys are kept.
     node.give(A, node.me);
     node.check(&mut s, &[("SET a 1", "+OK ")]);
-    cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
+    cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
     node.check(&mut s, &[("GET a", "$1 1 ")]);
 }
 
 #[test]
 fn invalid_admin_commands_are_rejected() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     let other = node.other;
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
     let three = name(3);
@@ -570,7 +573,7 @@ fn invalid_admin_commands_are_rejected() {
         ("GET a".to_owned(), MOVED_A),
     ];
     for (line, reply) in &steps {
-        assert_eq!(node.desk.run(&mut s, line), *reply, "{line}");
+        assert_eq!(node.fixture.run(&mut s, line), *reply, "{line}");
     }
 }
 
@@ -590,29 +593,32 @@ fn nothing_is_acknowledged_when_the_lease_is_over() {
     ];
     for (line, done) in commands {
         let (mut late, mut refused) = (0, 0);
-        for looks in 0..100 {
+        for lease_checks in 0..100 {
             let mut node = Node::new();
-            let mut s = node.desk.session();
-            node.lease.store(looks, Ordering::SeqCst);
-            let reply = node.desk.run(&mut s, line);
+            let mut s = node.fixture.session();
+            node.lease.store(lease_checks, Ordering::SeqCst);
+            let reply = node.fixture.run(&mut s, line);
             let is_over = node.lease.load(Ordering::SeqCst) == 0;
             node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
             // Read through a new session, because the first client may still be waiting for its reply.
-            let mut other = node.desk.session();
-            let value = node.desk.run(&mut other, "GET a");
+            let mut other = node.fixture.session();
+            let value = node.fixture.run(&mut other, "GET a");
             if reply == done {
-                assert_eq!(value, "$3 new ", "{line} after {looks}");
+                assert_eq!(value, "$3 new ", "{line} after {lease_checks}");
                 if !is_over {
                     break;
                 }
             } else if reply.ends_with(LATE) {
                 late += 1;
-                assert_eq!(value, "$3 new ", "{line} after {looks}");
+                assert_eq!(value, "$3 new ", "{line} after {lease_checks}");
             } else {
                 refused += 1;
-                assert_eq!(value, "$-1 ", "{line} after {looks}: {reply}");
+                assert_eq!(value, "$-1 ", "{line} after {lease_checks}: {reply}");
             }
-            assert!(looks < 99, "{line} never finds its lease in force: {reply}");
+            assert!(
+                lease_checks < 99,
+                "{line} never finds its lease in force: {reply}"
+            );
         }
         assert!(late > 0 && refused > 1, "{line}: {late} late, {refused} refused");
     }
@@ -621,20 +627,20 @@ fn nothing_is_acknowledged_when_the_lease_is_over() {
 #[test]
 fn reads_end_with_the_lease_unless_they_are_allowed() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("SET a 1", "+OK ")]);
-    for looks in 0..3 {
-        node.lease.store(looks, Ordering::SeqCst);
-        let reply = node.desk.run(&mut s, "GET a");
+    for lease_checks in 0..3 {
+        node.lease.store(lease_checks, Ordering::SeqCst);
+        let reply = node.fixture.run(&mut s, "GET a");
         // A command that has not run yet may wait for a lease.
         assert!(
-            reply == DOWN || (reply.is_empty() && looks < 2),
-            "{looks}: {reply}"
+            reply == DOWN || (reply.is_empty() && lease_checks < 2),
+            "{lease_checks}: {reply}"
         );
     }
     node.set(Param::ClusterAllowReadsWhenDown, "yes");
-    for looks in 0..3 {
-        node.lease.store(looks, Ordering::SeqCst);
+    for lease_checks in 0..3 {
+        node.lease.store(lease_checks, Ordering::SeqCst);
         node.check(&mut s, &[("GET a", "$1 1 ")]);
     }
 }
@@ -642,29 +648,32 @@ fn reads_end_with_the_lease_unless_they_are_allowed() {
 #[test]
 fn blocked_client_is_served_only_under_a_lease() {
     let mut replies = Vec::new();
-    for looks in 0..100 {
+    for lease_checks in 0..100 {
         let mut node = Node::new();
-        let (mut waits, mut pushes) = (node.desk.session(), node.desk.session());
+        let (mut waits, mut pushes) = (node.fixture.session(), node.fixture.session());
         node.check(&mut waits, &[("BLPOP a 0", "")]);
-        node.lease.store(looks, Ordering::SeqCst);
-        let pushed = node.desk.run(&mut pushes, "RPUSH a 1");
+        node.lease.store(lease_checks, Ordering::SeqCst);
+        let pushed = node.fixture.run(&mut pushes, "RPUSH a 1");
         let is_over = node.lease.load(Ordering::SeqCst) == 0;
         node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
         let mut mail = Vec::new();
         waits.client.take_mail(&mut mail);
         let mail = String::from_utf8_lossy(&mail).replace("\r\n", " ");
-        let kept = node.desk.run(&mut pushes, "LLEN a");
+        let kept = node.fixture.run(&mut pushes, "LLEN a");
         match &mail[..] {
-            "" => assert_ne!(pushed, ":1 ", "nobody was served after {looks}"),
+            "" => assert_ne!(pushed, ":1 ", "nobody was served after {lease_checks}"),
             DOWN => {
-                assert!([":1 ", LATE].contains(&&pushed[..]), "{pushed} after {looks}");
-                assert_eq!(kept, ":1 ", "after {looks}");
+                assert!(
+                    [":1 ", LATE].contains(&&pushed[..]),
+                    "{pushed} after {lease_checks}"
+                );
+                assert_eq!(kept, ":1 ", "after {lease_checks}");
             }
-            LATE => assert_eq!((&pushed[..], &kept[..]), (":1 ", ":0 "), "after {looks}"),
+            LATE => assert_eq!((&pushed[..], &kept[..]), (":1 ", ":0 "), "after {lease_checks}"),
             _ => assert_eq!(
                 (&mail[..], &kept[..]),
                 ("*2 $1 a $1 1 ", ":0 "),
-                "after {looks}, {pushed}"
+                "after {lease_checks}, {pushed}"
             ),
         }
         let served = mail.starts_with('*');
@@ -684,19 +693,19 @@ fn blocked_client_is_served_only_under_a_lease() {
 #[test]
 fn client_blocking_during_lease_expiry_gets_one_reply() {
     let mut served = 0;
-    for looks in 0..10 {
+    for lease_checks in 0..10 {
         let mut node = Node::new();
-        let (mut waits, mut pushes) = (node.desk.session(), node.desk.session());
-        node.lease.store(looks, Ordering::SeqCst);
-        let first = node.desk.run(&mut waits, "BLPOP a 0");
+        let (mut waits, mut pushes) = (node.fixture.session(), node.fixture.session());
+        node.lease.store(lease_checks, Ordering::SeqCst);
+        let first = node.fixture.run(&mut waits, "BLPOP a 0");
         node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
-        node.desk.run(&mut pushes, "RPUSH a 1");
+        node.fixture.run(&mut pushes, "RPUSH a 1");
         let mut mail = Vec::new();
         waits.client.take_mail(&mut mail);
         let mail = String::from_utf8_lossy(&mail).replace("\r\n", " ");
         assert!(
             first.is_empty() || mail.is_empty(),
-            "after {looks}: {first:?}, then {mail:?}"
+            "after {lease_checks}: {first:?}, then {mail:?}"
         );
         served += usize::from(!mail.is_empty());
     }
@@ -706,7 +715,7 @@ fn client_blocking_during_lease_expiry_gets_one_reply() {
 #[test]
 fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
     let mut node = Node::new();
-    let mut session = node.desk.session();
+    let mut session = node.fixture.session();
     let other = node.other;
     node.agree(Change::MoveSlots {
         to: other,
@@ -717,12 +726,12 @@ fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
         node: node.me,
         primary: other,
     });
-    let cluster = |node: &Node| node.desk.server.cluster.get().expect("a cluster").view();
+    let cluster = |node: &Node| node.fixture.server.cluster.get().expect("a cluster").view();
     {
-        let plane = node.desk.server.cluster.get().expect("a cluster").plane();
+        let plane = node.fixture.server.cluster.get().expect("a cluster").plane();
         let reset = futures_util::FutureExt::now_or_never(plane.reset(false));
         reset.expect("at once").expect("it is");
-        cluster::react::on_view_change(&node.desk.cluster());
+        cluster::react::on_view_change(&node.fixture.cluster());
     }
     // The node rejoins before its data is dropped.
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::all())));
@@ -731,7 +740,7 @@ fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
         node: me,
         primary: name(3),
     });
-    cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
+    cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
     let view = cluster(&node);
     let node_group = view.my_node_group().expect("it has one").clone();
     let fence = Fence {
@@ -742,17 +751,17 @@ fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
         fence,
         to: me,
         kind: FailoverKind::Forced,
-        life: 0,
+        incarnation: 0,
     });
-    node.desk.run(&mut session, "SET a 1\nSET b 1");
-    cluster::react::cron(&node.desk.cluster(), &mut node.desk.w);
-    assert_eq!(node.desk.run(&mut session, "DBSIZE"), ":2 ");
+    node.fixture.run(&mut session, "SET a 1\nSET b 1");
+    cluster::react::cron(&node.fixture.cluster(), &mut node.fixture.w);
+    assert_eq!(node.fixture.run(&mut session, "DBSIZE"), ":2 ");
 }
 
 #[test]
 fn a_replica_that_looks_for_another_node_gets_no_data() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     let (me, other) = (node.me, node.other);
     let stranger = format!("-ERR This is node {me}, not node {other} ");
     let ask = |id: NodeId| format!("REPLCONF set-cluster-node-id {other} cluster-primary-id {id}");
@@ -764,8 +773,8 @@ fn a_replica_that_looks_for_another_node_gets_no_data() {
             (&ask(me), "+OK "),
         ],
     );
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let alone = format!("-ERR This server is not in a cluster, so it is not node {me} ");
-    assert_eq!(desk.run(&mut s, &ask(me)), alone);
+    assert_eq!(fixture.run(&mut s, &ask(me)), alone);
 }

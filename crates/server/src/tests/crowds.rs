@@ -64,36 +64,37 @@ const CROWDS: &[Crowd] = &[
 
 /// Measures the time to connect, serve and disconnect the given number of clients.
 fn time(crowd: &Crowd, clients: usize) -> Duration {
-    let mut desk = Desk::new();
-    let mut other = desk.session();
-    desk.run(&mut other, crowd.before);
+    let mut fixture = ServerFixture::new();
+    let mut other = fixture.session();
+    fixture.run(&mut other, crowd.before);
     let began = Instant::now();
-    let mut sessions: Vec<Session> = (0..clients).map(|_| desk.session()).collect();
+    let mut sessions: Vec<Session> = (0..clients).map(|_| fixture.session()).collect();
     for session in &mut sessions {
-        desk.run(session, crowd.joins);
+        fixture.run(session, crowd.joins);
     }
     for i in 0..clients as u64 {
-        desk.run(&mut other, crowd.then);
+        fixture.run(&mut other, crowd.then);
         if crowd.joins.contains("WAIT") {
             // Simulate a lagging replica.
             let acked = Acked {
                 received: i % 2,
                 synced: 0,
             };
-            desk.server
+            fixture
+                .server
                 .engine
                 .acks
-                .acknowledged(&desk.server.engine, i % 3, acked);
+                .acknowledged(&fixture.server.engine, i % 3, acked);
         }
     }
     for session in &mut sessions {
         if let Some(waiter) = session.client.waiter() {
-            blocking::cancel(&desk.server.engine, &waiter);
+            blocking::cancel(&fixture.server.engine, &waiter);
         }
         session.close();
     }
     let time = began.elapsed();
-    assert_eq!(desk.server.engine.blocking.clients(), 0, "{}", crowd.joins);
+    assert_eq!(fixture.server.engine.blocking.clients(), 0, "{}", crowd.joins);
     time
 }
 
@@ -130,12 +131,12 @@ fn the_cost_of_waiting_for_many_keys_grows_with_their_number() {
             (0..keys).for_each(|i| line += &format!(" k{i}"));
             line += &id.repeat(keys);
             line += end;
-            let mut desk = Desk::new();
-            let mut session = desk.session();
+            let mut fixture = ServerFixture::new();
+            let mut session = fixture.session();
             let began = Instant::now();
-            desk.run(&mut session, &line);
+            fixture.run(&mut session, &line);
             let waiter = session.client.waiter().expect("it waits");
-            assert!(blocking::cancel(&desk.server.engine, &waiter));
+            assert!(blocking::cancel(&fixture.server.engine, &waiter));
             began.elapsed()
         });
     }

@@ -90,66 +90,66 @@ const CASES: &[(&str, Member, bool)] = &[
 ];
 
 /// A change that the server itself makes to the stream.
-type Act = fn(&mut Desk, &mut Session);
+type Act = fn(&mut ServerFixture, &mut Session);
 
 const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
         "its time is over, and the periodic job removes it",
-        |desk, other| {
-            desk.run(other, "PEXPIRE k 50");
-            desk.later(100);
-            execute::expire(&mut desk.w, 0, b"k");
+        |fixture, other| {
+            fixture.run(other, "PEXPIRE k 50");
+            fixture.later(100);
+            execute::expire(&mut fixture.w, 0, b"k");
         },
         NoGroup,
         false,
     ),
     (
         "its time is over, and a command finds it",
-        |desk, other| {
-            desk.run(other, "PEXPIRE k 50");
-            desk.later(100);
-            desk.run(other, "EXISTS k");
+        |fixture, other| {
+            fixture.run(other, "PEXPIRE k 50");
+            fixture.later(100);
+            fixture.run(other, "EXISTS k");
         },
         NoGroup,
         false,
     ),
     (
         "its time is over when another client watches it",
-        |desk, other| {
-            desk.run(other, "PEXPIRE k 50");
-            desk.later(100);
-            desk.run(other, "WATCH k");
+        |fixture, other| {
+            fixture.run(other, "PEXPIRE k 50");
+            fixture.later(100);
+            fixture.run(other, "WATCH k");
         },
         NoGroup,
         false,
     ),
     (
         "it is evicted",
-        |desk, _| assert!(execute::evict(&mut desk.w, 0, b"k")),
+        |fixture, _| assert!(execute::evict(&mut fixture.w, 0, b"k")),
         NoGroup,
         false,
     ),
     (
         "RESTORE puts a string in its place",
-        |desk, other| {
-            let payload = desk.dump(other, "SET s v");
-            desk.restore(other, &payload);
+        |fixture, other| {
+            let payload = fixture.dump(other, "SET s v");
+            fixture.restore(other, &payload);
         },
         WrongType,
         false,
     ),
     (
         "RESTORE puts a stream without the group in its place",
-        |desk, other| {
-            let payload = desk.dump(other, "XADD s 5-1 a 1");
-            desk.restore(other, &payload);
+        |fixture, other| {
+            let payload = fixture.dump(other, "XADD s 5-1 a 1");
+            fixture.restore(other, &payload);
         },
         NoGroup,
         true,
     ),
 ];
 
-impl Desk {
+impl ServerFixture {
     fn dump(&mut self, s: &mut Session, make: &str) -> Vec<u8> {
         self.run(s, make);
         self.w.begin_batch();
@@ -168,15 +168,15 @@ impl Desk {
     }
 }
 
-fn check(what: &str, act: impl FnOnce(&mut Desk, &mut Session), member: Member, reads: bool) {
-    let mut desk = Desk::new();
-    let (mut other, mut in_group, mut reader) = (desk.session(), desk.session(), desk.session());
-    desk.run(&mut other, "XADD k 1-1 a 1\nXGROUP CREATE k g $");
-    let waits = desk.run(&mut in_group, "XREADGROUP GROUP g c BLOCK 0 STREAMS k >")
-        + &desk.run(&mut reader, "XREAD BLOCK 0 STREAMS k $");
+fn check(what: &str, act: impl FnOnce(&mut ServerFixture, &mut Session), member: Member, reads: bool) {
+    let mut fixture = ServerFixture::new();
+    let (mut other, mut in_group, mut reader) = (fixture.session(), fixture.session(), fixture.session());
+    fixture.run(&mut other, "XADD k 1-1 a 1\nXGROUP CREATE k g $");
+    let waits = fixture.run(&mut in_group, "XREADGROUP GROUP g c BLOCK 0 STREAMS k >")
+        + &fixture.run(&mut reader, "XREAD BLOCK 0 STREAMS k $");
     assert_eq!(waits, "", "{what}");
-    act(&mut desk, &mut other);
-    let got = desk.run(&mut in_group, "");
+    act(&mut fixture, &mut other);
+    let got = fixture.run(&mut in_group, "");
     let got = match got.as_str() {
         "" => Waits,
         text if text.starts_with("-NOGROUP") => NoGroup,
@@ -185,13 +185,18 @@ fn check(what: &str, act: impl FnOnce(&mut Desk, &mut Session), member: Member, 
         text => panic!("{what}: {text}"),
     };
     assert_eq!(got, member, "{what}");
-    assert_eq!(!desk.run(&mut reader, "").is_empty(), reads, "{what}: XREAD");
+    assert_eq!(!fixture.run(&mut reader, "").is_empty(), reads, "{what}: XREAD");
 }
 
 #[test]
 fn blocked_stream_reader_is_notified_of_deletion() {
     for (lines, member, reads) in CASES {
-        check(lines, |desk, other| drop(desk.run(other, lines)), *member, *reads);
+        check(
+            lines,
+            |fixture, other| drop(fixture.run(other, lines)),
+            *member,
+            *reads,
+        );
     }
     for (what, act, member, reads) in ACTIONS {
         check(what, act, *member, *reads);

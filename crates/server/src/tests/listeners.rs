@@ -20,7 +20,7 @@ impl ChangeListener for Recorder {
                 let hash = keyspace.hash(key);
                 let shard = keyspace.shard_of(hash.slot);
                 assert!(keyspace.try_lock_one(shard).is_none(), "the shard is locked");
-                let found = context.locked.look(shard).dbs[*db as usize]
+                let found = context.locked.shard_ref(shard).dbs[*db as usize]
                     .table
                     .find(hash.hash, key);
                 format!(
@@ -41,13 +41,13 @@ impl ChangeListener for Recorder {
 
 #[test]
 fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
-    let mut desk = Desk::new();
-    let (mut s, mut blocked) = (desk.session(), desk.session());
+    let mut fixture = ServerFixture::new();
+    let (mut s, mut blocked) = (fixture.session(), fixture.session());
     let recorder = Arc::<Recorder>::default();
-    desk.server.engine.listeners.add(&recorder);
-    desk.server.engine.listeners.key_interest().register();
+    fixture.server.engine.listeners.add(&recorder);
+    fixture.server.engine.listeners.key_interest().register();
     let calls = || std::mem::take(&mut *recorder.0.lock()).join(", ");
-    desk.run(&mut blocked, "BLPOP queue 0");
+    fixture.run(&mut blocked, "BLPOP queue 0");
     for (commands, expected) in [
         ("SET a 1\nGET a", "+a"),
         ("MULTI\nSET b 1\nDEL a\nEXEC", "+b -a"),
@@ -56,17 +56,17 @@ fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
         ("FLUSHDB\nFLUSHALL", "flushed false, flushed true"),
         ("SET expires 1 EX 100\nSET evicted 1", "+expires, +evicted"),
     ] {
-        desk.run(&mut s, commands);
+        fixture.run(&mut s, commands);
         assert_eq!(calls(), expected, "{commands}");
     }
-    desk.later(200_000);
-    execute::expire(&mut desk.w, 0, b"expires");
-    execute::evict(&mut desk.w, 0, b"evicted");
+    fixture.later(200_000);
+    execute::expire(&mut fixture.w, 0, b"expires");
+    execute::evict(&mut fixture.w, 0, b"evicted");
     assert_eq!(calls(), "-expires, -evicted");
 
     let mut replica = Applier::new(
-        &desk.server.engine,
-        &desk.server.persistence.commands,
+        &fixture.server.engine,
+        &fixture.server.persistence.commands,
         0,
         Source::Mirror,
     );

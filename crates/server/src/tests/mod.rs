@@ -37,7 +37,7 @@ use holdfast_storage::evict::EvictionPolicy;
 use crate::{Server, parse_command_line};
 
 /// Test fixture with a server, one worker and the garbage queue.
-pub(crate) struct Desk {
+pub(crate) struct ServerFixture {
     pub server: Arc<Server>,
     pub w: Worker,
     garbage: Receiver<Vec<Garbage>>,
@@ -45,7 +45,7 @@ pub(crate) struct Desk {
     pub ahead_ms: i64,
 }
 
-impl Desk {
+impl ServerFixture {
     pub fn new() -> Self {
         Self::with(&[], |_| {})
     }
@@ -148,25 +148,25 @@ impl Desk {
 
 #[test]
 fn key_expired_before_watch_does_not_abort_exec() {
-    let mut desk = Desk::new();
-    let (mut a, mut b) = (desk.session(), desk.session());
-    desk.run(&mut a, "SET k v PX 10");
-    desk.ahead_ms = 1_000;
-    desk.run(&mut a, "WATCH k\nMULTI\nPING");
-    assert_eq!(desk.run(&mut a, "EXEC"), "*1 +PONG ");
-    desk.run(&mut a, "SET k v PX 10");
-    desk.ahead_ms = 2_000;
-    desk.run(&mut a, "WATCH k\nMULTI\nPING");
-    desk.run(&mut b, "EXISTS k");
+    let mut fixture = ServerFixture::new();
+    let (mut a, mut b) = (fixture.session(), fixture.session());
+    fixture.run(&mut a, "SET k v PX 10");
+    fixture.ahead_ms = 1_000;
+    fixture.run(&mut a, "WATCH k\nMULTI\nPING");
+    assert_eq!(fixture.run(&mut a, "EXEC"), "*1 +PONG ");
+    fixture.run(&mut a, "SET k v PX 10");
+    fixture.ahead_ms = 2_000;
+    fixture.run(&mut a, "WATCH k\nMULTI\nPING");
+    fixture.run(&mut b, "EXISTS k");
     assert_eq!(
-        desk.run(&mut a, "EXEC"),
+        fixture.run(&mut a, "EXEC"),
         "*1 +PONG ",
         "its removal changes nothing"
     );
-    desk.run(&mut a, "SET k v PX 10\nWATCH k\nMULTI\nPING");
-    desk.ahead_ms = 3_000;
+    fixture.run(&mut a, "SET k v PX 10\nWATCH k\nMULTI\nPING");
+    fixture.ahead_ms = 3_000;
     assert_eq!(
-        desk.run(&mut a, "EXEC"),
+        fixture.run(&mut a, "EXEC"),
         "*-1 ",
         "it was live when it was watched"
     );
@@ -174,12 +174,12 @@ fn key_expired_before_watch_does_not_abort_exec() {
 
 #[test]
 fn swapping_in_an_expired_key_is_not_a_change() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SELECT 1\nSET k v PX 10\nSELECT 0");
-    desk.ahead_ms = 1_000;
-    desk.run(&mut s, "WATCH k\nSWAPDB 0 1\nMULTI\nPING");
-    assert_eq!(desk.run(&mut s, "EXEC"), "*1 +PONG ");
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SELECT 1\nSET k v PX 10\nSELECT 0");
+    fixture.ahead_ms = 1_000;
+    fixture.run(&mut s, "WATCH k\nSWAPDB 0 1\nMULTI\nPING");
+    assert_eq!(fixture.run(&mut s, "EXEC"), "*1 +PONG ");
 }
 
 #[test]
@@ -194,60 +194,60 @@ fn messages_come_before_the_end_of_the_subscription_that_they_were_sent_to() {
         ),
         ("SUBSCRIBE c", "RESET\nPING", "+RESET +PONG "),
     ] {
-        let mut desk = Desk::new();
-        let (mut listener, mut other) = (desk.session(), desk.session());
-        desk.run(&mut listener, before);
-        desk.run(&mut other, "PUBLISH c hi");
-        assert_eq!(desk.run(&mut listener, last), format!("{message}{reply}"));
+        let mut fixture = ServerFixture::new();
+        let (mut listener, mut other) = (fixture.session(), fixture.session());
+        fixture.run(&mut listener, before);
+        fixture.run(&mut other, "PUBLISH c hi");
+        assert_eq!(fixture.run(&mut listener, last), format!("{message}{reply}"));
     }
-    let mut desk = Desk::new();
-    let (mut listener, mut other) = (desk.session(), desk.session());
-    desk.run(&mut listener, "HELLO 3\nSUBSCRIBE c\nMULTI\nPING\nUNSUBSCRIBE c");
-    desk.run(&mut other, "PUBLISH c hi");
+    let mut fixture = ServerFixture::new();
+    let (mut listener, mut other) = (fixture.session(), fixture.session());
+    fixture.run(&mut listener, "HELLO 3\nSUBSCRIBE c\nMULTI\nPING\nUNSUBSCRIBE c");
+    fixture.run(&mut other, "PUBLISH c hi");
     assert_eq!(
-        desk.run(&mut listener, "EXEC\nPING"),
+        fixture.run(&mut listener, "EXEC\nPING"),
         ">3 $7 message $1 c $2 hi *2 +PONG >3 $11 unsubscribe $1 c :0 +PONG "
     );
-    desk.run(&mut listener, "SUBSCRIBE c");
-    desk.run(&mut other, "PUBLISH c hi");
-    let reply = desk.run(&mut listener, "HELLO 2");
+    fixture.run(&mut listener, "SUBSCRIBE c");
+    fixture.run(&mut other, "PUBLISH c hi");
+    let reply = fixture.run(&mut listener, "HELLO 2");
     assert!(reply.starts_with(">3 $7 message"), "{reply}");
 }
 
 #[test]
 fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET stays v\nSET goes v EX 100");
-    desk.w.policy = EvictionPolicy::VolatileLru;
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET stays v\nSET goes v EX 100");
+    fixture.w.policy = EvictionPolicy::VolatileLru;
     // Simulate a key that was chosen for eviction while it still had an expiry time.
-    assert!(!execute::evict(&mut desk.w, 0, b"stays"));
-    assert!(execute::evict(&mut desk.w, 0, b"goes"));
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut desk.w, 0, b"stays"));
+    assert!(!execute::evict(&mut fixture.w, 0, b"stays"));
+    assert!(execute::evict(&mut fixture.w, 0, b"goes"));
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut fixture.w, 0, b"stays"));
 }
 
 #[test]
 fn evicted_memory_is_freed_before_the_next_eviction() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     for i in 0..200 {
-        desk.run(&mut s, &format!("RPUSH big {i} {}", "x".repeat(5_000)));
+        fixture.run(&mut s, &format!("RPUSH big {i} {}", "x".repeat(5_000)));
     }
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut desk.w, 0, b"big"));
-    assert!(desk.garbage.try_recv().is_err());
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut fixture.w, 0, b"big"));
+    assert!(fixture.garbage.try_recv().is_err());
 }
 
 #[test]
 fn a_transaction_of_one_command_that_becomes_several_is_a_block_in_the_log() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let members: Vec<String> = (0..3_000).map(|i| format!("m{i}")).collect();
-    desk.run(&mut s, &format!("SADD s {}", members.join(" ")));
-    let start = desk.server.engine.log.end_offset();
-    desk.run(&mut s, "MULTI\nSPOP s 2500\nEXEC");
-    let bytes = desk
+    fixture.run(&mut s, &format!("SADD s {}", members.join(" ")));
+    let start = fixture.server.engine.log.end_offset();
+    fixture.run(&mut s, "MULTI\nSPOP s 2500\nEXEC");
+    let bytes = fixture
         .server
         .engine
         .log
@@ -263,22 +263,22 @@ fn a_transaction_of_one_command_that_becomes_several_is_a_block_in_the_log() {
 
 #[test]
 fn throttle_delays_writers_but_not_readers() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET k v");
-    let server = Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET k v");
+    let server = Arc::clone(&fixture.server);
     let hold = |cause, on| server.engine.throttle.set(&server.engine.clients, cause, on);
     hold(Cause::Snapshot, true);
     hold(Cause::AppendOnlyFile, true);
     hold(Cause::AppendOnlyFile, true);
     assert_eq!(
-        desk.run(&mut s, "GET k\nSET k w\nPING"),
+        fixture.run(&mut s, "GET k\nSET k w\nPING"),
         "$1 v ",
         "the second one waits"
     );
-    let mut t = desk.session();
+    let mut t = fixture.session();
     assert_eq!(
-        desk.run(&mut t, "MULTI\nSET k x\nEXEC\nPING"),
+        fixture.run(&mut t, "MULTI\nSET k x\nEXEC\nPING"),
         "+OK +QUEUED ",
         "EXEC waits"
     );
@@ -287,51 +287,51 @@ fn throttle_delays_writers_but_not_readers() {
     hold(Cause::AppendOnlyFile, false);
     assert!(!server.engine.throttle.is_on());
     assert_eq!(server.engine.throttle.times(Cause::AppendOnlyFile), 1);
-    assert_eq!(desk.run(&mut t, "EXEC"), "*1 +OK ");
+    assert_eq!(fixture.run(&mut t, "EXEC"), "*1 +OK ");
 }
 
 #[test]
 fn no_keys_are_removed_during_client_pause() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET k v PX 10\nCLIENT PAUSE 100000 WRITE");
-    let log = desk.log();
-    desk.ahead_ms = 1_000;
-    assert_eq!(desk.run(&mut s, "GET k\nEXISTS k\nDBSIZE"), "$-1 :0 :1 ");
-    assert_eq!(desk.log(), log);
-    desk.run(&mut s, "CLIENT UNPAUSE");
-    assert_eq!(desk.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
-    assert!(desk.log().ends_with("$3 DEL $1 k "), "{}", desk.log());
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET k v PX 10\nCLIENT PAUSE 100000 WRITE");
+    let log = fixture.log();
+    fixture.ahead_ms = 1_000;
+    assert_eq!(fixture.run(&mut s, "GET k\nEXISTS k\nDBSIZE"), "$-1 :0 :1 ");
+    assert_eq!(fixture.log(), log);
+    fixture.run(&mut s, "CLIENT UNPAUSE");
+    assert_eq!(fixture.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
+    assert!(fixture.log().ends_with("$3 DEL $1 k "), "{}", fixture.log());
     // CLIENT PAUSE WRITE inside a transaction does not stop the transaction's own later writes.
-    desk.run(&mut s, "SET k v PX 10");
-    desk.ahead_ms = 2_000;
-    let reply = desk.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
+    fixture.run(&mut s, "SET k v PX 10");
+    fixture.ahead_ms = 2_000;
+    let reply = fixture.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
     assert!(reply.ends_with("*3 +OK +OK :1 "), "{reply}");
 }
 
 #[test]
 fn a_huge_command_leaves_no_huge_buffer_behind() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let value = "x".repeat(8 << 20);
-    desk.run(
+    fixture.run(
         &mut s,
         &format!("SET k {value}\nAPPEND k {value}\nGETSET k {value}"),
     );
     assert!(
-        desk.w.log_buf.capacity() < 1 << 20,
+        fixture.w.log_buf.capacity() < 1 << 20,
         "{}",
-        desk.w.log_buf.capacity()
+        fixture.w.log_buf.capacity()
     );
 }
 
 #[test]
 fn leftovers_of_a_panicked_command_reach_no_client() {
-    let mut desk = Desk::new();
-    let (mut s, mut other) = (desk.session(), desk.session());
-    desk.w.begin_batch();
-    desk.w.reply.bulk(b"half a secret");
-    desk.w.transaction = Some(holdfast_engine::worker::Transaction {
+    let mut fixture = ServerFixture::new();
+    let (mut s, mut other) = (fixture.session(), fixture.session());
+    fixture.w.begin_batch();
+    fixture.w.reply.bulk(b"half a secret");
+    fixture.w.transaction = Some(holdfast_engine::worker::Transaction {
         commands: vec![(0, b"half".to_vec())],
         count: 1,
         messages: b"half".to_vec(),
@@ -342,19 +342,19 @@ fn leftovers_of_a_panicked_command_reach_no_client() {
     // Leave the batch unfinished, as a panic would.
     drop(s.client.clone());
     s.close();
-    assert_eq!(desk.run(&mut other, "SET k v"), "+OK ");
-    assert!(desk.log().ends_with("$3 SET $1 k $1 v "), "{}", desk.log());
+    assert_eq!(fixture.run(&mut other, "SET k v"), "+OK ");
+    assert!(fixture.log().ends_with("$3 SET $1 k $1 v "), "{}", fixture.log());
 }
 
 #[test]
 fn killed_client_is_not_served() {
-    let mut desk = Desk::new();
-    let (mut slow, mut patient, mut pusher) = (desk.session(), desk.session(), desk.session());
-    assert_eq!(desk.run(&mut slow, "BLPOP k 0"), "");
-    assert_eq!(desk.run(&mut patient, "BLPOP k 0"), "");
+    let mut fixture = ServerFixture::new();
+    let (mut slow, mut patient, mut pusher) = (fixture.session(), fixture.session(), fixture.session());
+    assert_eq!(fixture.run(&mut slow, "BLPOP k 0"), "");
+    assert_eq!(fixture.run(&mut patient, "BLPOP k 0"), "");
     // Simulate a client that was killed for exceeding its output limit. Its own thread has not noticed the kill yet.
     slow.client.kill();
-    desk.run(&mut pusher, "RPUSH k v");
+    fixture.run(&mut pusher, "RPUSH k v");
     let mut mail = Vec::new();
     slow.client.take_mail(&mut mail);
     assert!(mail.is_empty());
@@ -524,8 +524,8 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
         .and_then(|s| s.parse().ok())
         .unwrap_or(60_000);
     let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let entries: Vec<&CommandEntry> = Registry::get()
         .all()
         .filter(|e| !EXCLUDED.contains(&e.spec.name.split('|').next().unwrap_or_default()))
@@ -533,11 +533,11 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
         .collect();
     for round in 0..rounds {
         if round % 500 == 0 {
-            desk.run(
+            fixture.run(
                 &mut s,
                 "FLUSHALL\nRPUSH list 3 1 2\nRPUSH a 1 b\nSADD b 1 2 a\nZADD c 1 a 2 b 3 c\nHSET d a 1 b 2",
             );
-            desk.run(
+            fixture.run(
                 &mut s,
                 "SET e 12\nSET f abc EX 100\nGEOADD list2 13.3 38.1 a\nSETBIT 0 9 1\nPFADD 1 a b",
             );
@@ -574,15 +574,15 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
                 .join(" ")
         };
         if rng.random_bool(0.02) {
-            desk.ahead_ms += 700;
+            fixture.ahead_ms += 700;
         }
-        desk.set_clock();
+        fixture.set_clock();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            desk.w.begin_batch();
+            fixture.w.begin_batch();
             let mut input = &bytes[..];
-            let flow = s.process(&mut input, &mut desk.w, usize::MAX);
-            let reply = desk.w.reply.take();
-            desk.w.end_batch();
+            let flow = s.process(&mut input, &mut fixture.w, usize::MAX);
+            let reply = fixture.w.reply.take();
+            fixture.w.end_batch();
             (flow, reply)
         }));
         let Ok((flow, reply)) = result else {
@@ -597,17 +597,17 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
                 String::from_utf8_lossy(&reply)
             ),
             Flow::Blocked(wait) => {
-                blocking::cancel(&desk.server.engine, &wait.waiter);
+                blocking::cancel(&fixture.server.engine, &wait.waiter);
             }
             Flow::Close | Flow::Paused(_) | Flow::Replica(_) => {}
         }
-        while desk.garbage.try_recv().is_ok() {}
+        while fixture.garbage.try_recv().is_ok() {}
     }
 }
 
 #[test]
 fn only_some_commands_run_while_loading() {
-    let mut d = Desk::new();
+    let mut d = ServerFixture::new();
     let mut s = d.session();
     d.server.engine.set_loading(true);
     let loading = "-LOADING Redis is loading the dataset in memory";
@@ -631,10 +631,10 @@ fn only_some_commands_run_while_loading() {
 
 #[test]
 fn eviction_finds_the_only_key_whichever_shard_has_it() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET only v");
-    let (w, policy) = (&mut desk.w, EvictionPolicy::AllKeysLru);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET only v");
+    let (w, policy) = (&mut fixture.w, EvictionPolicy::AllKeysLru);
     for _ in 0..200 {
         let chosen = w
             .pool

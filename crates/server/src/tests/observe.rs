@@ -1,50 +1,50 @@
 //! Tests of command statistics and logs, using sessions without sockets.
 
-use crate::tests::Desk;
+use crate::tests::ServerFixture;
 
 #[test]
 fn a_slow_command_within_a_pipeline_is_logged_and_no_other() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let fast = "SET k v\nGET k\n".repeat(20);
-    desk.run(&mut s, &format!("{fast}DEBUG SLEEP 0.02\n{fast}"));
-    let log = desk.run(&mut s, "SLOWLOG GET -1");
+    fixture.run(&mut s, &format!("{fast}DEBUG SLEEP 0.02\n{fast}"));
+    let log = fixture.run(&mut s, "SLOWLOG GET -1");
     assert!(log.starts_with("*1 *6 "), "{log}");
     assert!(log.contains("*3 $5 DEBUG $5 SLEEP $4 0.02 "), "{log}");
 }
 
 #[test]
 fn a_pipeline_with_threshold_0_is_logged_whole() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(
         &mut s,
         "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 1000",
     );
-    desk.run(&mut s, "SLOWLOG RESET");
-    desk.run(&mut s, &"GET k\n".repeat(40));
-    assert_eq!(desk.run(&mut s, "SLOWLOG LEN"), ":41 ");
+    fixture.run(&mut s, "SLOWLOG RESET");
+    fixture.run(&mut s, &"GET k\n".repeat(40));
+    assert_eq!(fixture.run(&mut s, "SLOWLOG LEN"), ":41 ");
 }
 
 #[test]
 fn every_command_of_a_pipeline_is_in_the_histogram() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, &"GET k\n".repeat(50));
-    let text = desk.run(&mut s, "LATENCY HISTOGRAM get");
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, &"GET k\n".repeat(50));
+    let text = fixture.run(&mut s, "LATENCY HISTOGRAM get");
     assert!(text.starts_with("*2 $3 get *4 $5 calls :50 "), "{text}");
-    let info = desk.run(&mut s, "INFO latencystats");
+    let info = fixture.run(&mut s, "INFO latencystats");
     assert!(info.contains("latency_percentiles_usec_get:p50="), "{info}");
-    desk.run(&mut s, "CONFIG RESETSTAT");
-    assert_eq!(desk.run(&mut s, "LATENCY HISTOGRAM get"), "*0 ");
+    fixture.run(&mut s, "CONFIG RESETSTAT");
+    assert_eq!(fixture.run(&mut s, "LATENCY HISTOGRAM get"), "*0 ");
 }
 
 #[test]
 fn commands_are_timed_individually() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "GET k\nDEBUG SLEEP 0.02\nGET k");
-    let usec = |command| desk.server.engine.stats.command_total(command).nanos / 1000;
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "GET k\nDEBUG SLEEP 0.02\nGET k");
+    let usec = |command| fixture.server.engine.stats.command_total(command).nanos / 1000;
     let id = |name: &[u8]| holdfast_engine::registry::Registry::get().find(name).unwrap().id;
     assert!(usec(id(b"debug")) >= 20_000);
     assert!(usec(id(b"get")) < 20_000);
@@ -52,16 +52,16 @@ fn commands_are_timed_individually() {
 
 #[test]
 fn monitors_see_commands_once_and_in_order() {
-    let mut desk = Desk::new();
-    let (mut watcher, mut a, mut b) = (desk.session(), desk.session(), desk.session());
-    assert_eq!(desk.run(&mut watcher, "MONITOR"), "+OK ");
-    assert_eq!(desk.run(&mut watcher, "MONITOR"), "");
-    desk.run(&mut a, "BLPOP l 0");
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let (mut watcher, mut a, mut b) = (fixture.session(), fixture.session(), fixture.session());
+    assert_eq!(fixture.run(&mut watcher, "MONITOR"), "+OK ");
+    assert_eq!(fixture.run(&mut watcher, "MONITOR"), "");
+    fixture.run(&mut a, "BLPOP l 0");
+    fixture.run(
         &mut b,
         "RPUSH l x\nAUTH secret\nCONFIG GET port\nMULTI\nSET k 1\nEXEC",
     );
-    let seen = desk.run(&mut watcher, "");
+    let seen = fixture.run(&mut watcher, "");
     let lines: Vec<&str> = seen.split("] ").skip(1).collect();
     let names: Vec<String> = lines
         .iter()
@@ -84,17 +84,18 @@ fn monitors_see_commands_once_and_in_order() {
             "EXEC"
         ]
     );
-    desk.run(&mut watcher, "RESET");
-    desk.run(&mut b, "PING");
-    assert_eq!(desk.run(&mut watcher, ""), "");
-    assert!(!desk.server.engine.observe.monitors.any());
+    fixture.run(&mut watcher, "RESET");
+    fixture.run(&mut b, "PING");
+    assert_eq!(fixture.run(&mut watcher, ""), "");
+    assert!(!fixture.server.engine.observe.monitors.any());
 }
 
 #[test]
 fn slow_monitor_is_disconnected_at_the_pubsub_limit() {
-    let mut desk = Desk::new();
-    let (mut watcher, mut other) = (desk.session(), desk.session());
-    desk.server
+    let mut fixture = ServerFixture::new();
+    let (mut watcher, mut other) = (fixture.session(), fixture.session());
+    fixture
+        .server
         .engine
         .config
         .store(
@@ -102,36 +103,36 @@ fn slow_monitor_is_disconnected_at_the_pubsub_limit() {
             &[b"pubsub", b"1000", b"0", b"0"],
         )
         .unwrap();
-    desk.run(&mut watcher, "MONITOR");
-    desk.run(&mut other, &"PING\n".repeat(50));
+    fixture.run(&mut watcher, "MONITOR");
+    fixture.run(&mut other, &"PING\n".repeat(50));
     assert!(watcher.client.overflowed());
     watcher.close();
-    assert!(!desk.server.engine.observe.monitors.any());
+    assert!(!fixture.server.engine.observe.monitors.any());
 }
 
 #[test]
 fn logs_of_large_commands_and_replies() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(
         &mut s,
         "CONFIG SET commandlog-request-larger-than 61 commandlog-reply-larger-than 41",
     );
-    desk.run(
+    fixture.run(
         &mut s,
         "COMMANDLOG RESET large-reply\nCOMMANDLOG RESET large-request",
     );
     let (short, long) = ("x".repeat(33), "x".repeat(34));
     // The request `*3 $3 SET $1 k $33 x...` is 4 + 9 + 7 + 5 + 35 bytes. The reply to GET is 5 + 35 bytes.
-    desk.run(&mut s, &format!("SET k {short}\nGET k"));
+    fixture.run(&mut s, &format!("SET k {short}\nGET k"));
     assert_eq!(
-        desk.run(&mut s, "COMMANDLOG LEN large-request\nCOMMANDLOG LEN large-reply"),
+        fixture.run(&mut s, "COMMANDLOG LEN large-request\nCOMMANDLOG LEN large-reply"),
         ":0 :0 "
     );
-    desk.run(&mut s, &format!("SET k {long}\nGET k"));
-    let log = desk.run(&mut s, "COMMANDLOG GET -1 large-reply");
+    fixture.run(&mut s, &format!("SET k {long}\nGET k"));
+    let log = fixture.run(&mut s, "COMMANDLOG GET -1 large-reply");
     assert!(log.contains(":41 *2 $3 GET $1 k "), "{log}");
-    let log = desk.run(&mut s, "COMMANDLOG GET -1 large-request");
+    let log = fixture.run(&mut s, "COMMANDLOG GET -1 large-request");
     assert!(
         log.starts_with("*1 ") && log.contains(":61 *3 $3 SET $1 k "),
         "{log}"
@@ -140,34 +141,36 @@ fn logs_of_large_commands_and_replies() {
 
 #[test]
 fn error_kinds_have_a_limit() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     for i in 0..128 {
-        desk.run(&mut s, &format!("DEBUG ERROR E{i}"));
+        fixture.run(&mut s, &format!("DEBUG ERROR E{i}"));
     }
     assert!(
-        desk.run(&mut s, "INFO errorstats")
+        fixture
+            .run(&mut s, "INFO errorstats")
             .contains("errorstat_E127:count=1 ")
     );
-    desk.run(&mut s, "DEBUG ERROR E128");
-    let text = desk.run(&mut s, "INFO errorstats");
+    fixture.run(&mut s, "DEBUG ERROR E128");
+    let text = fixture.run(&mut s, "INFO errorstats");
     assert!(
         text.ends_with("# Errorstats errorstat_ERRORSTATS_DISABLED:count=1  "),
         "{text}"
     );
-    desk.run(&mut s, "CONFIG RESETSTAT\nNOSUCH");
+    fixture.run(&mut s, "CONFIG RESETSTAT\nNOSUCH");
     assert!(
-        desk.run(&mut s, "INFO errorstats")
+        fixture
+            .run(&mut s, "INFO errorstats")
             .contains("errorstat_ERR:count=1")
     );
 }
 
 #[test]
 fn a_change_of_settings_leaves_earlier_replies_of_its_pipeline() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     assert_eq!(
-        desk.run(&mut s, "PING\nCONFIG SET hz 20\nPING"),
+        fixture.run(&mut s, "PING\nCONFIG SET hz 20\nPING"),
         "+PONG +OK +PONG "
     );
 }

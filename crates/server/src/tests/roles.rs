@@ -5,63 +5,66 @@ use holdfast_engine::execute;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::ShardSet;
 
-use super::Desk;
+use super::ServerFixture;
 
 #[test]
 fn nothing_is_evicted_once_this_server_is_a_replica() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET k v");
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    let server = std::sync::Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET k v");
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    let server = std::sync::Arc::clone(&fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
     drop(all);
     // The key was chosen for eviction before the role changed.
-    assert!(!execute::evict(&mut desk.w, 0, b"k"));
-    assert_eq!(desk.run(&mut s, "EXISTS k"), ":1 ");
+    assert!(!execute::evict(&mut fixture.w, 0, b"k"));
+    assert_eq!(fixture.run(&mut s, "EXISTS k"), ":1 ");
 }
 
 #[test]
 fn clients_are_refused_writes_until_this_server_is_given_a_role() {
     const READONLY: &str = "-READONLY You can't write against a read only replica. ";
-    let mut desk = Desk::new();
-    let (mut sentinel, mut client) = (desk.session(), desk.session());
+    let mut fixture = ServerFixture::new();
+    let (mut sentinel, mut client) = (fixture.session(), fixture.session());
     let hello = |primary: &str, epoch: u32| {
         format!("PUBLISH __sentinel__:hello 127.0.0.1,26379,id,9,m,127.0.0.1,{primary},{epoch}")
     };
-    desk.run(&mut sentinel, &hello("6379", 1));
-    assert_eq!(desk.run(&mut client, "SET k v"), "+OK ");
+    fixture.run(&mut sentinel, &hello("6379", 1));
+    assert_eq!(fixture.run(&mut client, "SET k v"), "+OK ");
     // A user without permission for REPLICAOF cannot make the server refuse writes.
-    desk.run(&mut client, "ACL SETUSER p on nopass &* +publish\nAUTH p x");
-    assert_eq!(desk.run(&mut client, &hello("7000", 2)), ":0 ");
-    assert_eq!(desk.run(&mut sentinel, "SET k v"), "+OK ");
-    desk.run(&mut sentinel, &hello("7000", 2));
-    assert_eq!(desk.run(&mut sentinel, "SET k v"), READONLY);
+    fixture.run(&mut client, "ACL SETUSER p on nopass &* +publish\nAUTH p x");
+    assert_eq!(fixture.run(&mut client, &hello("7000", 2)), ":0 ");
+    assert_eq!(fixture.run(&mut sentinel, "SET k v"), "+OK ");
+    fixture.run(&mut sentinel, &hello("7000", 2));
+    assert_eq!(fixture.run(&mut sentinel, "SET k v"), READONLY);
     let script = "EVAL return(redis.call('set',KEYS[1],'v')) 1 k";
-    let reply = desk.run(&mut sentinel, script);
+    let reply = fixture.run(&mut sentinel, script);
     assert!(reply.contains("READONLY"), "{reply}");
     assert_eq!(
-        desk.run(&mut sentinel, "MULTI\nSET k v\nEXEC"),
+        fixture.run(&mut sentinel, "MULTI\nSET k v\nEXEC"),
         format!("+OK {READONLY}-EXECABORT Transaction discarded because of previous errors. ")
     );
-    assert_eq!(desk.run(&mut sentinel, "GET k\nPING"), "$1 v +PONG ");
-    assert_eq!(desk.run(&mut sentinel, "REPLICAOF NO ONE\nSET k v"), "+OK +OK ");
+    assert_eq!(fixture.run(&mut sentinel, "GET k\nPING"), "$1 v +PONG ");
+    assert_eq!(
+        fixture.run(&mut sentinel, "REPLICAOF NO ONE\nSET k v"),
+        "+OK +OK "
+    );
 }
 
 #[test]
 fn promoted_node_without_replicas_enforces_min_replicas() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    let server = std::sync::Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    let server = std::sync::Arc::clone(&fixture.server);
     let all = || server.engine.keyspace.lock(&ShardSet::All);
     server
         .replication
         .become_replica(&all(), "primary".into(), 1, None);
-    desk.run(&mut s, "CONFIG SET min-replicas-to-write 1");
+    fixture.run(&mut s, "CONFIG SET min-replicas-to-write 1");
     assert!(server.replication.become_primary(&all()));
     assert_eq!(
-        desk.run(&mut s, "SET k v"),
+        fixture.run(&mut s, "SET k v"),
         "-NOREPLICAS Not enough good replicas to write. "
     );
 }
@@ -69,11 +72,11 @@ fn promoted_node_without_replicas_enforces_min_replicas() {
 /// An acknowledgement beyond the end of the log must be rejected, because it would wrongly satisfy WAIT.
 #[test]
 fn a_replica_that_acknowledges_more_than_was_logged_is_dropped() {
-    let mut desk = Desk::new();
-    let mut writes = desk.session();
-    let server = std::sync::Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut writes = fixture.session();
+    let server = std::sync::Arc::clone(&fixture.server);
     let history = server.replication.history().id();
-    desk.run(&mut writes, "SET k v");
+    fixture.run(&mut writes, "SET k v");
     let end = server.engine.log.end_offset();
     let need = AckCondition {
         offset: end,
@@ -85,10 +88,10 @@ fn a_replica_that_acknowledges_more_than_was_logged_is_dropped() {
         ("FACK", end + 1, false),
         ("ACK", end, true),
     ] {
-        let mut replica = desk.session();
+        let mut replica = fixture.session();
         let next = server.engine.log.end_offset() + 1;
-        desk.run(&mut replica, &format!("PSYNC {history} {next}"));
-        desk.run(&mut replica, &format!("REPLCONF {option} {offset}"));
+        fixture.run(&mut replica, &format!("PSYNC {history} {next}"));
+        fixture.run(&mut replica, &format!("REPLCONF {option} {offset}"));
         assert_eq!(replica.client.is_killed(), !is_met, "{option} {offset}");
         assert_eq!(
             need.is_met(server.engine.acks.count(&need)),

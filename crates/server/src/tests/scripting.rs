@@ -8,68 +8,73 @@ use holdfast_resp::encode_command;
 
 use super::*;
 
-fn eval(desk: &mut Desk, s: &mut Session, script: &str, rest: &[&str]) -> String {
+fn eval(fixture: &mut ServerFixture, s: &mut Session, script: &str, rest: &[&str]) -> String {
     let mut argv: Vec<&[u8]> = vec![b"EVAL", script.as_bytes()];
     argv.extend(rest.iter().map(|word| word.as_bytes()));
     let mut input = Vec::new();
     encode_command(&mut input, &argv);
-    desk.run_bytes(s, &input)
+    fixture.run_bytes(s, &input)
 }
 
-fn is_declared(desk: &Desk, script: &str) -> bool {
-    let script = desk.server.engine.scripts.cache.get(&sha_of(script.as_bytes()));
+fn is_declared(fixture: &ServerFixture, script: &str) -> bool {
+    let script = fixture
+        .server
+        .engine
+        .scripts
+        .cache
+        .get(&sha_of(script.as_bytes()));
     script.unwrap().learned.is_declared()
 }
 
 #[test]
 fn script_writes_are_logged_as_one_block() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     eval(
-        &mut desk,
+        &mut fixture,
         &mut s,
         "redis.call('set','a',1) redis.call('incr','a')",
         &["0"],
     );
-    eval(&mut desk, &mut s, "return redis.call('set','b',1)", &["0"]);
+    eval(&mut fixture, &mut s, "return redis.call('set','b',1)", &["0"]);
     eval(
-        &mut desk,
+        &mut fixture,
         &mut s,
         "redis.set_repl(redis.REPL_NONE) redis.call('set','c',1)",
         &["0"],
     );
-    eval(&mut desk, &mut s, "redis.call('set','d',1) error('x')", &["0"]);
-    let log = desk.log();
+    eval(&mut fixture, &mut s, "redis.call('set','d',1) error('x')", &["0"]);
+    let log = fixture.log();
     let block = "*1 $5 MULTI *3 $3 set $1 a $1 1 *2 $4 incr $1 a *1 $4 EXEC ";
     assert!(log.contains(block), "{log}");
     assert!(log.ends_with("*3 $3 set $1 b $1 1 *3 $3 set $1 d $1 1 "), "{log}");
-    assert_eq!(desk.run(&mut s, "MGET a b c d"), "*4 $1 2 $1 1 $1 1 $1 1 ");
+    assert_eq!(fixture.run(&mut s, "MGET a b c d"), "*4 $1 2 $1 1 $1 1 $1 1 ");
 }
 
 #[test]
 fn a_script_is_declared_by_its_first_run_until_it_strays() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let script =
         "local n = redis.call('get', KEYS[1]) if ARGV[1] then redis.call('set', ARGV[1], 'x') end return n";
-    assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
-    assert!(is_declared(&desk, script));
+    assert_eq!(eval(&mut fixture, &mut s, script, &["1", "k"]), "$-1 ");
+    assert!(is_declared(&fixture, script));
     // The script accesses an undeclared key before its first write, so the server restarts the script.
-    assert_eq!(eval(&mut desk, &mut s, script, &["1", "k", "other"]), "$-1 ");
-    assert!(!is_declared(&desk, script));
-    assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$-1 ");
+    assert_eq!(eval(&mut fixture, &mut s, script, &["1", "k", "other"]), "$-1 ");
+    assert!(!is_declared(&fixture, script));
+    assert_eq!(eval(&mut fixture, &mut s, script, &["1", "k"]), "$-1 ");
     assert!(
-        !is_declared(&desk, script),
+        !is_declared(&fixture, script),
         "what has strayed once is not believed again"
     );
 
     let writes = "redis.call('incr', KEYS[1]) if ARGV[1] then redis.call('incr', ARGV[1]) end";
-    eval(&mut desk, &mut s, writes, &["1", "n"]);
-    assert!(is_declared(&desk, writes));
-    eval(&mut desk, &mut s, writes, &["1", "n", "m"]);
-    assert!(!is_declared(&desk, writes));
+    eval(&mut fixture, &mut s, writes, &["1", "n"]);
+    assert!(is_declared(&fixture, writes));
+    eval(&mut fixture, &mut s, writes, &["1", "n", "m"]);
+    assert!(!is_declared(&fixture, writes));
     assert_eq!(
-        desk.run(&mut s, "MGET n m"),
+        fixture.run(&mut s, "MGET n m"),
         "*2 $1 2 $1 1 ",
         "each was counted once"
     );
@@ -78,50 +83,50 @@ fn a_script_is_declared_by_its_first_run_until_it_strays() {
         "return redis.call('keys', '*')",
         "return redis.call('scan', 0)",
     ] {
-        eval(&mut desk, &mut s, all, &["0"]);
-        assert!(!is_declared(&desk, all), "{all}");
+        eval(&mut fixture, &mut s, all, &["0"]);
+        assert!(!is_declared(&fixture, all), "{all}");
     }
 }
 
 #[test]
 fn a_script_whose_source_names_its_keys_is_declared_from_the_start() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     let script = "local k = KEYS[1] redis.call('incr', k) return redis.call('get', KEYS[1])";
-    assert_eq!(desk.run(&mut s, "SET other 1"), "+OK ");
-    desk.run_bytes(&mut s, &{
+    assert_eq!(fixture.run(&mut s, "SET other 1"), "+OK ");
+    fixture.run_bytes(&mut s, &{
         let mut load = Vec::new();
         encode_command(&mut load, &[b"SCRIPT", b"LOAD", script.as_bytes()]);
         load
     });
-    assert!(is_declared(&desk, script), "before its first run");
-    assert_eq!(eval(&mut desk, &mut s, script, &["1", "k"]), "$1 1 ");
+    assert!(is_declared(&fixture, script), "before its first run");
+    assert_eq!(eval(&mut fixture, &mut s, script, &["1", "k"]), "$1 1 ");
 }
 
 #[test]
 fn select_in_a_script_does_not_leak() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
     eval(
-        &mut desk,
+        &mut fixture,
         &mut s,
         "redis.call('select', 3) redis.call('set', 'a', 1)",
         &["0"],
     );
-    assert_eq!(desk.run(&mut s, "EXISTS a\nSELECT 3\nEXISTS a"), ":0 +OK :1 ");
-    assert!(desk.log().contains("SELECT $1 3 "), "{}", desk.log());
+    assert_eq!(fixture.run(&mut s, "EXISTS a\nSELECT 3\nEXISTS a"), ":0 +OK :1 ");
+    assert!(fixture.log().contains("SELECT $1 3 "), "{}", fixture.log());
 }
 
 #[test]
 fn many_scripts_on_many_threads_count_right() {
     const THREADS: u64 = 4;
     const RUNS: u64 = 300;
-    let desk = Desk::new();
-    let server = &desk.server;
+    let fixture = ServerFixture::new();
+    let server = &fixture.server;
     let failed: u64 = thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|t| {
-                let mut s = desk.session();
+                let mut s = fixture.session();
                 scope.spawn(move || {
                     let mut w = Worker::new(Arc::clone(&server.engine), 0);
                     let mut failed = 0;
@@ -148,28 +153,28 @@ fn many_scripts_on_many_threads_count_right() {
             .collect();
         threads.into_iter().map(|t| t.join().unwrap()).sum()
     });
-    let mut desk = desk;
-    let mut s = desk.session();
-    let sum = |desk: &mut Desk, s: &mut Session, pattern: &str| -> u64 {
+    let mut fixture = fixture;
+    let mut s = fixture.session();
+    let sum = |fixture: &mut ServerFixture, s: &mut Session, pattern: &str| -> u64 {
         let script = format!(
             "local n = 0 for _, k in ipairs(redis.call('keys', '{pattern}')) do n = n + redis.call('get', k) end return n"
         );
-        let reply = eval(desk, s, &script, &["0"]);
+        let reply = eval(fixture, s, &script, &["0"]);
         reply.trim().trim_start_matches(':').parse().unwrap()
     };
     // Each script writes before it accesses the undeclared key. A script that has written cannot be restarted, so it
     // must run to completion. No INCR is lost or repeated.
     assert_eq!(failed, 0);
-    assert_eq!(sum(&mut desk, &mut s, "own*"), THREADS * RUNS);
-    assert_eq!(sum(&mut desk, &mut s, "o[0-9]"), THREADS * (RUNS - 50));
+    assert_eq!(sum(&mut fixture, &mut s, "own*"), THREADS * RUNS);
+    assert_eq!(sum(&mut fixture, &mut s, "o[0-9]"), THREADS * (RUNS - 50));
 }
 
 #[test]
 fn endless_script_causes_busy_and_can_be_killed() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    assert_eq!(desk.run(&mut s, "CONFIG SET busy-reply-threshold 1"), "+OK ");
-    let server = Arc::clone(&desk.server);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    assert_eq!(fixture.run(&mut s, "CONFIG SET busy-reply-threshold 1"), "+OK ");
+    let server = Arc::clone(&fixture.server);
     for (script, is_killable) in [
         ("while true do pcall(function() while true do end end) end", true),
         (
@@ -181,7 +186,7 @@ fn endless_script_causes_busy_and_can_be_killed() {
             server.engine.scripts.busy.kill(ScriptKind::Script),
             Err(Unkillable::None)
         );
-        let mut runner = desk.session();
+        let mut runner = fixture.session();
         let reply = thread::scope(|scope| {
             let run = scope.spawn(|| {
                 let mut w = Worker::new(Arc::clone(&server.engine), 0);
@@ -195,11 +200,11 @@ fn endless_script_causes_busy_and_can_be_killed() {
                 thread::yield_now();
             }
             for line in ["GET k", "SET other 1", "INFO", "EVAL x 0", "WATCH k"] {
-                assert_eq!(desk.run(&mut s, line), format!("-{BUSY_SCRIPT} "), "{line}");
+                assert_eq!(fixture.run(&mut s, line), format!("-{BUSY_SCRIPT} "), "{line}");
             }
-            assert!(desk.run(&mut s, "SHUTDOWN").starts_with("-BUSY"));
-            assert_eq!(desk.run(&mut s, "MULTI\nDISCARD"), "+OK +OK ");
-            let killed = desk.run(&mut s, "SCRIPT KILL");
+            assert!(fixture.run(&mut s, "SHUTDOWN").starts_with("-BUSY"));
+            assert_eq!(fixture.run(&mut s, "MULTI\nDISCARD"), "+OK +OK ");
+            let killed = fixture.run(&mut s, "SCRIPT KILL");
             assert_eq!(killed.starts_with("+OK"), is_killable, "{killed}");
             if !is_killable {
                 assert!(killed.starts_with("-UNKILLABLE"), "{killed}");

@@ -5,9 +5,9 @@ use super::*;
 const K: &str = ">2 $10 invalidate *1 $1 k ";
 
 /// Creates a RESP3 reader with tracking enabled, and a writer.
-fn pair(desk: &mut Desk, how: &str) -> (Session, Session) {
-    let (mut reader, writer) = (desk.session(), desk.session());
-    desk.run(
+fn pair(fixture: &mut ServerFixture, how: &str) -> (Session, Session) {
+    let (mut reader, writer) = (fixture.session(), fixture.session());
+    fixture.run(
         &mut reader,
         format!("HELLO 3\nCLIENT TRACKING on {how}").trim_end(),
     );
@@ -16,167 +16,171 @@ fn pair(desk: &mut Desk, how: &str) -> (Session, Session) {
 
 #[test]
 fn another_client_gets_the_messages_until_it_is_gone() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = (desk.session(), desk.session());
-    let mut target = desk.session();
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = (fixture.session(), fixture.session());
+    let mut target = fixture.session();
     let id = target.client.id;
-    desk.run(&mut target, "SUBSCRIBE __redis__:invalidate");
+    fixture.run(&mut target, "SUBSCRIBE __redis__:invalidate");
     let on = format!("HELLO 3\nCLIENT TRACKING on REDIRECT {id} REDIRECT {id}");
     assert!(
-        desk.run(&mut reader, &on)
+        fixture
+            .run(&mut reader, &on)
             .ends_with("-ERR A client can only redirect to a single other client ")
     );
-    desk.run(&mut reader, &format!("CLIENT TRACKING on REDIRECT {id}\nGET k"));
-    assert_eq!(desk.run(&mut reader, "CLIENT GETREDIR"), format!(":{id} "));
-    desk.run(&mut writer, "SET k 1");
+    fixture.run(&mut reader, &format!("CLIENT TRACKING on REDIRECT {id}\nGET k"));
+    assert_eq!(fixture.run(&mut reader, "CLIENT GETREDIR"), format!(":{id} "));
+    fixture.run(&mut writer, "SET k 1");
     assert_eq!(
-        desk.run(&mut target, "PING"),
+        fixture.run(&mut target, "PING"),
         "*2 $4 pong $0  *3 $7 message $20 __redis__:invalidate *1 $1 k "
     );
-    desk.run(&mut writer, "FLUSHALL");
+    fixture.run(&mut writer, "FLUSHALL");
     assert!(
-        desk.run(&mut target, "PING")
+        fixture
+            .run(&mut target, "PING")
             .ends_with("$20 __redis__:invalidate $-1 ")
     );
-    let list = desk.run(&mut writer, "CLIENT LIST");
+    let list = fixture.run(&mut writer, "CLIENT LIST");
     assert!(
         list.contains(" flags=t ") && list.contains(&format!(" redir={id} ")),
         "{list}"
     );
     // In RESP2, a redirect target without subscriptions cannot receive invalidations.
-    desk.run(&mut reader, "GET k");
-    desk.run(&mut target, "UNSUBSCRIBE");
-    desk.run(&mut writer, "SET k 2");
-    assert_eq!(desk.run(&mut target, "PING"), "+PONG ");
-    desk.run(&mut reader, "GET k");
+    fixture.run(&mut reader, "GET k");
+    fixture.run(&mut target, "UNSUBSCRIBE");
+    fixture.run(&mut writer, "SET k 2");
+    assert_eq!(fixture.run(&mut target, "PING"), "+PONG ");
+    fixture.run(&mut reader, "GET k");
     target.close();
-    desk.run(&mut writer, "SET k 3");
+    fixture.run(&mut writer, "SET k 3");
     assert_eq!(
-        desk.run(&mut reader, "PING"),
+        fixture.run(&mut reader, "PING"),
         format!("+PONG >2 $21 tracking-redir-broken :{id} ")
     );
     assert!(
-        desk.run(&mut reader, "CLIENT TRACKINGINFO")
+        fixture
+            .run(&mut reader, "CLIENT TRACKINGINFO")
             .contains("$15 broken_redirect")
     );
-    assert!(desk.run(&mut writer, "CLIENT LIST").contains(" flags=tR "));
-    desk.run(&mut reader, "CLIENT TRACKING on");
+    assert!(fixture.run(&mut writer, "CLIENT LIST").contains(" flags=tR "));
+    fixture.run(&mut reader, "CLIENT TRACKING on");
     assert!(
-        desk.run(&mut reader, "CLIENT TRACKINGINFO")
+        fixture
+            .run(&mut reader, "CLIENT TRACKINGINFO")
             .contains("~1 $2 on $8 redirect :0 ")
     );
 }
 
 #[test]
 fn automatically_removed_keys_are_invalidated() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "");
-    desk.run(&mut writer, "SET k v PX 10");
-    desk.run(&mut reader, "GET k");
-    desk.ahead_ms = 1_000;
-    desk.run(&mut writer, "EXISTS k");
-    assert_eq!(desk.run(&mut reader, ""), K);
-    desk.run(&mut writer, "SET k v");
-    desk.run(&mut reader, "GET k");
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut desk.w, 0, b"k"));
-    assert_eq!(desk.run(&mut reader, ""), K);
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "");
+    fixture.run(&mut writer, "SET k v PX 10");
+    fixture.run(&mut reader, "GET k");
+    fixture.ahead_ms = 1_000;
+    fixture.run(&mut writer, "EXISTS k");
+    assert_eq!(fixture.run(&mut reader, ""), K);
+    fixture.run(&mut writer, "SET k v");
+    fixture.run(&mut reader, "GET k");
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert_eq!(fixture.run(&mut reader, ""), K);
     // The client's own GET finds the key expired and removes it. The invalidation arrives after the reply, and the key
     // is tracked again.
-    desk.run(&mut reader, "SET k v PX 10\nGET k");
-    desk.ahead_ms = 2_000;
-    assert_eq!(desk.run(&mut reader, "GET k"), format!("_ {K}"));
-    desk.run(&mut writer, "SET k v");
-    assert_eq!(desk.run(&mut reader, ""), K);
+    fixture.run(&mut reader, "SET k v PX 10\nGET k");
+    fixture.ahead_ms = 2_000;
+    assert_eq!(fixture.run(&mut reader, "GET k"), format!("_ {K}"));
+    fixture.run(&mut writer, "SET k v");
+    assert_eq!(fixture.run(&mut reader, ""), K);
 }
 
 #[test]
 fn eviction_is_not_attributed_to_a_client() {
-    let mut desk = Desk::new();
-    let (mut reader, _) = pair(&mut desk, "NOLOOP");
-    desk.run(&mut reader, "SET k v\nGET k");
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut desk.w, 0, b"k"));
-    assert_eq!(desk.run(&mut reader, ""), K);
+    let mut fixture = ServerFixture::new();
+    let (mut reader, _) = pair(&mut fixture, "NOLOOP");
+    fixture.run(&mut reader, "SET k v\nGET k");
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert_eq!(fixture.run(&mut reader, ""), K);
 }
 
 #[test]
 fn a_key_evicted_for_a_command_is_invalidated_before_the_reply() {
-    let mut desk = Desk::new();
-    let (mut reader, _) = pair(&mut desk, "");
-    desk.run(&mut reader, "CONFIG SET maxmemory 100gb\nSET k v\nGET k");
-    desk.w.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut desk.w, 0, b"k"));
-    assert_eq!(desk.run(&mut reader, "EXISTS k"), format!("{K}:0 "));
+    let mut fixture = ServerFixture::new();
+    let (mut reader, _) = pair(&mut fixture, "");
+    fixture.run(&mut reader, "CONFIG SET maxmemory 100gb\nSET k v\nGET k");
+    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert_eq!(fixture.run(&mut reader, "EXISTS k"), format!("{K}:0 "));
 }
 
 #[test]
 fn swapdb_invalidates_everything_once() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "");
-    desk.run(&mut reader, "GET k");
-    desk.run(&mut writer, "SWAPDB 0 0");
-    assert_eq!(desk.run(&mut reader, ""), "");
-    desk.run(&mut writer, "SWAPDB 0 1");
-    assert_eq!(desk.run(&mut reader, ""), ">2 $10 invalidate _ ");
-    desk.run(&mut writer, "SET k 1");
-    assert_eq!(desk.run(&mut reader, ""), "", "it knows nothing any more");
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "");
+    fixture.run(&mut reader, "GET k");
+    fixture.run(&mut writer, "SWAPDB 0 0");
+    assert_eq!(fixture.run(&mut reader, ""), "");
+    fixture.run(&mut writer, "SWAPDB 0 1");
+    assert_eq!(fixture.run(&mut reader, ""), ">2 $10 invalidate _ ");
+    fixture.run(&mut writer, "SET k 1");
+    assert_eq!(fixture.run(&mut reader, ""), "", "it knows nothing any more");
 }
 
 #[test]
 fn read_after_write_in_a_transaction_is_tracked() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "");
-    desk.run(&mut reader, "MULTI\nSET k 1\nGET k\nFLUSHALL\nGET k\nEXEC");
-    desk.run(&mut writer, "SET k 1");
-    assert!(desk.run(&mut reader, "").ends_with(K));
-    desk.run(&mut reader, "CLIENT TRACKING off");
-    desk.run(&mut reader, "MULTI\nCLIENT TRACKING on\nGET k\nEXEC");
-    desk.run(&mut writer, "SET k 1");
-    assert_eq!(desk.run(&mut reader, ""), K);
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "");
+    fixture.run(&mut reader, "MULTI\nSET k 1\nGET k\nFLUSHALL\nGET k\nEXEC");
+    fixture.run(&mut writer, "SET k 1");
+    assert!(fixture.run(&mut reader, "").ends_with(K));
+    fixture.run(&mut reader, "CLIENT TRACKING off");
+    fixture.run(&mut reader, "MULTI\nCLIENT TRACKING on\nGET k\nEXEC");
+    fixture.run(&mut writer, "SET k 1");
+    assert_eq!(fixture.run(&mut reader, ""), K);
 }
 
 #[test]
 fn script_reads_are_tracked_for_the_caller() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "");
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "");
     let eval =
         "EVAL return{redis.call('get',KEYS[1]),redis.call('set','other',1),redis.call('get','k')} 1 declared";
-    assert_eq!(desk.run(&mut reader, eval), "*3 _ +OK _ ");
-    desk.run(&mut writer, "SET k 1");
-    assert_eq!(desk.run(&mut reader, ""), K);
-    desk.run(
+    assert_eq!(fixture.run(&mut reader, eval), "*3 _ +OK _ ");
+    fixture.run(&mut writer, "SET k 1");
+    assert_eq!(fixture.run(&mut reader, ""), K);
+    fixture.run(
         &mut writer,
         "EVAL redis.call('set',KEYS[1],1)redis.call('set','other',2) 1 declared",
     );
-    let mail = desk.run(&mut reader, "");
+    let mail = fixture.run(&mut reader, "");
     assert!(mail.contains("$8 declared") && !mail.contains("other"), "{mail}");
 }
 
 #[test]
 fn a_message_does_not_overtake_the_reply_of_a_transaction_that_unsubscribes() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "");
-    desk.run(&mut reader, "SUBSCRIBE c\nMULTI\nGET k\nUNSUBSCRIBE c");
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "");
+    fixture.run(&mut reader, "SUBSCRIBE c\nMULTI\nGET k\nUNSUBSCRIBE c");
     let mut input = Vec::new();
     encode_command(&mut input, &[b"EXEC"]);
     // The write happens after the read executes but before its reply is sent.
-    desk.w.begin_batch();
-    let _flow = reader.process(&mut &input[..], &mut desk.w, usize::MAX);
-    let reply = String::from_utf8_lossy(&desk.w.reply.take()).replace("\r\n", " ");
-    desk.w.end_batch();
-    desk.run(&mut writer, "SET k 1");
+    fixture.w.begin_batch();
+    let _flow = reader.process(&mut &input[..], &mut fixture.w, usize::MAX);
+    let reply = String::from_utf8_lossy(&fixture.w.reply.take()).replace("\r\n", " ");
+    fixture.w.end_batch();
+    fixture.run(&mut writer, "SET k 1");
     assert!(reply.starts_with("*2 _ >3 "), "{reply}");
-    assert_eq!(desk.run(&mut reader, ""), K);
+    assert_eq!(fixture.run(&mut reader, ""), K);
 }
 
 #[test]
 fn a_connection_that_ends_leaves_nothing_but_forgotten_ids() {
-    let mut desk = Desk::new();
-    let (mut reader, mut writer) = pair(&mut desk, "BCAST PREFIX a PREFIX b");
-    let (mut other, _) = pair(&mut desk, "");
-    desk.run(&mut other, "GET k");
-    let stats = desk.run(&mut writer, "INFO stats");
+    let mut fixture = ServerFixture::new();
+    let (mut reader, mut writer) = pair(&mut fixture, "BCAST PREFIX a PREFIX b");
+    let (mut other, _) = pair(&mut fixture, "");
+    fixture.run(&mut other, "GET k");
+    let stats = fixture.run(&mut writer, "INFO stats");
     for field in [
         "tracking_total_keys:1",
         "tracking_total_items:1",
@@ -185,21 +189,22 @@ fn a_connection_that_ends_leaves_nothing_but_forgotten_ids() {
         assert!(stats.contains(field), "{field}: {stats}");
     }
     assert!(
-        desk.run(&mut writer, "INFO clients")
+        fixture
+            .run(&mut writer, "INFO clients")
             .contains("tracking_clients:2")
     );
     reader.close();
     other.close();
-    assert!(!desk.server.engine.tracking.is_used());
-    desk.run(&mut writer, "SET k 1\nSET a1 1");
-    assert_eq!(desk.server.engine.tracking.figures().prefixes, 0);
+    assert!(!fixture.server.engine.tracking.is_used());
+    fixture.run(&mut writer, "SET k 1\nSET a1 1");
+    assert_eq!(fixture.server.engine.tracking.figures().prefixes, 0);
 }
 
 #[test]
 fn nothing_is_recorded_without_tracking_clients() {
-    let mut desk = Desk::new();
-    let mut s = desk.session();
-    desk.run(&mut s, "SET k 1\nMSET a 1 b 2\nFLUSHALL");
-    assert!(!desk.w.effects.want_touched && desk.w.effects.touched.capacity() == 0);
-    assert!(!desk.w.effects.flushed);
+    let mut fixture = ServerFixture::new();
+    let mut s = fixture.session();
+    fixture.run(&mut s, "SET k 1\nMSET a 1 b 2\nFLUSHALL");
+    assert!(!fixture.w.effects.want_touched && fixture.w.effects.touched.capacity() == 0);
+    assert!(!fixture.w.effects.flushed);
 }

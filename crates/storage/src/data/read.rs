@@ -43,7 +43,7 @@ impl Data<'_, '_> {
     /// Returns the value of a live key, without side effects.
     fn live_value(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let h = self.hash(key);
-        let shard = self.locked.look(self.keyspace().shard_of(h.slot));
+        let shard = self.locked.shard_ref(self.keyspace().shard_of(h.slot));
         let table = &shard.dbs[self.db as usize].table;
         let entry = table.get(table.find(h.hash, key)?);
         let over = entry.expire_at_ms().is_some_and(|at| at <= self.now_ms);

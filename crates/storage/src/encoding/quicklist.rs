@@ -46,7 +46,7 @@ pub struct Quicklist {
 }
 
 /// A node index and an element index within that node.
-type Place = (usize, usize);
+type ElementPosition = (usize, usize);
 
 impl Quicklist {
     /// Creates an empty list.
@@ -128,7 +128,7 @@ impl Quicklist {
     }
 
     /// Locates element `index`, scanning from the nearer end.
-    fn seek(&self, index: usize) -> Option<Place> {
+    fn seek(&self, index: usize) -> Option<ElementPosition> {
         if index >= self.len {
             return None;
         }
@@ -277,7 +277,7 @@ impl Quicklist {
 
     /// Inserts `value` before element `entry` of node `n`. `entry` may equal the node's length, to insert after its
     /// last element.
-    fn insert_at(&mut self, (n, entry): Place, value: &[u8], limits: ListLimits) {
+    fn insert_at(&mut self, (n, entry): ElementPosition, value: &[u8], limits: ListLimits) {
         self.len += 1;
         if self.nodes[n].try_insert(entry, value, limits) {
             return;
@@ -410,7 +410,7 @@ const STRIDE: usize = 16;
 
 /// Locates element `index` in `nodes`. If `nodes` has too few elements, returns `Err` with the remaining index, so that
 /// the caller can continue in the following nodes.
-fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
+fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<ElementPosition, usize> {
     let mut base = 0;
     for chunk in nodes.chunks(STRIDE) {
         let count: usize = chunk.iter().map(ListNode::count).sum();
@@ -431,7 +431,7 @@ fn seek_forward(nodes: &[ListNode], mut index: usize) -> Result<Place, usize> {
 
 /// Locates an element in `nodes`, counting backward (`from_end` is 1 for the last element). If `nodes` has too few
 /// elements, returns `Err` with the remaining distance, so that the caller can continue in the preceding nodes.
-fn seek_backward(nodes: &[ListNode], mut from_end: usize) -> Result<Place, usize> {
+fn seek_backward(nodes: &[ListNode], mut from_end: usize) -> Result<ElementPosition, usize> {
     let mut end = nodes.len();
     for chunk in nodes.rchunks(STRIDE) {
         let count: usize = chunk.iter().map(ListNode::count).sum();

@@ -289,7 +289,7 @@ impl<'k> Locked<'k> {
     ///
     /// # Panics
     /// Panics if the shard is not locked, like [`Locked::shard`].
-    pub fn look(&self, shard: u16) -> &Shard {
+    pub fn shard_ref(&self, shard: u16) -> &Shard {
         match &self.guards {
             Guards::One(s, g) if *s == shard => g,
             Guards::Some(v) => match v.binary_search_by_key(&shard, |(s, _)| *s) {

@@ -84,7 +84,7 @@ impl ImageQueue {
 }
 
 /// The current database and key of a collection.
-pub(super) type Place = (u32, Box<[u8]>);
+pub(super) type KeyLocation = (u32, Box<[u8]>);
 
 /// The state shared between a snapshot's scanner (`Walker`) and the threads that modify the data.
 #[derive(Debug, Default)]
@@ -97,7 +97,7 @@ pub struct SnapshotCut {
     /// that it had when the snapshot started.
     pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
     /// The current database and key of each big collection that still has to be scanned, indexed by `UndoOrigin::id`.
-    pub(super) bigs: Mutex<HashMap<u64, Place>>,
+    pub(super) bigs: Mutex<HashMap<u64, KeyLocation>>,
     /// Undo state left over from fully scanned collections. The `Walker` frees it later, while holding no lock.
     spent: Mutex<Vec<Spent>>,
     next_id: AtomicU64,

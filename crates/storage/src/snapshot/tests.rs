@@ -31,7 +31,7 @@ enum Plain {
 }
 
 type Id = (u32, Vec<u8>);
-type Picture = BTreeMap<Id, (Option<i64>, Plain)>;
+type KeyspaceContents = BTreeMap<Id, (Option<i64>, Plain)>;
 
 fn plain(value: ValueRef<'_>) -> Plain {
     match value {
@@ -62,7 +62,7 @@ fn plain(value: ValueRef<'_>) -> Plain {
 
 #[derive(Default)]
 struct Recorder {
-    seen: Picture,
+    seen: KeyspaceContents,
     open: Option<(Id, Option<i64>, Plain, usize)>,
     written: usize,
 }
@@ -132,8 +132,8 @@ impl SnapshotSink for Recorder {
     }
 }
 
-fn picture(keyspace: &Keyspace) -> Picture {
-    let mut all = Picture::new();
+fn keyspace_contents(keyspace: &Keyspace) -> KeyspaceContents {
+    let mut all = KeyspaceContents::new();
     for (_, shard) in keyspace.lock(&ShardSet::All).each() {
         for (db, part) in shard.dbs.iter().enumerate() {
             for entry in part.table.iter() {
@@ -335,7 +335,7 @@ fn snapshot_is_point_in_time() {
                 command(&keyspace, &mut rng, now);
             }
             let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
-            let before = picture(&keyspace);
+            let before = keyspace_contents(&keyspace);
             let mut sink = Recorder::default();
             let commands = rng.random_range(0..20);
             // For each seed, the second scan is aborted partway.

@@ -72,7 +72,7 @@ fn new_id(p: &mut Pool) -> Vec<Vec<u8>> {
     let ms = p.ticket();
     let id = match p.below(20) {
         0 => near_id(p),
-        1 => p.nasty_id(),
+        1 => p.edge_case_id(),
         2 => format!("{ms}-*").into_bytes(),
         3 => format!("{ms}-{}", p.below(4)).into_bytes(),
         4 => format!("{ms}-18446744073709551615").into_bytes(),
@@ -93,7 +93,7 @@ fn near_id(p: &mut Pool) -> Vec<u8> {
 
 fn id(p: &mut Pool) -> Vec<u8> {
     match p.below(24) {
-        0 => p.nasty_id(),
+        0 => p.edge_case_id(),
         1 | 2 => b"0".to_vec(),
         _ => near_id(p),
     }

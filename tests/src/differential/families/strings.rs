@@ -74,7 +74,7 @@ fn set_with_options(p: &mut Pool) -> Command {
                 p.require(CURRENT);
                 condition(p)
             }
-            _ => Command(vec![p.nasty()]),
+            _ => Command(vec![p.edge_case()]),
         }))
 }
 

@@ -20,7 +20,7 @@ impl ClusterState {
         self.node(node)?;
         let known = &self.former;
         let is_new =
-            |id: &&NodeId| **id != node && !known.told.contains_key(id) && !known.given_up.contains(id);
+            |id: &&NodeId| **id != node && !known.reports.contains_key(id) && !known.given_up.contains(id);
         let mut awaited = known.awaited.clone();
         awaited.extend(others.iter().filter(is_new));
         awaited.remove(&node);
@@ -29,7 +29,7 @@ impl ClusterState {
         }
         self.former.awaited = awaited;
         self.former.given_up.remove(&node);
-        self.former.told.insert(node, former.clone());
+        self.former.reports.insert(node, former.clone());
         self.restore_if_all_reported()
     }
 
@@ -52,17 +52,17 @@ impl ClusterState {
             // No former slot owner was found, so an operator must assign the slots.
             return Ok(changes);
         }
-        let FormerCluster { told, .. } = std::mem::take(&mut self.former);
+        let FormerCluster { reports, .. } = std::mem::take(&mut self.former);
         for (id, slots) in &owners {
             changes.extend(self.assign_slots(*id, slots)?);
         }
-        for (id, former) in told.iter().filter(|(id, _)| !owners.contains_key(id)) {
+        for (id, former) in reports.iter().filter(|(id, _)| !owners.contains_key(id)) {
             // A node that lost all its slots becomes a replica of the slots' new owner. So do the node's former
             // replicas.
             let before = former.primary.unwrap_or(*id);
             let primary = match owners.contains_key(&before) {
                 true => Some(before),
-                false => [Some(former), told.get(&before)]
+                false => [Some(former), reports.get(&before)]
                     .into_iter()
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
@@ -70,7 +70,7 @@ impl ClusterState {
                         // The former primary had no slots, but this node normally stays its replica. The exception is a
                         // replica with keys whose primary is empty, because a sync would wipe the only copy of those
                         // keys.
-                        let known = told.get(&before)?;
+                        let known = reports.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
                     }),
@@ -79,11 +79,11 @@ impl ClusterState {
                 changes.extend(self.set_replica(*id, primary)?);
             }
         }
-        for (id, former) in &told {
+        for (id, former) in &reports {
             // Find the node that now acts as primary for `id`: either `id` itself or one of its former replicas.
             let is_successor = |now: &NodeId| {
                 now == id
-                    || told
+                    || reports
                         .get(now)
                         .is_some_and(|successor| successor.primary == Some(*id))
             };
@@ -117,17 +117,17 @@ impl ClusterState {
     /// Returns the slots to assign to each node. If several nodes claim a slot, the highest config epoch wins. However,
     /// a node with keys always wins over a node without keys.
     fn former_owners(&self) -> BTreeMap<NodeId, SlotSet> {
-        let told = &self.former.told;
+        let reports = &self.former.reports;
         let mut claims = Vec::new();
-        for (id, former) in told.iter().filter(|(id, _)| self.is_primary(**id)) {
+        for (id, former) in reports.iter().filter(|(id, _)| self.is_primary(**id)) {
             let primary = former.primary.unwrap_or(*id);
             if self.successor(primary) == Some(*id) {
                 // Prefer the primary's own report of its slots.
-                let known = told.get(&primary).filter(|known| known.primary.is_none());
+                let known = reports.get(&primary).filter(|known| known.primary.is_none());
                 claims.push((id, known.unwrap_or(former)));
             }
         }
-        claims.sort_by_key(|(id, former)| (told[*id].keys == 0, Reverse(former.epoch), **id));
+        claims.sort_by_key(|(id, former)| (reports[*id].keys == 0, Reverse(former.epoch), **id));
         let mut taken = SlotSet::new();
         let mut owners = BTreeMap::new();
         for (id, former) in claims {
@@ -147,12 +147,12 @@ impl ClusterState {
     /// Returns the node that holds a former primary's data. This is normally the primary itself. If the primary is gone
     /// or came back empty, returns whichever of its replicas has the most keys.
     fn successor(&self, primary: NodeId) -> Option<NodeId> {
-        let told = &self.former.told;
-        let itself = told.get(&primary);
+        let reports = &self.former.reports;
+        let itself = reports.get(&primary);
         if itself.is_some_and(|itself| itself.keys > 0) {
             return Some(primary);
         }
-        let replicas = told
+        let replicas = reports
             .iter()
             .filter(|(_, former)| former.primary == Some(primary) && (former.keys > 0 || itself.is_none()));
         let best = replicas.max_by_key(|(id, former)| (former.keys, Reverse(**id)));
@@ -176,12 +176,12 @@ mod tests {
     use crate::state::testing::{founded, newcomer, node, node_group};
     use crate::state::{ClusterEntry, OpenSlot};
 
-    struct Story {
+    struct ConversionFixture {
         state: ClusterState,
         others: Vec<NodeId>,
     }
 
-    impl Story {
+    impl ConversionFixture {
         /// Creates a cluster of `nodes` nodes that all knew each other in the former cluster.
         fn of(nodes: u8) -> Self {
             let mut state = founded();
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn roles_and_slots_are_restored_after_the_last_report() {
-        let mut s = Story::of(4);
+        let mut s = ConversionFixture::of(4);
         s.reports(1, 1, &[(0, 8000)], None).unwrap();
         s.reports(3, 0, &[], Some(1)).unwrap();
         s.reports(1, 1, &[(0, 8000)], None).unwrap(); // reported twice
@@ -259,7 +259,7 @@ mod tests {
     fn replaced_primary_follows_the_new_slot_owner() {
         // Node 1 and its replica, node 3, were down. In the meantime, node 2 replaced node 1 as primary, and node 4
         // took one of node 1's slots. Node 1 does not know about the failover.
-        let mut s = Story::of(4);
+        let mut s = ConversionFixture::of(4);
         s.reports(1, 3, &[(0, 100)], None).unwrap();
         s.reports(3, 0, &[], Some(1)).unwrap();
         s.reports(4, 4, &[(100, 16383)], None).unwrap();
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn abandoned_node_is_not_awaited_and_its_replicas_get_its_slots() {
-        let mut s = Story::of(4);
+        let mut s = ConversionFixture::of(4);
         s.others.push(node(9));
         assert_eq!(
             s.apply(&ClusterEntry::GiveUp { node: node(9) }),
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_primary_without_keys_follows_the_replica_that_has_them() {
-        let mut s = Story::of(4);
+        let mut s = ConversionFixture::of(4);
         s.reports_with(0, 1, 1, &[(0, 8000)], None).unwrap();
         s.reports_with(0, 2, 2, &[(8001, 16383)], None).unwrap();
         s.reports_with(0, 3, 1, &[(0, 8000)], Some(1)).unwrap();
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn open_slot_migrations_are_restored_immediately() {
-        let mut s = Story::of(3);
+        let mut s = ConversionFixture::of(3);
         let others = s.others.clone();
         let reports = |n: u8, former: Former| ClusterEntry::Former {
             node: node(n),
@@ -330,7 +330,7 @@ mod tests {
             keys: 1,
             ..Former::default()
         };
-        let mut lost = Story::of(3);
+        let mut lost = ConversionFixture::of(3);
         s.apply(&reports(1, owner.clone())).unwrap();
         s.apply(&reports(2, newcomer.clone())).unwrap();
         s.apply(&reports(3, replica)).unwrap();
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn empty_successor_follows_a_node_with_data() {
         // Node 2 replaced node 1 while node 1 was down. Node 2 then restarted without keys.
-        let mut s = Story::of(2);
+        let mut s = ConversionFixture::of(2);
         s.reports_with(9, 1, 3, &[(0, 16383)], None).unwrap();
         s.reports_with(0, 2, 7, &[(0, 16383)], None).unwrap();
         assert_eq!(s.state.slots_of(node_group(1)).len(), 16384);
@@ -371,7 +371,7 @@ mod tests {
 
     #[test]
     fn node_with_slots_cannot_interrupt_conversion() {
-        let mut s = Story::of(2);
+        let mut s = ConversionFixture::of(2);
         s.reports(1, 1, &[(0, 8000)], None).unwrap();
         let join = ClusterEntry::NodeJoin(newcomer(3, &[(9000, 9000)]));
         assert_eq!(s.apply(&join), Err(Rejected::HadSlots));
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn replica_of_a_demoted_node_follows_its_primary() {
-        let mut s = Story::of(3);
+        let mut s = ConversionFixture::of(3);
         s.reports(1, 5, &[(0, 16383)], None).unwrap();
         s.reports(2, 5, &[(0, 16383)], Some(1)).unwrap();
         s.reports(3, 2, &[(0, 16383)], Some(2)).unwrap(); // node 3 missed the failover to node 1
@@ -391,10 +391,10 @@ mod tests {
 
     #[test]
     fn operator_decides_if_no_slots_were_served_or_reports_are_missing() {
-        let mut s = Story::of(2);
+        let mut s = ConversionFixture::of(2);
         s.reports(1, 1, &[], None).unwrap();
         s.reports(2, 0, &[], Some(1)).unwrap();
-        assert_eq!(s.state.former.told.len(), 2);
+        assert_eq!(s.state.former.reports.len(), 2);
         let node_groups = vec![(node(1), vec![node(2)])];
         assert_eq!(
             s.apply(&ClusterEntry::Layout { node_groups }),

@@ -72,7 +72,7 @@ impl ClusterState {
         self.rafts.remove(&raft_id);
         self.windows.remove(&raft_id);
         let mut changes = vec![ClusterChange::Left(id, raft_id)];
-        if self.former.told.remove(&id).is_some() {
+        if self.former.reports.remove(&id).is_some() {
             self.former.given_up.insert(id);
         } else if self.former.awaited.contains(&id) {
             changes.extend(self.give_up(id)?);
@@ -134,7 +134,7 @@ impl ClusterState {
                 replicas: BTreeSet::new(),
                 in_sync: BTreeSet::new(),
                 epoch,
-                life: 0,
+                incarnation: 0,
             },
         );
     }

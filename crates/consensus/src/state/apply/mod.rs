@@ -48,8 +48,8 @@ impl ClusterState {
                 fence,
                 to,
                 kind,
-                life,
-            } => self.failover(*fence, *to, *kind, *life),
+                incarnation,
+            } => self.failover(*fence, *to, *kind, *incarnation),
             ClusterEntry::MigrationBegin { id, from, to, slots } => {
                 self.migration_begin(*id, *from, *to, slots)
             }

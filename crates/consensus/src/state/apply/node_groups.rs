@@ -80,16 +80,22 @@ impl ClusterState {
     /// The other in-sync replicas stay in the in-sync set. They have every acknowledged write, and the new primary
     /// waits for their acknowledgements as long as they are in the set. The old primary may have unacknowledged writes,
     /// so it stays out of the set until the new primary adds it.
-    pub(super) fn failover(&mut self, fence: Fence, to: NodeId, kind: FailoverKind, life: u64) -> Outcome {
+    pub(super) fn failover(
+        &mut self,
+        fence: Fence,
+        to: NodeId,
+        kind: FailoverKind,
+        incarnation: u64,
+    ) -> Outcome {
         let node_group = self.fenced(fence)?;
         if !node_group.replicas.contains(&to) {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // The leader sets `life` to 0 if it cannot confirm that the replica's data is complete. The replica may
+            // The leader sets `incarnation` to 0 if it cannot confirm that the replica's data is complete. The replica may
             // then have restarted without data.
             FailoverKind::Automatic | FailoverKind::Manual
-                if life == 0 || !node_group.in_sync.contains(&to) =>
+                if incarnation == 0 || !node_group.in_sync.contains(&to) =>
             {
                 return Err(Rejected::NotInSync(to));
             }
@@ -101,7 +107,7 @@ impl ClusterState {
         };
         let from = std::mem::replace(&mut node_group.primary, to);
         node_group.epoch = epoch;
-        node_group.life = life;
+        node_group.incarnation = incarnation;
         node_group.replicas.remove(&to);
         node_group.in_sync.remove(&to);
         node_group.replicas.insert(from);

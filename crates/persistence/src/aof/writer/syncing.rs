@@ -122,7 +122,7 @@ impl Writer {
         while self.syncing.is_some() {
             match self.inbox.recv() {
                 Ok(Message::Synced(done)) => self.synced(done),
-                Ok(Message::Look) => {}
+                Ok(Message::Wake) => {}
                 Ok(Message::Sync(reply)) => {
                     let _asker_left = reply.send(Err("the disk is busy".into()));
                 }

@@ -80,7 +80,7 @@ impl ClusterCall<'_, '_> {
     fn has_keys(&self) -> bool {
         match self.locked {
             Some(locked) => !(0..self.server.engine.keyspace.shard_count() as u16).all(|shard| {
-                let dbs = &locked.look(shard).dbs;
+                let dbs = &locked.shard_ref(shard).dbs;
                 dbs.iter().all(|db| db.table.is_empty())
             }),
             None => !self.server.engine.keyspace.is_empty(),
@@ -359,7 +359,7 @@ fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<
             },
             to: *successor,
             kind: FailoverKind::Forced,
-            life: 0,
+            incarnation: 0,
         }));
     }
     let slots = ask.view.state.slots_of(node_group.id);
@@ -452,14 +452,14 @@ pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     if kind == FailoverKind::Manual {
         return Ok(ok_after(failover::take_over(ask.cluster, fence)));
     }
-    let (to, life) = (ask.view.me, 0);
+    let (to, incarnation) = (ask.view.me, 0);
     Ok(propose(
         ask,
         vec![ClusterEntry::Failover {
             fence,
             to,
             kind,
-            life,
+            incarnation,
         }],
     ))
 }

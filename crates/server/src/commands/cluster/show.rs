@@ -86,7 +86,7 @@ pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     };
     let is_ok = ask.cluster.routing.is_ok(&ask.server.engine.config, &ask.view);
     line("cluster_state", &if is_ok { "ok" } else { "fail" });
-    if let Some(why) = ask.cluster.trouble(&ask.server.engine.config, &ask.view) {
+    if let Some(why) = ask.cluster.down_reason(&ask.server.engine.config, &ask.view) {
         line("cluster_fail_reason", &why);
     }
     line("cluster_slots_assigned", &assigned);
@@ -177,7 +177,7 @@ fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupI
         " {} {} 0 {} {} {}",
         flags.join(","),
         primary.map_or("-".to_owned(), |primary| primary.to_string()),
-        peer.heard_ms,
+        peer.last_contact_ms,
         node_group.map_or(0, |node_group| node_group.epoch),
         if peer.linked { "connected" } else { "disconnected" },
     );

@@ -46,7 +46,7 @@ fn dataset(locked: &mut Locked<'_>) -> Digest {
         let mut open = false;
         for shard in 0..locked.keyspace().shard_count() as u16 {
             locked.switch_shard(shard);
-            for entry in locked.look(shard).dbs[db as usize].table.iter() {
+            for entry in locked.shard_ref(shard).dbs[db as usize].table.iter() {
                 if !open {
                     sum.database(db);
                     open = true;

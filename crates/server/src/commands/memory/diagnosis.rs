@@ -114,10 +114,14 @@ mod tests {
             (|s| s.rss = 124 * MB, "* Process"),
             (|s| s.client_memory = 3 * MB, "* Clients"),
         ];
-        for (change, said) in cases {
+        for (change, expected_text) in cases {
             let mut state = healthy();
             change(&mut state);
-            assert!(report(&state).contains(said), "{said}: {}", report(&state));
+            assert!(
+                report(&state).contains(expected_text),
+                "{expected_text}: {}",
+                report(&state)
+            );
         }
     }
 

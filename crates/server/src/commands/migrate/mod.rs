@@ -258,7 +258,7 @@ fn check_and_serialize(
     w: &mut Worker,
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
-    let shard = |key| locked.look(shard_of(locked.keyspace(), key));
+    let shard = |key| locked.shard_ref(shard_of(locked.keyspace(), key));
     // Refuse to move a key that another MIGRATE is sending. That MIGRATE would find the key gone, assume that a client
     // had deleted it, and delete it on the target too.
     if !plan.copy
@@ -467,7 +467,7 @@ impl BackgroundMigrate {
         self.dumps.iter_mut().for_each(|dump| dump.payload = None);
         let sent = send(target, &self.dumps, replace).await;
         let failed = refused.or(sent.refused).or(sent.ended.err());
-        Err(failed.map_or(MigrateError::Restless, Into::into))
+        Err(failed.map_or(MigrateError::KeysKeepChanging, Into::into))
     }
 
     /// Processes the keys that the target accepted. Unchanged keys are deleted locally, and keys that changed in flight
@@ -530,7 +530,7 @@ enum MigrateError {
     #[error(transparent)]
     Target(#[from] TargetError),
     #[error("ERR keys keep changing while they are sent; they stay here")]
-    Restless,
+    KeysKeepChanging,
     #[error("ERR another MIGRATE is sending one of the keys")]
     Travels,
     #[error("{}", READONLY)]

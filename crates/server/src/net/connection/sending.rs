@@ -115,7 +115,7 @@ impl Connection {
 
     /// Determines when the replies in the worker's buffer may be sent. The AOF and the replicas must first confirm
     /// every write that this client made or read. `dependency_offset` is the log offset of the last such write (see
-    /// [`Worker::saw`]).
+    /// [`Worker::record_read_dependency`]).
     #[inline]
     fn reply_dependency(&mut self, w: &Worker, dependency_offset: Option<u64>) -> Awaits {
         let mail = self.mail.take();

@@ -18,14 +18,14 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 impl Run {
     /// Waits until everything is written, and synced if the current policy requires it.
     fn settled(&self) {
-        let server = &self.desk.server;
+        let server = &self.fixture.server;
         until("it is written", || {
             server.persistence.aof.behind(&server.persistence) == 0
         });
     }
 
     fn parts(&self) -> Vec<PathBuf> {
-        self.desk.server.persistence.aof.paths()
+        self.fixture.server.persistence.aof.paths()
     }
 }
 
@@ -87,7 +87,7 @@ fn disk_failure_at_startup_allows_reads_and_later_recovers() {
                 );
             }
             failing.heal();
-            let server = Arc::clone(&run.desk.server);
+            let server = Arc::clone(&run.fixture.server);
             until("it writes again", || server.engine.aof_error().is_none());
             assert!(run.write(2), "operation {at}, {fault:?}");
             assert_eq!(
@@ -104,7 +104,7 @@ fn unsynced_data_is_synced_when_fsync_is_reenabled() {
     let disk = MemoryFs::new();
     let words = [ALWAYS, &["--no-appendfsync-on-rewrite", "yes"]].concat();
     let mut run = Run::start(Arc::new(disk.clone()), &words).expect("it starts");
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     let claim = server.persistence.snapshots.claim(Purpose::Save);
     run.run("RPUSH l 0");
     run.settled();
@@ -119,7 +119,7 @@ fn unsynced_data_is_synced_when_fsync_is_reenabled() {
 fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() {
     let disk = MemoryFs::new();
     let run = Run::start(Arc::new(disk.clone()), &[]).expect("it starts");
-    let server = Arc::clone(&run.desk.server);
+    let server = Arc::clone(&run.fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let set = |value: &[u8]| {
         let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", value)];

@@ -15,16 +15,16 @@ use super::*;
 
 impl Node {
     fn slot_pause(&self) -> Arc<SlotPause> {
-        let cluster = self.desk.server.cluster.get().expect("cluster mode");
+        let cluster = self.fixture.server.cluster.get().expect("cluster mode");
         Arc::clone(&cluster.routing.slot_pause)
     }
 
     fn cron(&mut self) {
-        cluster::react::cron(&self.desk.cluster(), &mut self.desk.w);
+        cluster::react::cron(&self.fixture.cluster(), &mut self.fixture.w);
     }
 
     fn fence(&self) -> Fence {
-        let view = self.desk.server.cluster.get().expect("cluster mode").view();
+        let view = self.fixture.server.cluster.get().expect("cluster mode").view();
         let node_group = view.my_node_group().expect("a shard");
         Fence {
             node_group: node_group.id,
@@ -58,17 +58,17 @@ impl Node {
     /// Runs a CLUSTER subcommand whose reply comes from another task, as in the real server. Calls `meanwhile` before
     /// that task runs.
     fn run_job(&mut self, s: &mut Session, line: &str, meanwhile: impl FnOnce(&mut Self)) -> String {
-        Worker::install(Worker::new(Arc::clone(&self.desk.server.engine), 0));
+        Worker::install(Worker::new(Arc::clone(&self.fixture.server.engine), 0));
         let runtime = tokio::runtime::Builder::new_current_thread().build();
         let runtime = runtime.expect("a runtime");
         let at_once = {
             let _inside = runtime.enter();
-            self.desk.run(s, line)
+            self.fixture.run(s, line)
         };
         assert_eq!(at_once, "", "{line}");
         meanwhile(self);
         runtime.block_on(async {
-            while self.desk.server.engine.blocking.clients() > 0 {
+            while self.fixture.server.engine.blocking.clients() > 0 {
                 tokio::task::yield_now().await;
             }
         });
@@ -89,17 +89,17 @@ fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     let transaction = format!("MULTI\nSET {{a}}y 1\n{SCRIPT}\nEXEC");
     for (lines, all) in [(SCRIPT, ":2 "), (&transaction[..], ":3 ")] {
         let mut late = 0;
-        for looks in 0..30 {
+        for lease_checks in 0..30 {
             let mut node = Node::new();
-            let mut s = node.desk.session();
-            node.lease.store(looks, Ordering::SeqCst);
-            let reply = node.desk.run(&mut s, lines);
+            let mut s = node.fixture.session();
+            node.lease.store(lease_checks, Ordering::SeqCst);
+            let reply = node.fixture.run(&mut s, lines);
             node.lease.store(ENDLESS_LEASE, Ordering::SeqCst);
-            let mut other = node.desk.session();
-            let there = node.desk.run(&mut other, "EXISTS a {a}x {a}y");
+            let mut other = node.fixture.session();
+            let there = node.fixture.run(&mut other, "EXISTS a {a}x {a}y");
             assert!(
                 [":0 ", all].contains(&&there[..]),
-                "{there} after {looks}: {reply}"
+                "{there} after {lease_checks}: {reply}"
             );
             late += u32::from(reply.ends_with(LATE));
         }
@@ -114,9 +114,9 @@ fn slot_handoff_waits_for_a_running_script() {
                           repeat until redis.call('pubsub', 'numsub', 'go')[2] > 0 \
                           return redis.call('set', KEYS[2], 1)";
     let mut node = Node::new();
-    let (mut runs, mut hears) = (node.desk.session(), node.desk.session());
-    node.desk.run(&mut hears, "SUBSCRIBE begun");
-    let (server, slot_pause) = (Arc::clone(&node.desk.server), node.slot_pause());
+    let (mut runs, mut hears) = (node.fixture.session(), node.fixture.session());
+    node.fixture.run(&mut hears, "SUBSCRIBE begun");
+    let (server, slot_pause) = (Arc::clone(&node.fixture.server), node.slot_pause());
     let hold = thread::scope(|scope| {
         let script = scope.spawn(|| {
             let mut w = Worker::new(Arc::clone(&server.engine), 0);
@@ -133,11 +133,11 @@ fn slot_handoff_waits_for_a_running_script() {
         while !slot_pause.is_on() {
             thread::yield_now();
         }
-        node.desk.run(&mut hears, "SUBSCRIBE go");
+        node.fixture.run(&mut hears, "SUBSCRIBE go");
         assert_eq!(script.join().expect("no panic"), "+OK\r\n");
         hold.join().expect("no panic")
     });
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("EXISTS a {a}x", ":2 "), ("SET a 2", "")]);
     drop(hold);
     node.check(&mut s, &[("SET a 2", "+OK ")]);
@@ -146,7 +146,7 @@ fn slot_handoff_waits_for_a_running_script() {
 #[test]
 fn blocked_client_is_not_served_during_slot_handoff() {
     let mut node = Node::new();
-    let (mut waits, mut s) = (node.desk.session(), node.desk.session());
+    let (mut waits, mut s) = (node.fixture.session(), node.fixture.session());
     node.check(&mut waits, &[("BLPOP a 0", "")]);
     // Run RPUSH, but stop just before the step that serves the blocked clients.
     let entry = Registry::get().find(b"rpush").expect("it is there");
@@ -160,19 +160,19 @@ fn blocked_client_is_not_served_during_slot_handoff() {
         no_touch: false,
         known: None,
     };
-    let server = Arc::clone(&node.desk.server);
+    let server = Arc::clone(&node.fixture.server);
     let mut locked = server
         .engine
         .keyspace
         .lock_one(server.engine.keyspace.shard_of(A));
     let args = Args::new(frame.frame().expect("a whole one"));
-    execute::run_locked(&mut node.desk.w, &caller, entry, handler, args, &mut locked);
+    execute::run_locked(&mut node.fixture.w, &caller, entry, handler, args, &mut locked);
     drop(locked);
     let hold = node
         .slot_pause()
         .hold(&server.engine.keyspace, SlotSet::from_iter([A]));
-    blocking::serve_ready(&mut node.desk.w);
-    node.desk.w.reply.clear();
+    blocking::serve_ready(&mut node.fixture.w);
+    node.fixture.w.reply.clear();
     node.cron();
     assert_eq!(mail(&waits), "");
     node.check(&mut s, &[("LLEN a", ":1 ")]);
@@ -187,7 +187,7 @@ fn blocked_client_is_not_served_during_slot_handoff() {
 fn readonly_client_blocks_on_the_replica() {
     let mut node = Node::new();
     node.follow();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(
         &mut s,
         &[("READONLY", "+OK "), ("XREAD BLOCK 0 STREAMS {a}s $", "")],
@@ -198,8 +198,8 @@ fn readonly_client_blocks_on_the_replica() {
     let mut raw = Vec::new();
     encode_command(&mut raw, &words);
     let mut applier = Applier::new(
-        &node.desk.server.engine,
-        &node.desk.server.persistence.commands,
+        &node.fixture.server.engine,
+        &node.fixture.server.persistence.commands,
         0,
         Source::Mirror,
     );
@@ -212,7 +212,7 @@ fn readonly_client_blocks_on_the_replica() {
 #[test]
 fn reimported_slot_has_no_stale_keys() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
     node.give(A, node.other);
     let line = format!("CLUSTER SETSLOT {A} IMPORTING {}", node.other);
@@ -226,7 +226,7 @@ fn reimported_slot_has_no_stale_keys() {
 #[test]
 fn promoted_replica_removes_leftover_keys() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
     node.follow();
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
@@ -237,7 +237,7 @@ fn promoted_replica_removes_leftover_keys() {
         fence: node.fence(),
         to: node.me,
         kind: FailoverKind::Forced,
-        life: 0,
+        incarnation: 0,
     });
     (0..10).for_each(|_| node.cron());
     node.check(
@@ -249,7 +249,7 @@ fn promoted_replica_removes_leftover_keys() {
 #[test]
 fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     let mut node = Node::new();
-    let (mut s, mut writes) = (node.desk.session(), node.desk.session());
+    let (mut s, mut writes) = (node.fixture.session(), node.fixture.session());
     let line = format!("CLUSTER SETSLOT {A} NODE {}", node.other);
     let output = node.run_job(&mut s, &line, |node| {
         node.check(&mut writes, &[("SET a 1", ""), ("SET {d}1 1", "+OK ")]);
@@ -273,17 +273,17 @@ fn only_in_sync_replica_offsets_are_checked() {
         add: vec![name(3)],
         remove: Vec::new(),
     });
-    let server = Arc::clone(&node.desk.server);
+    let server = Arc::clone(&node.fixture.server);
     let history = server.replication.history().id().to_string();
     let [mut outsider, mut member] = [name(9), name(3)].map(|id| {
-        let mut s = node.desk.session();
+        let mut s = node.fixture.session();
         let next = server.engine.log.end_offset() + 1;
         let introduction = format!("REPLCONF set-cluster-node-id {id}");
-        assert_eq!(node.desk.run(&mut s, &introduction), "+OK ");
-        node.desk.run(&mut s, &format!("PSYNC {history} {next}"));
+        assert_eq!(node.fixture.run(&mut s, &introduction), "+OK ");
+        node.fixture.run(&mut s, &format!("PSYNC {history} {next}"));
         s
     });
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.check(&mut s, &[("SET a 1", "+OK ")]);
     let end = server.engine.log.end_offset();
     let lacking = || {
@@ -291,16 +291,16 @@ fn only_in_sync_replica_offsets_are_checked() {
         in_sync::lacking(cluster, &cluster.view(), end)
     };
     assert_eq!(lacking(), 1);
-    node.desk.run(&mut outsider, &format!("REPLCONF ACK {end}"));
+    node.fixture.run(&mut outsider, &format!("REPLCONF ACK {end}"));
     assert_eq!(lacking(), 1);
-    node.desk.run(&mut member, &format!("REPLCONF ACK {end}"));
+    node.fixture.run(&mut member, &format!("REPLCONF ACK {end}"));
     assert_eq!(lacking(), 0);
 }
 
 #[test]
 fn client_subscribing_during_slot_move_is_unsubscribed() {
     let mut node = Node::new();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     // Simulate a race: SSUBSCRIBE passes the routing check, but the slot moves away before the handler runs.
     node.check(&mut s, &[("GET a", "$-1 ")]);
     node.give(A, node.other);
@@ -310,7 +310,7 @@ fn client_subscribing_during_slot_move_is_unsubscribed() {
     };
     let frame = OwnedFrame::from_args([&b"SSUBSCRIBE"[..], b"a"]);
     let args = Args::new(frame.frame().expect("a whole one"));
-    s.run_server(entry, handler, args, &mut node.desk.w, None);
+    s.run_server(entry, handler, args, &mut node.fixture.w, None);
     assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
     let output = String::from_utf8(s.leave_foreign_channels()).expect("text");
     assert_eq!(output.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");

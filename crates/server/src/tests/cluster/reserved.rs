@@ -9,7 +9,7 @@ const SLOT: u16 = 15_495;
 
 fn node_with_reserved_mark() -> Node {
     let mut node = Node::new();
-    let cluster = node.desk.cluster();
+    let cluster = node.fixture.cluster();
     let own = cluster.view().my_node_group().unwrap().fence();
     cluster
         .routing
@@ -23,34 +23,34 @@ fn node_with_reserved_mark() -> Node {
 }
 
 fn fail_over(node: &mut Node, to: NodeId) {
-    let fence = node.desk.cluster().view().my_node_group().unwrap().fence();
+    let fence = node.fixture.cluster().view().my_node_group().unwrap().fence();
     node.agree(Change::Failover {
         fence,
         to,
         kind: FailoverKind::Forced,
-        life: 0,
+        incarnation: 0,
     });
 }
 
 #[test]
 fn a_reserved_mark_is_ignored_until_the_operator_sets_it() {
     let mut node = node_with_reserved_mark();
-    let mut s = node.desk.session();
-    assert!(!node.desk.run(&mut s, "CLUSTER NODES").contains("->-"));
+    let mut s = node.fixture.session();
+    assert!(!node.fixture.run(&mut s, "CLUSTER NODES").contains("->-"));
     let mark = format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", node.other);
     node.check(
         &mut s,
         &[("SET {a}1 1", "+OK "), (&mark, "+OK "), ("SET a 1", ASK_A)],
     );
     // After a restart, ASK replies are delayed until the node has committed a Raft entry.
-    node.desk.cluster().routing.reserved.set_unconfirmed(true);
+    node.fixture.cluster().routing.reserved.set_unconfirmed(true);
     node.check(&mut s, &[("GET {a}1", "$1 1 "), ("SET a 1", "")]);
 }
 
 #[test]
 fn a_failover_puts_reserved_marks_into_effect() {
     let mut node = node_with_reserved_mark();
-    let mut s = node.desk.session();
+    let mut s = node.fixture.session();
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
     node.agree(Change::SetReplica {
         node: name(3),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::{PROBES, check, stubborn_writer, wait_until_writable, writers};
+use super::load::{PROBES, check, pinned_writer, wait_until_writable, writers};
 use super::{Cluster, Setup, tags};
 
 /// A slot owned by the affected primary.
@@ -63,7 +63,7 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     let network = cluster.network()?;
     let old = owner(&cluster, SLOT)?;
     let writers = writers(&cluster);
-    let stubborn = stubborn_writer(&cluster, MINORITY_CLIENT_SLOT, old);
+    let stubborn = pinned_writer(&cluster, MINORITY_CLIENT_SLOT, old);
     writers.iter().try_for_each(|writer| writer.wait_for(20))?;
     let (mine, his) = (cluster.clients(), cluster.clients() + 1);
     let begin = Instant::now();
