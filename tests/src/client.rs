@@ -214,7 +214,7 @@ impl Client {
             Err(DecodeError::Malformed) => {
                 let head = &pending[..pending.len().min(200)];
                 bail!(
-                    "{} sent what is no reply: {}",
+                    "{} sent an invalid reply: {}",
                     self.address,
                     crate::words::quote(head)
                 )

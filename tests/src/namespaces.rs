@@ -155,7 +155,7 @@ impl Network {
         ensure!(hosts < 255, "a network has less than 255 hosts, not {hosts}");
         ensure!(
             nix::unistd::geteuid().is_root(),
-            "hosts in network namespaces take root: run the tests as root"
+            "hosts in network namespaces require root: run the tests as root"
         );
         tool("ip", "apt-get install iproute2")?;
         let mut made = Vec::new();
@@ -277,7 +277,7 @@ fn on_separate_thread<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T> {
 /// Moves this thread into a new network namespace. Creates the TUN device that connects the namespace to the simulated
 /// network.
 fn make(number: usize) -> Result<(File, SyncDevice)> {
-    unshare(CloneFlags::CLONE_NEWNET).context("making a network namespace, which takes root")?;
+    unshare(CloneFlags::CLONE_NEWNET).context("making a network namespace, which requires root")?;
     let namespace = File::open("/proc/thread-self/ns/net")?;
     let device = DeviceBuilder::new()
         .name("wire")

@@ -64,7 +64,7 @@ impl Page {
     /// Fails if the page has more commands.
     pub fn end(&self) -> Result<()> {
         let next = self.steps.front().map(|(heading, _)| heading);
-        ensure!(next.is_none(), "the page goes on with {next:?}");
+        ensure!(next.is_none(), "the page continues with {next:?}");
         Ok(())
     }
 }

@@ -181,8 +181,10 @@ impl Deployment {
     pub fn wait_until_healthy(&self) -> Result<()> {
         // Retry on errors. When a sentinel changes a server's role, it closes all of that server's client connections,
         // including the test's.
-        wait_until("the deployment is whole", || Ok(self.is_whole().unwrap_or(false)))
-            .with_context(|| self.logs())
+        wait_until("the deployment is healthy", || {
+            Ok(self.is_whole().unwrap_or(false))
+        })
+        .with_context(|| self.logs())
     }
 
     fn is_whole(&self) -> Result<bool> {
@@ -243,7 +245,7 @@ impl Deployment {
         })
         .with_context(|| self.logs())?;
         let before = writer.count();
-        wait_until("writes go on", || Ok(writer.count() > before)).with_context(|| self.logs())?;
+        wait_until("writes continue", || Ok(writer.count() > before)).with_context(|| self.logs())?;
         let outage = began.elapsed();
         match failure {
             Failure::Kill => self.nodes[failed].start()?,

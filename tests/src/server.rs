@@ -402,7 +402,7 @@ impl Drop for Server {
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
     if signal == Signal::SIGSTOP {
-        wait_until("the process stands", || is_suspended(pid))?;
+        wait_until("the process is stopped", || is_suspended(pid))?;
     }
     Ok(())
 }

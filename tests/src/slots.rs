@@ -169,7 +169,7 @@ impl Nodes {
     /// # Errors
     /// Fails if the wait times out.
     pub fn wait_until_ok(&self) -> Result<()> {
-        self.wait_for_all("the cluster is well", |client| {
+        self.wait_for_all("the cluster is healthy", |client| {
             Ok(client.text(&["CLUSTER", "INFO"])?.contains("cluster_state:ok"))
         })
     }
@@ -202,7 +202,7 @@ impl Nodes {
             &self.nodes[to].id,
         ];
         let mut asked_before = false;
-        wait_until("slots begin to travel", || {
+        wait_until("the slot migration starts", || {
             let reply = client.call(&words)?;
             let says = |end: &[u8]| matches!(&reply, Reply::Error(text) if text.ends_with(end));
             // The source may not have learned yet that it owns the slots.
@@ -220,7 +220,7 @@ impl Nodes {
         let newest = rows(&mut client)?
             .into_iter()
             .next()
-            .context("no migration is told")?;
+            .context("no migration is listed")?;
         Ok(newest["name"].clone())
     }
 

@@ -33,7 +33,7 @@ pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Resul
 pub fn wait_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     poll_until(timeout, poll)
         .with_context(|| what.to_owned())?
-        .with_context(|| format!("waited in vain for {timeout:?}: {what}"))
+        .with_context(|| format!("timed out after {timeout:?} waiting until: {what}"))
 }
 
 /// Measures the time until `condition` returns `true`. Polls without sleeping, because a single sleep could last longer
@@ -46,7 +46,7 @@ pub fn time_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Re
     while !condition().with_context(|| what.to_owned())? {
         ensure!(
             began.elapsed() < WAIT_TIMEOUT,
-            "waited in vain for {WAIT_TIMEOUT:?}: {what}"
+            "timed out after {WAIT_TIMEOUT:?} waiting until: {what}"
         );
     }
     Ok(began.elapsed())
@@ -105,11 +105,11 @@ mod tests {
         let found = poll_until(Duration::ZERO, || Ok(Some(7)));
         assert_eq!(found.unwrap(), Some(7));
         let mut polls = 0;
-        let error = wait_within(Duration::from_millis(50), "the moon falls", || {
+        let error = wait_within(Duration::from_millis(50), "an impossible condition holds", || {
             polls += 1;
             Ok(None::<()>)
         });
-        assert!(format!("{:#}", error.unwrap_err()).contains("the moon falls"));
+        assert!(format!("{:#}", error.unwrap_err()).contains("an impossible condition holds"));
         // Polls happen after 0, 1, 3, 7, 15, 31 and 51 ms at the earliest.
         assert!(polls <= 7, "{polls}");
     }

@@ -166,7 +166,7 @@ fn primary_without_in_sync_replica_refuses_writes_if_configured() -> Result<()> 
         };
         Ok(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOREPLICAS")))
     })?;
-    ensure!(client.call(&["GET", &key])?.text() == Some("1"), "reads go on");
+    ensure!(client.call(&["GET", &key])?.text() == Some("1"), "reads continue");
     cluster.restart_node(replicas[0])?;
     wait_until("writes are taken again", || {
         Ok(cluster.connect(primary)?.call(&["SET", &key, "3"])? == Reply::ok())

@@ -482,7 +482,7 @@ fn slots_whose_owner_is_gone_for_long_are_not_covered() -> Result<()> {
     })?;
     nodes.ok(0, "CONFIG SET cluster-require-full-coverage yes")?;
     nodes.restart_node(2)?;
-    wait_until("the cluster is well", || {
+    wait_until("the cluster is healthy", || {
         Ok(nodes.field(0, "cluster_state")? == "ok")
     })
 }

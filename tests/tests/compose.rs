@@ -101,7 +101,7 @@ impl Project {
     /// Waits until `node` reports that every slot is served and every primary has an in-sync replica.
     fn wait_until_healthy(&self, node: usize) -> Result<()> {
         let mut seen = String::new();
-        wait_within(STEP_TIMEOUT, "the cluster is whole", || {
+        wait_within(STEP_TIMEOUT, "the cluster is healthy", || {
             let state = self.ask(node, "CLUSTER INFO\n")?;
             let nodes = self.nodes(node)?;
             let up = |words: &&Vec<String>| !words[2].contains("fail") && words[7] == "connected";
@@ -215,7 +215,7 @@ impl Helper {
     /// Waits until `more` additional writes are acknowledged.
     fn wait_for(&self, more: usize) -> Result<()> {
         let wanted = self.kept()?.len() + more;
-        wait_within(STEP_TIMEOUT, "writes go on", || {
+        wait_within(STEP_TIMEOUT, "writes continue", || {
             Ok((self.kept()?.len() >= wanted).then_some(()))
         })
         .with_context(|| format!("{:?}", docker(&["logs", "--tail", "5", &self.0])))

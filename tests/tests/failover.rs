@@ -194,7 +194,7 @@ fn writes_pause_until_target_catches_up_or_timeout() -> Result<()> {
     assert_eq!(
         client.command("GET first")?,
         Reply::Bulk(b"1".to_vec()),
-        "reads go on"
+        "reads continue"
     );
     assert!(waits.receive_within(Duration::from_millis(50))?.is_none());
     assert_eq!(

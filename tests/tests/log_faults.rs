@@ -183,7 +183,7 @@ fn always_waits_for_the_disk() -> Result<()> {
             waits.receive_within(Duration::from_millis(300))?.is_none(),
             "{fault}: a write was acknowledged that is not on the disk"
         );
-        ensure!(text(&mut other, "GET before")? == "\"1\"", "reads go on");
+        ensure!(text(&mut other, "GET before")? == "\"1\"", "reads continue");
         let refusal = text(&mut other, "SET refused 1")?;
         ensure!(
             refusal.starts_with("-MISCONF Errors writing to the AOF file: "),

@@ -64,7 +64,7 @@ fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
     assert_eq!(
         client.command("GET second")?,
         Reply::Bulk(b"2".to_vec()),
-        "reads go on"
+        "reads continue"
     );
     // CLIENT UNPAUSE does not lift the shutdown's pause.
     assert_eq!(client.command("CLIENT UNPAUSE")?, Reply::ok());

@@ -6,7 +6,7 @@
 //!
 //! Must not know: individual commands.
 
-#![allow(dead_code, reason = "a tool box: not every tool is in use at every time")]
+#![allow(dead_code, reason = "not every test helper is always used")]
 
 use holdfast_resp::{OwnedFrame, Proto, Reply, RespValue, decode_value, encode_command, split_args};
 use holdfast_storage::data::{Data, OnExpired};
@@ -125,7 +125,7 @@ impl Fixture {
     /// Runs a command line and returns the strings in its reply, sorted. The reply must be an array or a set.
     pub(crate) fn sorted(&mut self, line: &str) -> Vec<String> {
         let (RespValue::Array(elements) | RespValue::Set(elements)) = self.value(line) else {
-            panic!("{line:?} answers no array");
+            panic!("{line:?} did not return an array");
         };
         let mut texts: Vec<String> = elements
             .into_iter()

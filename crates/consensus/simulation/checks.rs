@@ -46,7 +46,7 @@ impl Checks {
                 if **first != **state {
                     self.record_violation(
                         world,
-                        format!("n{node} has another state at {at:?} than the first had"),
+                        format!("n{node} differs from the first state recorded at {at:?}"),
                     );
                 }
             }

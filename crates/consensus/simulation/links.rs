@@ -89,7 +89,7 @@ fn check_undisturbed(world: &mut World, pause_duration: u64, ends: &[usize]) -> 
                 return Err(format!("{at} some slot is not served"));
             }
             if let Some(node) = (0..world.machines.len()).find(|n| !world.machines[*n].down.is_empty()) {
-                return Err(format!("{at} n{node} takes others for dead"));
+                return Err(format!("{at} n{node} considers other nodes dead"));
             }
             if world.leader() != leader {
                 return Err(format!("{at} n{:?} leads instead of n{leader:?}", world.leader()));

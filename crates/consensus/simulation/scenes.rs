@@ -117,7 +117,7 @@ pub fn lose_leader_data(seed: u64) -> Result<(), String> {
             world.leader().is_some_and(|now| now != leader)
         })?;
         world.start(leader);
-        world.until(20 * SECOND, "all well again", |world| {
+        world.until(20 * SECOND, "the cluster recovered", |world| {
             all_served(world) && is_whole(world)
         })?;
     }
@@ -138,11 +138,7 @@ pub fn lose_leader_data(seed: u64) -> Result<(), String> {
     })?;
     (0..5).for_each(|node| world.kill(node));
     (0..5).for_each(|node| world.start(node));
-    world.until(
-        10 * SECOND,
-        "all slots served by nodes that begin anew",
-        all_served,
-    )?;
+    world.until(10 * SECOND, "all slots served by restarted nodes", all_served)?;
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 

@@ -399,7 +399,7 @@ impl RandomScenario {
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
         self.world
-            .until(30 * SECOND, "nobody who still waits to be taken in", |world| {
+            .until(30 * SECOND, "no node waiting to join", |world| {
                 (0..world.machines.len()).all(|n| !world.engine(n).is_some_and(|engine| engine.is_joining()))
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;

@@ -373,7 +373,7 @@ impl World {
 
     pub fn pause(&mut self, node: usize, micros: u64) {
         self.machines[node].paused_until = self.now + micros;
-        self.say(|| format!("n{node} stands still for {} ms", micros / 1000));
+        self.say(|| format!("n{node} is paused for {} ms", micros / 1000));
         self.later(micros, node, SimulationEvent::Resume);
     }
 

@@ -95,7 +95,7 @@ fn deposed_leader_does_not_repropose_after_reelection() {
     world.run(10 * SECOND);
     assert!(
         world.answers[&asked].is_err(),
-        "who asked was told that nobody knows"
+        "the caller was told that the outcome is unknown"
     );
     world.network.cut.clear();
     world.run(10 * SECOND);
@@ -148,7 +148,7 @@ fn forgotten_node_serves_lost_slots_only_until_lease_expiry() {
             assert!(!(world.serves(loses, 5) && world.serves(gains, 5)), "seed {seed}");
         }
         world
-            .until(10 * SECOND, "who has gained them serves", |world| {
+            .until(10 * SECOND, "the new owner serves the slots", |world| {
                 world.serves(gains, 5)
             })
             .unwrap();
@@ -277,7 +277,7 @@ fn replicated_by(mut world: World, serves: usize, follows: usize) -> World {
             let node_group = engine.state().node_group_of(engine.node_id());
             node_group.is_some_and(|node_group| !node_group.in_sync.is_empty()) && world.serves(serves, 5)
         })
-        .expect("it comes to that");
+        .expect("the condition is reached");
     world.run(SECOND);
     world
 }

@@ -226,7 +226,7 @@ fn nodes_meet_fail_over_and_come_back() {
     nodes.propose(1, setting).unwrap();
     let dead = nodes.handles[0].take().unwrap();
     dead.stop();
-    assert!(!dead.is_lease_valid(), "who has stopped does not serve");
+    assert!(!dead.is_lease_valid(), "a stopped node does not serve");
     drop(dead);
     nodes.until("the replica serves", |nodes| nodes.serves(3, 5));
 
@@ -288,7 +288,7 @@ fn node_unreachable_at_its_announced_port_does_not_join() {
     // With the correct port, the meet succeeds.
     nodes.start(1, Vec::new());
     nodes.meet(0, 1).unwrap();
-    nodes.until("they are two", |nodes| {
+    nodes.until("the cluster has two nodes", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)
     });
 }

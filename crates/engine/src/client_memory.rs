@@ -172,7 +172,7 @@ mod tests {
         memory.set_limit(-10, 0);
         assert!(
             !memory.is_limited(),
-            "a share of nothing is no limit, as in Redis"
+            "a percentage of an unset maxmemory means no limit, as in Redis"
         );
     }
 

@@ -481,11 +481,15 @@ mod tests {
         assert!(!gate.wait(0, 5, &a), "it is open already");
         gate.set_stuck(true);
         gate.released(0);
-        assert_eq!(gate.waiting(), 2, "who is woken to look stays in the list");
+        assert_eq!(
+            gate.waiting(),
+            2,
+            "a waiter that is woken to recheck stays in the list"
+        );
         assert!(!gate.wait(0, 9, &a), "a reply that only reads does not wait");
         gate.turn_off(GateSource::AppendOnlyFile);
         gate.released(0);
-        assert_eq!(gate.waiting(), 1, "each thread lets go its own");
+        assert_eq!(gate.waiting(), 1, "each thread releases its own waiters");
         gate.released(1);
         assert_eq!(gate.waiting(), 0);
     }

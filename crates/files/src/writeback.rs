@@ -100,7 +100,7 @@ mod tests {
 
     impl WriteFile for SlowFile {
         fn sync(&mut self) -> io::Result<()> {
-            unreachable!("who writes the file syncs it at the end")
+            unreachable!("the file's writer syncs it at the end")
         }
 
         fn handle(&self) -> io::Result<Box<dyn SyncFile>> {

@@ -138,7 +138,7 @@ mod tests {
     fn stalled_replica_does_not_exhaust_memory() {
         let (most, written) = run(60_000, 100_000, 0);
         assert!(most <= BOUND + 60 * MIN_BYTES_PER_SEC, "{most}");
-        assert!(written > BOUND / 10 * 9, "writers go on, slower: {written}");
+        assert!(written > BOUND / 10 * 9, "writers continue, slower: {written}");
         let (most, _) = run(600_000, 100_000, 0);
         assert!(most <= 2 * BOUND + 200_000, "{most}");
     }

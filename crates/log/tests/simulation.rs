@@ -433,7 +433,7 @@ impl World {
                 return;
             }
         }
-        panic!("they never come together");
+        panic!("the servers never converge");
     }
 }
 

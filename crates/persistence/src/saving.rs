@@ -329,8 +329,8 @@ mod tests {
 
         let saving = &persistence.saving;
         saving.scheduled.store(true, Ordering::Relaxed);
-        let walker =
-            Walker::begin(&mut persistence.engine.keyspace.lock(&ShardSet::All)).expect("no other walks");
+        let walker = Walker::begin(&mut persistence.engine.keyspace.lock(&ShardSet::All))
+            .expect("no other snapshot is running");
         cron(&persistence);
         assert!(saving.scheduled.load(Ordering::Relaxed), "it could not begin");
         drop(walker);

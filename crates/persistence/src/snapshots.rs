@@ -379,7 +379,9 @@ mod tests {
     #[test]
     fn one_snapshot_at_a_time() {
         let snapshots = Arc::new(Snapshots::default());
-        let claim = snapshots.claim(Purpose::Rewrite).expect("nobody else walks");
+        let claim = snapshots
+            .claim(Purpose::Rewrite)
+            .expect("no other snapshot is running");
         assert!(snapshots.claim(Purpose::Save).is_none());
         assert!(snapshots.running_for(&[Purpose::Rewrite]).is_some());
         assert!(
@@ -407,7 +409,9 @@ mod tests {
     #[test]
     fn obsolete_claim_cancels_no_snapshot() {
         let snapshots = Arc::new(Snapshots::default());
-        let claim = snapshots.claim(Purpose::Save).expect("nobody else walks");
+        let claim = snapshots
+            .claim(Purpose::Save)
+            .expect("no other snapshot is running");
         assert!(snapshots.claim_unless(Purpose::FullSync, || true).is_none());
         assert!(!snapshots.cancelled.load(Ordering::Relaxed));
         drop(claim);

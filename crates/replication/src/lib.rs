@@ -325,7 +325,7 @@ impl Replication {
             }
             self.primary.record_no_replicas(self);
             tracing::info!(
-                "The history {id} goes on as {} from offset {}",
+                "The history {id} continues as {} from offset {}",
                 history.id(),
                 holdfast_log::to_psync_offset(offset)
             );

@@ -237,7 +237,7 @@ fn walk(kind: &str, count: usize, changing: bool) -> (Sum, Times, Times) {
     let keyspace = Keyspace::new(1, 4);
     let (count, bytes) = sizes(kind, count);
     with_data(&keyspace, |d| d.put(0, KEY, build(kind, count, bytes), None));
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
+    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
     let (mut sum, mut steps, mut changes) = (Sum::default(), Times::new(), Times::new());
     let mut at = 7;
     loop {

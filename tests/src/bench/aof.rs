@@ -165,7 +165,7 @@ fn once(role: Role, row: &Row, effort: Effort) -> Result<f64> {
         reply
             .text()
             .is_some_and(|text| text.contains(&wanted) && text.contains("aof_last_write_status:ok")),
-        "the file is not written as it is meant to be"
+        "the file is not written as configured"
     );
     Ok(load.per_second / 1000.0)
 }

@@ -252,10 +252,13 @@ fn at_once(cluster: &Cluster, slots: u16) -> Result<()> {
     let began = Instant::now();
     loop {
         let rows = rows(&mut client)?;
-        match rows.first().context("the migration is told")?["state"].as_str() {
+        match rows.first().context("the migration is listed")?["state"].as_str() {
             "success" => return Ok(()),
             "failed" | "cancelled" => anyhow::bail!("{rows:?}"),
-            _ => ensure!(began.elapsed() < STEP_TIMEOUT, "in vain: {rows:?}"),
+            _ => ensure!(
+                began.elapsed() < STEP_TIMEOUT,
+                "the migration timed out: {rows:?}"
+            ),
         }
         std::thread::sleep(Duration::from_millis(20));
     }

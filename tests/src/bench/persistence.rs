@@ -176,7 +176,7 @@ fn parse_load_time(log: &str) -> Result<f64> {
     let line = log
         .lines()
         .find_map(|line| line.split("DB loaded from disk: ").nth(1))
-        .context("the log tells of no load")?;
+        .context("the log reports no load")?;
     let seconds = line.split_whitespace().next().context("no number")?;
     Ok(seconds.parse()?)
 }

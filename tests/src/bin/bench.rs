@@ -303,7 +303,7 @@ fn build_subject() -> Result<()> {
     let folder = exe
         .parent()
         .and_then(Path::file_name)
-        .context("the program stands in no folder")?;
+        .context("the executable has no parent directory")?;
     let profile = if folder == "debug" {
         "dev".into()
     } else {

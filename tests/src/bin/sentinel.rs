@@ -26,7 +26,7 @@ fn main() -> anyhow::Result<()> {
     let report = campaign(role, options.failovers)?;
     for (n, (failure, outage)) in report.outages.iter().enumerate() {
         println!(
-            "failover {:>2}  {failure:?}  writes go on after {:.2} s",
+            "failover {:>2}  {failure:?}  writes resume after {:.2} s",
             n + 1,
             outage.as_secs_f64()
         );

@@ -76,7 +76,7 @@ impl Routed {
                 None => return Ok(replies),
             }
         }
-        bail!("redirected again and again for slot {slot}")
+        bail!("too many redirects for slot {slot}")
     }
 
     fn call_at(&mut self, at: SocketAddr, commands: &[Vec<&[u8]>], asking: bool) -> Result<Vec<Reply>> {

@@ -114,7 +114,7 @@ impl Writer {
     /// Fails on timeout.
     pub fn wait_for(&self, more: usize) -> Result<()> {
         let enough = self.count() + more;
-        wait_until("writes go on", || Ok(self.count() >= enough)).with_context(|| {
+        wait_until("writes continue", || Ok(self.count() >= enough)).with_context(|| {
             let last_failure = &self.shared.last_failure;
             let last = last_failure.lock().unwrap_or_else(PoisonError::into_inner);
             format!("{} of {enough}; {last}", self.count())

@@ -422,7 +422,7 @@ impl Cluster {
     /// Fails if the wait times out. The error includes the last problem and the logs.
     pub fn wait_until_healthy(&self) -> Result<()> {
         let mut health_problem = String::new();
-        let waited = wait_until("the cluster is whole", || {
+        let waited = wait_until("the cluster is healthy", || {
             // Retry on errors, because a node closes connections while it changes role.
             health_problem = match self.health_problem() {
                 Ok(None) => return Ok(true),

@@ -109,7 +109,7 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
         let response = Client::connect(cluster.addresses()[0])?.call(&set)?;
         ensure!(
             response.is_error(),
-            "it cannot know what is agreed on: {response:?}"
+            "the node cannot know the committed state: {response:?}"
         );
         if killed {
             cluster.kill(0);
@@ -119,7 +119,7 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
         if killed {
             cluster.restart_node(0)?;
         }
-        wait_until("it knows what was agreed on", || {
+        wait_until("the node knows the committed state", || {
             let response = cluster.ask(0, "FCALL_RO version 0");
             Ok(response.is_ok_and(|response| response == version.to_string()))
         })

@@ -446,7 +446,7 @@ fn first_difference(subject: &Reply, oracle: &Reply) -> Option<String> {
     let index = left.iter().zip(&right).position(|(left, right)| left != right)?;
     let around = index.saturating_sub(1)..(index + 2).min(left.len());
     Some(format!(
-        "they part at element {index}: {:?} / {:?}",
+        "first difference at element {index}: {:?} / {:?}",
         &left[around.clone()],
         &right[around]
     ))

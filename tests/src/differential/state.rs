@@ -294,5 +294,5 @@ fn compare_values(
 fn side_value(side: &mut Side<'_>, args: &Args) -> Result<Reply> {
     ask_all(side, std::slice::from_ref(args))?
         .pop()
-        .context("one question has one answer")
+        .context("each command has one reply")
 }

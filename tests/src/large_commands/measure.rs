@@ -242,5 +242,5 @@ fn peak_bytes(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
-    Ok(kilobytes.context("VmHWM is told in kB")?.parse::<u64>()? * 1024)
+    Ok(kilobytes.context("VmHWM is reported in kB")?.parse::<u64>()? * 1024)
 }

@@ -77,7 +77,7 @@ fn subject() -> Result<Binary> {
         };
         anyhow::ensure!(
             path.is_file(),
-            "HOLDFAST_BIN names {}, which is no file",
+            "HOLDFAST_BIN names {}, which is not a file",
             path.display()
         );
         let is_redis = path

@@ -71,7 +71,7 @@ impl Writers {
     /// Fails if the writers make no progress in time.
     pub fn wait_for(&self, more: u64) -> Result<()> {
         let wanted = self.writes.load(Ordering::Relaxed) + more;
-        crate::wait::wait_until("the writers go on", || {
+        crate::wait::wait_until("the writers continue", || {
             Ok(self.writes.load(Ordering::Relaxed) >= wanted
                 || self.threads.iter().any(JoinHandle::is_finished))
         })

@@ -247,7 +247,7 @@ impl Campaign {
             Ending::Kill => self.report.killed += 1,
             Ending::Terminate | Ending::Shutdown => self.report.ended += 1,
         }
-        let safe = round.safe.into_inner().expect("nobody panics with it");
+        let safe = round.safe.into_inner().expect("the lock is not poisoned");
         let keeps_all = match (self.config.policy, ending) {
             (Policy::Always | Policy::Everysec | Policy::No, Ending::Kill) => safe.logged,
             (Policy::Snapshots, Ending::Kill) => false,
@@ -356,7 +356,7 @@ impl Round<'_> {
             let reply = client.command("CONFIG SET appendonly yes")?;
             ensure!(!reply.is_error(), "{reply:?}");
             self.wait_for_snapshot(&mut client)?;
-            self.safe.lock().expect("nobody panics with it").logged = true;
+            self.safe.lock().expect("the lock is not poisoned").logged = true;
             *ended += 1;
         }
         while !self.stop.load(Ordering::SeqCst) {
@@ -372,7 +372,7 @@ impl Round<'_> {
                 self.wait_for_snapshot(&mut client)?;
                 *ended += 1;
                 if self.config.policy == Policy::Snapshots {
-                    self.safe.lock().expect("nobody panics with it").steps = before;
+                    self.safe.lock().expect("the lock is not poisoned").steps = before;
                 }
             }
             std::thread::sleep(rng.random_range(Duration::ZERO..Duration::from_millis(100)));

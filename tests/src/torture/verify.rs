@@ -37,7 +37,7 @@ pub fn advance(
         model.apply(&next)?;
     }
     bail!(
-        "writer {writer}: the data are the state after no number of steps from {least} to {most}.\nAgainst {least}:\n\
+        "writer {writer}: the data matches no step from {least} to {most}.\nAgainst {least}:\n\
          {missing}Against {most}:\n{}",
         differences(&model.keys, &found)
     )
@@ -57,7 +57,7 @@ pub fn accounts(client: &mut Client, models: &[Model]) -> Result<()> {
         };
         ensure!(
             found == expected,
-            "account {account} holds {found}, and {expected} was moved there: a transaction is there by half"
+            "account {account} holds {found}, and {expected} was moved there: a transaction was partly applied"
         );
     }
     Ok(())

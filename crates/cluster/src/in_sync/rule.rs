@@ -264,7 +264,7 @@ mod tests {
         while run.rule.candidates().next().is_none() {
             assert!(run.step().is_empty());
         }
-        assert!(run.step().is_empty(), "what was answered without it is not known");
+        assert!(run.step().is_empty(), "the replica may lack acknowledged writes");
         run.end += 10;
         run.rule.note_answered(run.end);
         run.end += 10;
@@ -299,7 +299,7 @@ mod tests {
         }
         assert!(
             run.clock_ms - begin > (COOLDOWN_FACTOR - 1) * LAG_MS,
-            "not at once again"
+            "there is no immediate retry"
         );
     }
 

@@ -40,7 +40,7 @@ pub(crate) const SETBIT: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         group: CommandGroup::Bitmap,
         since: "2.2.0",
-        summary: "Sets or clears the bit at an offset and returns the bit that was there.",
+        summary: "Sets or clears the bit at an offset and returns its previous value.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::integer("offset"), Arg::integer("value")],
         ..Spec::DEFAULT

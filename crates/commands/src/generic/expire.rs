@@ -19,7 +19,7 @@ pub(crate) const EXPIRE: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Generic,
         since: "1.0.0",
-        summary: "Lets a key expire after some seconds.",
+        summary: "Sets a key to expire after a number of seconds.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),
@@ -51,7 +51,7 @@ pub(crate) const PEXPIRE: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Generic,
         since: "2.6.0",
-        summary: "Lets a key expire after some milliseconds.",
+        summary: "Sets a key to expire after a number of milliseconds.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),
@@ -83,7 +83,7 @@ pub(crate) const EXPIREAT: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Generic,
         since: "1.2.0",
-        summary: "Lets a key expire at a Unix time in seconds.",
+        summary: "Sets a key to expire at a Unix time in seconds.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),
@@ -115,7 +115,7 @@ pub(crate) const PEXPIREAT: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Generic,
         since: "2.6.0",
-        summary: "Lets a key expire at a Unix time in milliseconds.",
+        summary: "Sets a key to expire at a Unix time in milliseconds.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),

@@ -17,7 +17,7 @@ pub(crate) const OBJECT: Command = Command {
         arity: -2,
         group: CommandGroup::Generic,
         since: "2.2.3",
-        summary: "Container of the commands about the inner form of values.",
+        summary: "Groups the subcommands that inspect how values are stored.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -34,7 +34,7 @@ pub(crate) const OBJECT_ENCODING: Command = Command {
         keys: &[KeySpec::one(2, flags!(KeyFlags: RO))],
         group: CommandGroup::Generic,
         since: "2.2.3",
-        summary: "Returns the inner encoding of a value.",
+        summary: "Returns the internal encoding of a value.",
         complexity: "O(1)",
         tips: &["nondeterministic_output"],
         args: &[Arg::key("key", 0)],

@@ -21,7 +21,7 @@ pub(crate) const RENAME: Command = Command {
         ],
         group: CommandGroup::Generic,
         since: "1.0.0",
-        summary: "Renames a key, replacing what was there.",
+        summary: "Renames a key, overwriting the destination.",
         complexity: "O(1), plus O(N) to free a replaced value of N elements",
         args: &[Arg::key("key", 0), Arg::key("newkey", 1)],
         ..Spec::DEFAULT

@@ -23,8 +23,8 @@ pub(crate) const SCAN: Command = Command {
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Generic,
         since: "2.8.0",
-        summary: "Walks over the names of all keys, some per call.",
-        complexity: "O(1) per call, O(N) for a whole walk over N keys",
+        summary: "Iterates over the names of all keys, using a cursor.",
+        complexity: "O(1) per call, O(N) for a full scan of N keys",
         tips: &[
             "nondeterministic_output",
             "request_policy:special",

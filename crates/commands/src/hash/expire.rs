@@ -26,7 +26,7 @@ pub(crate) const HEXPIRE: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
         since: "7.4.0",
-        summary: "Lets fields of a hash expire after some seconds.",
+        summary: "Sets hash fields to expire after a number of seconds.",
         complexity: "O(N), N: fields given",
         args: &[Arg::key("key", 0), Arg::integer("seconds"), CONDITION, FIELDS],
         ..Spec::DEFAULT
@@ -44,7 +44,7 @@ pub(crate) const HPEXPIRE: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
         since: "7.4.0",
-        summary: "Lets fields of a hash expire after some milliseconds.",
+        summary: "Sets hash fields to expire after a number of milliseconds.",
         complexity: "O(N), N: fields given",
         args: &[
             Arg::key("key", 0),
@@ -67,7 +67,7 @@ pub(crate) const HEXPIREAT: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
         since: "7.4.0",
-        summary: "Lets fields of a hash expire at a Unix time in seconds.",
+        summary: "Sets hash fields to expire at a Unix time in seconds.",
         complexity: "O(N), N: fields given",
         args: &[
             Arg::key("key", 0),
@@ -90,7 +90,7 @@ pub(crate) const HPEXPIREAT: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
         since: "7.4.0",
-        summary: "Lets fields of a hash expire at a Unix time in milliseconds.",
+        summary: "Sets hash fields to expire at a Unix time in milliseconds.",
         complexity: "O(N), N: fields given",
         args: &[
             Arg::key("key", 0),

@@ -16,7 +16,7 @@ fn pairs(f: &mut Fixture, line: &str) -> Vec<(String, String)> {
         other => format!("{other:?}"),
     };
     let RespValue::Array(all) = f.value(line) else {
-        panic!("{line} answers no array");
+        panic!("{line} did not return an array");
     };
     all.chunks(2)
         .map(|pair| (text(&pair[0]), text(&pair[1])))

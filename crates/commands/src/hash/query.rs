@@ -35,7 +35,7 @@ pub(crate) const HEXISTS: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
         group: CommandGroup::Hash,
         since: "2.0.0",
-        summary: "Tells whether a hash has a field.",
+        summary: "Reports whether a hash has a field.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::string("field")],
         ..Spec::DEFAULT

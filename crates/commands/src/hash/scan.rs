@@ -20,8 +20,8 @@ pub(crate) const HSCAN: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Hash,
         since: "2.8.0",
-        summary: "Walks over the fields of a hash, some per call.",
-        complexity: "O(1) per call, O(N) for a whole walk over N fields",
+        summary: "Iterates over the fields of a hash, using a cursor.",
+        complexity: "O(1) per call, O(N) for a full scan of N fields",
         tips: &["nondeterministic_output"],
         args: &[
             Arg::key("key", 0),

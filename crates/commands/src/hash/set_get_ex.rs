@@ -24,7 +24,7 @@ pub(crate) const HSETEX: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Hash,
         since: "8.0.0",
-        summary: "Sets fields of a hash and the time at which they expire, perhaps on a condition.",
+        summary: "Sets fields of a hash and the time at which they expire, with an optional condition.",
         complexity: "O(N), N: fields given",
         args: &[
             Arg::key("key", 0),

@@ -20,7 +20,7 @@ pub(crate) const PFDEBUG: Command = Command {
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, ACCESS))],
         group: CommandGroup::Hyperloglog,
         since: "2.8.9",
-        summary: "Shows the inner state of a HyperLogLog, for tests.",
+        summary: "Shows the internal state of a HyperLogLog, for tests.",
         complexity: "Depends on the subcommand",
         args: &[Arg::string("subcommand"), Arg::key("key", 0)],
         ..Spec::DEFAULT

@@ -19,7 +19,7 @@ pub(crate) const BLPOP: Command = Command {
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::List,
         since: "2.0.0",
-        summary: "Pops the first element of the first list that has one, waiting if need be.",
+        summary: "Pops the first element of the first non-empty list. Blocks if all are empty.",
         complexity: "O(N), N: keys",
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
@@ -37,7 +37,7 @@ pub(crate) const BRPOP: Command = Command {
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::List,
         since: "2.0.0",
-        summary: "Pops the last element of the first list that has one, waiting if need be.",
+        summary: "Pops the last element of the first non-empty list. Blocks if all are empty.",
         complexity: "O(N), N: keys",
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT

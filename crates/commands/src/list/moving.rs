@@ -80,7 +80,7 @@ pub(crate) const BLMOVE: Command = Command {
         ],
         group: CommandGroup::List,
         since: "6.2.0",
-        summary: "Moves an element from one end of a list to an end of another, waiting for one if need be.",
+        summary: "Moves an element from one end of a list to an end of another. Blocks if the source is empty.",
         complexity: "O(1)",
         args: &[
             Arg::key("source", 0),
@@ -113,7 +113,7 @@ pub(crate) const BRPOPLPUSH: Command = Command {
         ],
         group: CommandGroup::List,
         since: "2.2.0",
-        summary: "Moves the last element of a list to the front of another, waiting for one if need be.",
+        summary: "Moves the last element of a list to the front of another. Blocks if the source is empty.",
         complexity: "O(1)",
         args: &[
             Arg::key("source", 0),

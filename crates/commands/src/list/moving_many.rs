@@ -51,7 +51,7 @@ pub(crate) const BLMOVEM: Command = Command {
         ],
         group: CommandGroup::List,
         since: "8.10.0",
-        summary: "Moves several elements from one end of a list to an end of another, waiting for them if need be.",
+        summary: "Moves several elements from one end of a list to an end of another. Blocks until they are available.",
         complexity: "O(N), N: elements moved",
         args: &[
             Arg::key("source", 0),

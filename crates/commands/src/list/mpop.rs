@@ -20,7 +20,7 @@ pub(crate) const LMPOP: Command = Command {
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::List,
         since: "7.0.0",
-        summary: "Pops elements from the first list that has some.",
+        summary: "Pops elements from the first non-empty list.",
         complexity: "O(N+M), N: keys, M: elements popped",
         args: &[
             Arg::integer("numkeys"),
@@ -43,7 +43,7 @@ pub(crate) const BLMPOP: Command = Command {
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::List,
         since: "7.0.0",
-        summary: "Pops elements from the first list that has some, waiting if need be.",
+        summary: "Pops elements from the first non-empty list. Blocks if all are empty.",
         complexity: "O(N+M), N: keys, M: elements popped",
         args: &[
             Arg::double("timeout"),

@@ -36,7 +36,7 @@ pub(crate) const SISMEMBER: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO))],
         group: CommandGroup::Set,
         since: "1.0.0",
-        summary: "Tells whether a set has a member.",
+        summary: "Reports whether a set has a member.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::string("member")],
         ..Spec::DEFAULT
@@ -54,7 +54,7 @@ pub(crate) const SMISMEMBER: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Set,
         since: "6.2.0",
-        summary: "Tells for several members whether a set has them.",
+        summary: "Checks several values for membership in a set.",
         complexity: "O(N), N: members given",
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT

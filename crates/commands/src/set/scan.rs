@@ -20,8 +20,8 @@ pub(crate) const SSCAN: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Set,
         since: "2.8.0",
-        summary: "Walks over the members of a set, some per call.",
-        complexity: "O(1) per call, O(N) for a whole walk over N members",
+        summary: "Iterates over the members of a set, using a cursor.",
+        complexity: "O(1) per call, O(N) for a full scan of N members",
         tips: &["nondeterministic_output"],
         args: &[
             Arg::key("key", 0),

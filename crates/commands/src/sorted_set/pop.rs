@@ -60,7 +60,7 @@ pub(crate) const BZPOPMIN: Command = Command {
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::SortedSet,
         since: "5.0.0",
-        summary: "Pops the member with the lowest score from the first sorted set that has one, waiting if need be.",
+        summary: "Pops the member with the lowest score from the first non-empty sorted set. Blocks if all are empty.",
         complexity: "O(log(N)), N: members of the set",
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
@@ -78,7 +78,7 @@ pub(crate) const BZPOPMAX: Command = Command {
         keys: &[KeySpec::range(1, -2, 1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::SortedSet,
         since: "5.0.0",
-        summary: "Pops the member with the highest score from the first sorted set that has one, waiting if need be.",
+        summary: "Pops the member with the highest score from the first non-empty sorted set. Blocks if all are empty.",
         complexity: "O(log(N)), N: members of the set",
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
@@ -96,7 +96,7 @@ pub(crate) const ZMPOP: Command = Command {
         keys: &[KeySpec::counted(1, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::SortedSet,
         since: "7.0.0",
-        summary: "Pops members with the lowest or highest scores from the first sorted set that has some.",
+        summary: "Pops the lowest or highest members from the first non-empty sorted set.",
         complexity: "O(K)+O(M*log(N)), K: keys, N: members of the set, M: members popped",
         args: &[
             Arg::integer("numkeys"),
@@ -119,7 +119,7 @@ pub(crate) const BZMPOP: Command = Command {
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, DELETE))],
         group: CommandGroup::SortedSet,
         since: "7.0.0",
-        summary: "Pops members with the lowest or highest scores from the first sorted set that has some, waiting if need be.",
+        summary: "Pops the lowest or highest members from the first non-empty sorted set. Blocks if all are empty.",
         complexity: "O(K)+O(M*log(N)), K: keys, N: members of the set, M: members popped",
         args: &[
             Arg::double("timeout"),

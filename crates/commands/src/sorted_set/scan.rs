@@ -19,8 +19,8 @@ pub(crate) const ZSCAN: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::SortedSet,
         since: "2.8.0",
-        summary: "Walks over the members of a sorted set, some per call.",
-        complexity: "O(1) per call, O(N) for a whole walk over N members",
+        summary: "Iterates over the members of a sorted set, using a cursor.",
+        complexity: "O(1) per call, O(N) for a full scan of N members",
         tips: &["nondeterministic_output"],
         args: &[
             Arg::key("key", 0),

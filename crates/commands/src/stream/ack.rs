@@ -21,7 +21,7 @@ pub(crate) const XACK: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Acknowledges entries that a group was given, and returns how many were pending.",
+        summary: "Acknowledges entries delivered to a group, and returns how many were pending.",
         complexity: "O(N), N: ids",
         args: &[
             Arg::key("key", 0),
@@ -43,7 +43,7 @@ pub(crate) const XACKDEL: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE, DELETE))],
         group: CommandGroup::Stream,
         since: "8.2.0",
-        summary: "Acknowledges entries that a group was given, and deletes them.",
+        summary: "Acknowledges entries delivered to a group, and deletes them.",
         complexity: "O(N*G), N: ids, G: groups",
         args: &[
             Arg::key("key", 0),

@@ -32,7 +32,7 @@ pub(crate) const XADD: Command = Command {
         }],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Appends an entry to a stream, and creates the stream if need be.",
+        summary: "Appends an entry to a stream, and creates the stream if needed.",
         complexity: "O(1); with trimming O(N), N: entries trimmed",
         tips: &["nondeterministic_output"],
         args: &[

@@ -53,7 +53,7 @@ pub(crate) const XAUTOCLAIM: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         group: CommandGroup::Stream,
         since: "6.2.0",
-        summary: "Makes a consumer the owner of those pending entries that have been idle for long.",
+        summary: "Makes a consumer the owner of those pending entries that have reached a minimum idle time.",
         complexity: "O(N), N: COUNT",
         tips: &["nondeterministic_output"],
         args: &[

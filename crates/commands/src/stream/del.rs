@@ -40,7 +40,7 @@ pub(crate) const XDELEX: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
         group: CommandGroup::Stream,
         since: "8.2.0",
-        summary: "Deletes entries with regard to the groups that have them pending.",
+        summary: "Deletes entries with a policy for those that groups still reference.",
         complexity: "O(N*G), N: ids, G: groups",
         args: &[
             Arg::key("key", 0),

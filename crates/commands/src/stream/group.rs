@@ -18,7 +18,7 @@ pub(crate) const XGROUP: Command = Command {
         arity: -2,
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Container of the commands about a stream's consumer groups.",
+        summary: "Groups the subcommands for a stream's consumer groups.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -81,7 +81,7 @@ pub(crate) const XGROUP_DELCONSUMER: Command = Command {
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, DELETE))],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Deletes a consumer with what it has pending, and returns how much that was.",
+        summary: "Deletes a consumer and returns how many pending entries it had.",
         complexity: "O(N), N: entries pending for the consumer",
         args: &[
             Arg::key("key", 0),
@@ -137,7 +137,7 @@ pub(crate) const XGROUP_SETID: Command = Command {
         keys: &[KeySpec::one(2, flags!(KeyFlags: RW, UPDATE))],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Sets the last id that a group was given.",
+        summary: "Sets the last ID delivered to a group.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),

@@ -18,7 +18,7 @@ pub(crate) const XINFO: Command = Command {
         arity: -2,
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Container of the commands that describe streams.",
+        summary: "Groups the subcommands that describe streams.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },

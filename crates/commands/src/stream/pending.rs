@@ -20,8 +20,8 @@ pub(crate) const XPENDING: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Tells what a group was given and has not acknowledged.",
-        complexity: "O(N), N: entries returned; with a consumer or a time also those passed over",
+        summary: "Reports a group's delivered but unacknowledged entries.",
+        complexity: "O(N), N: entries returned, plus those skipped by a consumer or idle filter",
         tips: &["nondeterministic_output"],
         args: &[
             Arg::key("key", 0),

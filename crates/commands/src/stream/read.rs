@@ -30,7 +30,7 @@ pub(crate) const XREAD: Command = Command {
         }],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Returns entries behind the given ids, waiting for some if need be.",
+        summary: "Returns entries after the given IDs. Can block until one arrives.",
         complexity: "O(N), N: entries returned",
         args: &[
             Arg::integer("count").token("COUNT").opt(),

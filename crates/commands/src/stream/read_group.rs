@@ -36,7 +36,7 @@ pub(crate) const XREADGROUP: Command = Command {
         }],
         group: CommandGroup::Stream,
         since: "5.0.0",
-        summary: "Returns entries that a group has not been given yet, or those that are pending for a consumer.",
+        summary: "Returns entries not yet delivered to a group, or those that are pending for a consumer.",
         complexity: "O(N), N: entries returned",
         args: &[
             Arg::block("group_consumer", &[Arg::string("group"), Arg::string("consumer")]).token("GROUP"),

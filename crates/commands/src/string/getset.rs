@@ -22,7 +22,7 @@ pub(crate) const GETSET: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         group: CommandGroup::String,
         since: "1.0.0",
-        summary: "Stores a string and returns the one that was there.",
+        summary: "Stores a string and returns the previous value.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::string("value")],
         deprecated: Some(Deprecated {

@@ -30,7 +30,7 @@ pub(crate) const MSETEX: Command = Command {
         }],
         group: CommandGroup::String,
         since: "8.4.0",
-        summary: "Stores strings at several keys until one time, perhaps on a condition.",
+        summary: "Stores strings at several keys with a shared expiry, with an optional condition.",
         complexity: "O(N), N: keys",
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
         args: &[

@@ -38,7 +38,7 @@ pub(crate) const SETEX: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
         group: CommandGroup::String,
         since: "2.0.0",
-        summary: "Stores a string that expires after some seconds.",
+        summary: "Stores a string that expires after a number of seconds.",
         complexity: "O(1)",
         args: &[Arg::key("key", 0), Arg::integer("seconds"), Arg::string("value")],
         ..Spec::DEFAULT
@@ -56,7 +56,7 @@ pub(crate) const PSETEX: Command = Command {
         keys: &[KeySpec::one(1, flags!(KeyFlags: OW, UPDATE))],
         group: CommandGroup::String,
         since: "2.6.0",
-        summary: "Stores a string that expires after some milliseconds.",
+        summary: "Stores a string that expires after a number of milliseconds.",
         complexity: "O(1)",
         args: &[
             Arg::key("key", 0),

@@ -190,7 +190,7 @@ mod tests {
         assert!(!guard.admits(&MetadataMap::new(), 1000), "no proof");
         assert!(
             !other.admits(&proof, 1000),
-            "another node, or a later life of this one"
+            "another node, or a later incarnation of this one"
         );
         assert!(!guard.admits(&proof, 1011), "too late");
         assert!(guard.admits(&proof, 1010));

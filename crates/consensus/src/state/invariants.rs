@@ -63,29 +63,29 @@ impl ClusterState {
         for migration in self.migrations.values() {
             ensure(
                 migration.slots.common(&travelling).is_none(),
-                "a slot travels once",
+                "a slot is in at most one migration",
             )?;
             travelling.extend_from(&migration.slots);
             let owned = migration
                 .slots
                 .iter()
                 .all(|slot| self.owner(slot).map(|s| s.id) == Some(migration.from));
-            ensure(owned, "the source owns what travels")?;
+            ensure(owned, "the source owns the migrating slots")?;
             ensure(self.node_groups.contains_key(&migration.to), "the target exists")?;
         }
         let former = &self.former;
         ensure(
             former.reports.keys().all(|id| self.nodes.contains_key(id)),
-            "who has told what it was is a node",
+            "only known nodes have reported a former role",
         )?;
         let is_known = |id| former.reports.contains_key(id) || former.given_up.contains(id);
         ensure(
             !former.awaited.iter().any(is_known),
-            "who has told, or is given up, is not awaited",
+            "a node that has reported or was forgotten is not awaited",
         )?;
         ensure(
             former.is_empty() || self.assigned() == 0,
-            "what was before matters until somebody serves",
+            "former roles are kept only until slots are assigned",
         )?;
         for mark in self.open_slots.values() {
             let known = |id| self.node_groups.contains_key(&id);

@@ -502,7 +502,7 @@ mod tests {
         assert_eq!(
             rewriting.rewrites.load(Ordering::Relaxed),
             3,
-            "not before a minute has gone"
+            "no retry within a minute"
         );
         failing.heal();
         // An explicit request ignores the backoff.

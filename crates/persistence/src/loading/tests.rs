@@ -113,11 +113,11 @@ fn snapshot_round_trips_with_aux_fields() {
     for threads in [1, 3] {
         let target = Keyspace::new(4, 8);
         let progress = LoadProgress::new(NOW_MS, file.len() as u64);
-        let bytes = [&file[..], b"the stream goes on"].concat();
+        let bytes = [&file[..], b"the stream continues"].concat();
         let loaded = load_stream(&bytes[..], &target, &options(threads), &progress).unwrap();
         assert_eq!((loaded.keys, loaded.expired, loaded.empty), (20_001, 0, 0));
         assert_eq!(loaded.bytes, file.len() as u64);
-        assert_eq!(loaded.rest, b"the stream goes on");
+        assert_eq!(loaded.rest, b"the stream continues");
         assert_eq!(loaded.functions, [b"#!lua name=a\n"]);
         assert_eq!(
             loaded.repl_id.as_deref(),

@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(
             lagged.penalty_of("a", 1000 + Lagged::RETENTION_MS),
             None,
-            "it begins anew"
+            "it restarts"
         );
         for i in 0..1000 {
             lagged.note_name(i.to_string(), 1000 + Lagged::RETENTION_MS);

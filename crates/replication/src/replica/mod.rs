@@ -431,11 +431,11 @@ mod tests {
                     sender.send("it waits").unwrap();
                     replication.follower.wait_for_load(&replication, &link, LONG);
                 }
-                sender.send("it goes on").unwrap();
+                sender.send("it continues").unwrap();
             }
         });
         assert_eq!(receiver.recv(), Ok("it waits"));
         replication.engine.set_loading(false);
-        assert_eq!(receiver.recv_timeout(LONG / 60), Ok("it goes on"));
+        assert_eq!(receiver.recv_timeout(LONG / 60), Ok("it continues"));
     }
 }

@@ -178,7 +178,7 @@ proptest! {
         let len = reply.len();
         reply.raw(&tail);
         let _ = value.to_string();
-        prop_assert_eq!(decode_value(&reply.as_bytes()[..cut.index(len)]), Ok(None), "a beginning is not whole");
+        prop_assert_eq!(decode_value(&reply.as_bytes()[..cut.index(len)]), Ok(None), "a prefix is incomplete");
         prop_assert_eq!(decode_value(reply.as_bytes()), Ok(Some((value, len))));
     }
 

@@ -37,7 +37,7 @@ const CLIENT: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Connection,
         since: "2.4.0",
-        summary: "Container of the commands about connections.",
+        summary: "Groups the subcommands for connections.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -52,7 +52,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.0.0",
-        summary: "Notes what this client can do.",
+        summary: "Declares this client's capabilities.",
         complexity: "O(N), N: capabilities",
         args: &[Arg::string("capability").multi()],
         ..Spec::DEFAULT
@@ -116,7 +116,7 @@ const CLIENT_IMPORT_SOURCE: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.1.0",
-        summary: "Says whether this connection brings data from another server, in import-mode.",
+        summary: "Sets whether this connection imports data from another server, in import-mode.",
         complexity: "O(1)",
         args: &[Arg::one_of(
             "enabled",
@@ -154,7 +154,7 @@ const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
-        summary: "Says whether this connection's commands count as use of the keys they touch.",
+        summary: "Sets whether this connection's commands count as use of the keys they touch.",
         complexity: "O(1)",
         args: &[Arg::one_of(
             "enabled",
@@ -173,7 +173,7 @@ const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
-        summary: "Says whether replies to this connection wait for the replicas in sync of a cluster's primary.",
+        summary: "Sets whether replies to this connection wait for in-sync cluster replicas.",
         complexity: "O(1)",
         args: &[Arg::one_of(
             "acks",
@@ -215,7 +215,7 @@ const CLIENT_SETINFO: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
-        summary: "Notes the name or version of the client library.",
+        summary: "Records the name or version of the client library.",
         complexity: "O(1)",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::one_of(

@@ -29,7 +29,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
-        summary: "Says whether the keys that the next command reads are tracked.",
+        summary: "Sets whether the keys that the next command reads are tracked.",
         complexity: "O(1)",
         args: &[Arg::one_of(
             "mode",

@@ -45,8 +45,8 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Cluster,
         since: "9.1.0",
-        summary: "Walks over the names of the keys of all nodes, some per call.",
-        complexity: "O(1) per call, O(N) for a whole walk over N keys",
+        summary: "Iterates over the names of the keys of all nodes, using a cursor.",
+        complexity: "O(1) per call, O(N) for a full scan of N keys",
         tips: &[
             "nondeterministic_output",
             "request_policy:special",

@@ -34,7 +34,7 @@ const COMMANDLOG: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "8.1.0",
-        summary: "Container of the commands about slow and large commands.",
+        summary: "Groups the subcommands for slow and large commands.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },

@@ -38,7 +38,7 @@ const CONFIG: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "2.0.0",
-        summary: "Container of the commands about the configuration.",
+        summary: "Groups the subcommands for the configuration.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -102,7 +102,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.0.0",
-        summary: "Sets the counters of INFO back.",
+        summary: "Resets the INFO counters.",
         complexity: "O(1)",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT

@@ -31,7 +31,7 @@ const HOTKEYS: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "8.6.0",
-        summary: "Container of the commands about keys that cost much.",
+        summary: "Groups the subcommands that track hot keys.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -45,7 +45,7 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
-        summary: "Returns the keys that cost most, as far as they have been looked at.",
+        summary: "Returns the hot keys found so far.",
         complexity: "O(K), K: keys that were asked for",
         tips: &[
             "nondeterministic_output",
@@ -92,7 +92,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
-        summary: "Forgets the keys that were found.",
+        summary: "Discards the hot key results.",
         complexity: "O(1)",
         tips: &["request_policy:special"],
         ..Spec::DEFAULT
@@ -114,7 +114,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
-        summary: "Begins to look for the keys that cost most.",
+        summary: "Starts tracking hot keys.",
         complexity: "O(1); from then on each command costs a little more",
         tips: &["request_policy:special"],
         args: &[
@@ -146,7 +146,7 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT),
         group: CommandGroup::Server,
         since: "8.6.0",
-        summary: "Ends the search for keys that cost much.",
+        summary: "Stops tracking hot keys.",
         complexity: "O(1)",
         tips: &["request_policy:special"],
         ..Spec::DEFAULT

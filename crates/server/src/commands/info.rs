@@ -22,7 +22,7 @@ const INFO: ServerCommand = ServerCommand {
         acl: flags!(Acl: DANGEROUS),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Returns figures and state of the server.",
+        summary: "Reports the server's state and statistics.",
         complexity: "O(1)",
         tips: &[
             "nondeterministic_output",

@@ -35,7 +35,7 @@ const LATENCY: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "2.8.13",
-        summary: "Container of the commands about what took long.",
+        summary: "Groups the subcommands for latency monitoring.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -55,7 +55,7 @@ const LATENCY_DOCTOR: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.8.13",
-        summary: "Returns a report on what took long, with advice.",
+        summary: "Returns a latency report with advice.",
         complexity: "O(1)",
         tips: TIPS,
         ..Spec::DEFAULT
@@ -119,7 +119,7 @@ const LATENCY_HISTOGRAM: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "7.0.0",
-        summary: "Returns how the times of commands are distributed.",
+        summary: "Returns a latency histogram per command.",
         complexity: "O(N), N: commands with times",
         tips: TIPS,
         args: &[Arg::string("command").opt().multi()],

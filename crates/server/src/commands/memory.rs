@@ -34,7 +34,7 @@ const MEMORY: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "4.0.0",
-        summary: "Container of the commands about memory.",
+        summary: "Groups the subcommands for memory.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -78,7 +78,7 @@ const MEMORY_HELP: ServerCommand = ServerCommand {
                 ("DOCTOR", "Report memory problems."),
                 ("MALLOC-STATS", "The allocator's report."),
                 ("PURGE", "Give memory that is not in use back to the system."),
-                ("STATS", "Where the memory goes."),
+                ("STATS", "A breakdown of memory use."),
                 (
                     "USAGE <key> [SAMPLES <count>]",
                     "Bytes used by a key and its value; samples <count> elements of a collection (default 5; 0 means all).",
@@ -132,7 +132,7 @@ const MEMORY_STATS: ServerCommand = ServerCommand {
         arity: 2,
         group: CommandGroup::Server,
         since: "4.0.0",
-        summary: "Returns where the memory goes.",
+        summary: "Returns a breakdown of memory use.",
         complexity: "O(1)",
         tips: &[
             "nondeterministic_output",

@@ -26,7 +26,7 @@ const MODULE: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "4.0.0",
-        summary: "Container of the commands about modules.",
+        summary: "Groups the subcommands for modules.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -86,7 +86,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "4.0.0",
-        summary: "Would load a module; this server has none.",
+        summary: "Always fails, because modules cannot be loaded.",
         complexity: "O(1)",
         args: &[Arg::string("path"), Arg::string("arg").opt().multi()],
         ..Spec::DEFAULT
@@ -101,7 +101,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "7.0.0",
-        summary: "Would load a module with its configuration; this server has none.",
+        summary: "Always fails, because modules cannot be loaded.",
         complexity: "O(1)",
         args: &[
             Arg::string("path"),
@@ -126,7 +126,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "4.0.0",
-        summary: "Would unload a module; this server has none.",
+        summary: "Always fails, because modules cannot be unloaded.",
         complexity: "O(1)",
         args: &[Arg::string("name")],
         ..Spec::DEFAULT

@@ -23,7 +23,7 @@ const SHUTDOWN: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, NO_MULTI, ALLOW_BUSY),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Ends the server, saving the data set if asked to.",
+        summary: "Shuts the server down, saving the data set if asked to.",
         complexity: "O(N) when saving N keys, else O(1)",
         args: &[
             Arg::one_of(

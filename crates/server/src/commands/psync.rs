@@ -32,7 +32,7 @@ const PSYNC: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
         group: CommandGroup::Server,
         since: "2.8.0",
-        summary: "Begins replication: from an offset on, or with a snapshot.",
+        summary: "Starts replication from an offset or with a snapshot.",
         complexity: "O(1), and O(N) in the background for a snapshot of N keys",
         args: &[Arg::string("replicationid"), Arg::integer("offset")],
         ..Spec::DEFAULT
@@ -47,7 +47,7 @@ const SYNC: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Begins replication with a snapshot, for replicas that know no offsets.",
+        summary: "Begins replication with a snapshot, for replicas that do not support PSYNC.",
         complexity: "O(N) in the background for a snapshot of N keys",
         ..Spec::DEFAULT
     },
@@ -61,7 +61,7 @@ const REPLCONF: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY, SYSCMD),
         group: CommandGroup::Server,
         since: "3.0.0",
-        summary: "Tells a primary what a replica can do, and how far it is.",
+        summary: "Reports a replica's capabilities and offset to its primary.",
         complexity: "O(1)",
         ..Spec::DEFAULT
     },

@@ -69,7 +69,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to channels.",
-        complexity: "O(N), N: channels given up",
+        complexity: "O(N), N: channels unsubscribed from",
         args: &[Arg::string("channel").opt().multi()],
         ..Spec::DEFAULT
     },
@@ -84,7 +84,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to patterns.",
-        complexity: "O(N), N: patterns given up",
+        complexity: "O(N), N: patterns unsubscribed from",
         args: &[Arg::pattern("pattern").opt().multi()],
         ..Spec::DEFAULT
     },
@@ -112,7 +112,7 @@ const PUBSUB: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Pubsub,
         since: "2.8.0",
-        summary: "Container of the commands about publish/subscribe.",
+        summary: "Groups the subcommands for publish/subscribe.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -194,11 +194,11 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
                 ),
                 (
                     "SHARDCHANNELS [<pattern>]",
-                    "Shards' channels with subscribers, all or those that match the pattern.",
+                    "Shard channels with subscribers, all or those that match the pattern.",
                 ),
                 (
                     "SHARDNUMSUB [<shardchannel> ...]",
-                    "Number of subscribers of each of these shards' channels.",
+                    "Number of subscribers of each of these shard channels.",
                 ),
             ],
         )

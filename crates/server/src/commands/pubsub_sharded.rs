@@ -34,7 +34,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",
-        summary: "Listens to shards' channels.",
+        summary: "Listens to shard channels.",
         complexity: "O(N), N: channels given",
         args: &[Arg::string("shardchannel").multi()],
         ..Spec::DEFAULT
@@ -64,8 +64,8 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",
-        summary: "Stops listening to shards' channels.",
-        complexity: "O(N), N: channels given up",
+        summary: "Stops listening to shard channels.",
+        complexity: "O(N), N: channels unsubscribed from",
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
@@ -95,8 +95,8 @@ const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "7.0.0",
-        summary: "Lists the shards' channels that have subscribers.",
-        complexity: "O(N), N: shards' channels",
+        summary: "Lists the shard channels that have subscribers.",
+        complexity: "O(N), N: shard channels",
         args: &[Arg::pattern("pattern").opt()],
         ..Spec::DEFAULT
     },
@@ -110,7 +110,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
         flags: flags!(Flags: PUBSUB, LOADING, STALE),
         group: CommandGroup::Pubsub,
         since: "7.0.0",
-        summary: "Counts the subscribers of shards' channels.",
+        summary: "Counts the subscribers of shard channels.",
         complexity: "O(N), N: channels given",
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT

@@ -31,7 +31,7 @@ const BGREWRITEAOF: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Begins to replace the append-only file by a snapshot and what comes after it.",
+        summary: "Starts a background rewrite of the append-only file.",
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
@@ -45,7 +45,7 @@ const SAVE: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Writes the data to the snapshot file and answers when it is there.",
+        summary: "Writes the data to the snapshot file and replies when the file is complete.",
         complexity: "O(N), N: number of keys of all databases",
         ..Spec::DEFAULT
     },
@@ -59,7 +59,7 @@ const BGSAVE: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
         group: CommandGroup::Server,
         since: "1.0.0",
-        summary: "Begins to write the data to the snapshot file.",
+        summary: "Starts saving a snapshot in the background.",
         complexity: "O(1)",
         args: &[Arg::one_of(
             "operation",

@@ -26,7 +26,7 @@ const SLOWLOG: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "2.2.12",
-        summary: "Container of the commands about slow commands.",
+        summary: "Groups the subcommands for slow commands.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
@@ -83,7 +83,7 @@ const SLOWLOG_LEN: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, LOADING, STALE),
         group: CommandGroup::Server,
         since: "2.2.12",
-        summary: "Counts the commands in the log of slow ones.",
+        summary: "Counts the entries in the slow log.",
         complexity: "O(1)",
         tips: &[
             "request_policy:all_nodes",

@@ -139,7 +139,7 @@ impl Output {
     pub fn advance(&mut self, n: usize) {
         self.sent += n;
         if self.sent == self.bytes.len() {
-            debug_assert!(self.marks.is_empty(), "what waits has not been sent");
+            debug_assert!(self.marks.is_empty(), "held replies have not been sent");
             self.sent = 0;
             self.free = 0;
             self.asked = None;

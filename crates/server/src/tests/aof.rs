@@ -166,7 +166,7 @@ fn campaign(fs: &Arc<dyn Fs>, words: &[&str]) -> (u32, u32) {
 
 fn found(fs: MemoryFs) -> Vec<u32> {
     let mut run =
-        Run::start(Arc::new(fs), ALWAYS).unwrap_or_else(|e| panic!("what is there can be loaded: {e}"));
+        Run::start(Arc::new(fs), ALWAYS).unwrap_or_else(|e| panic!("the existing files can be loaded: {e}"));
     run.numbers()
 }
 
@@ -271,7 +271,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
                 assert_eq!(
                     run.run("SELECT 0\nLLEN l"),
                     format!("+OK :{wrote} "),
-                    "reads go on"
+                    "reads continue"
                 );
             }
             failing.heal();
@@ -339,7 +339,7 @@ fn log_reset_triggers_a_new_base() {
     assert_eq!(
         server.engine.gate.open_to(),
         u64::MAX,
-        "nobody waits for what cannot come"
+        "no client waits for a write that cannot complete"
     );
     assert!(run.rewrite());
     assert_eq!(server.persistence.aof.state(), AofState::On);

@@ -94,7 +94,7 @@ type Act = fn(&mut ServerFixture, &mut Session);
 
 const ACTIONS: &[(&str, Act, Member, bool)] = &[
     (
-        "its time is over, and the periodic job removes it",
+        "the key has expired, and the periodic job removes it",
         |fixture, other| {
             fixture.run(other, "PEXPIRE k 50");
             fixture.later(100);
@@ -104,7 +104,7 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
         false,
     ),
     (
-        "its time is over, and a command finds it",
+        "the key has expired, and a command finds it",
         |fixture, other| {
             fixture.run(other, "PEXPIRE k 50");
             fixture.later(100);
@@ -114,7 +114,7 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
         false,
     ),
     (
-        "its time is over when another client watches it",
+        "the key has expired when another client watches it",
         |fixture, other| {
             fixture.run(other, "PEXPIRE k 50");
             fixture.later(100);

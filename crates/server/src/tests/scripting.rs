@@ -65,7 +65,7 @@ fn a_script_is_declared_by_its_first_run_until_it_strays() {
     assert_eq!(eval(&mut fixture, &mut s, script, &["1", "k"]), "$-1 ");
     assert!(
         !is_declared(&fixture, script),
-        "what has strayed once is not believed again"
+        "a script that used an undeclared key is not trusted again"
     );
 
     let writes = "redis.call('incr', KEYS[1]) if ARGV[1] then redis.call('incr', ARGV[1]) end";

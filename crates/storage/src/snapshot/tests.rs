@@ -334,7 +334,8 @@ fn snapshot_is_point_in_time() {
                 now += 1;
                 command(&keyspace, &mut rng, now);
             }
-            let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
+            let mut walker =
+                Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
             let before = keyspace_contents(&keyspace);
             let mut sink = Recorder::default();
             let commands = rng.random_range(0..20);
@@ -376,7 +377,7 @@ fn aborted_snapshot_frees_its_images_and_fails() {
     let keyspace = Keyspace::new(2, 8);
     let mut rng = SmallRng::seed_from_u64(1);
     fill(&keyspace, &mut rng);
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
+    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
     let mut sink = Recorder::default();
     let cut = std::sync::Arc::clone(walker.cut());
     let mut now = NOW;
@@ -420,7 +421,7 @@ fn aborted_snapshots_may_wrap_the_epoch() {
         let walker = Walker::begin(&mut keyspace.lock(&ShardSet::All));
         assert!(walker.is_some());
     }
-    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other runs");
+    let mut walker = Walker::begin(&mut keyspace.lock(&ShardSet::All)).expect("no other snapshot is running");
     let mut sink = Recorder::default();
     while walker.step(&mut sink).expect("no state is lost") == WalkProgress::More {}
     assert_eq!(sink.seen.len(), 600);

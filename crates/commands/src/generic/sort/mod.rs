@@ -43,7 +43,7 @@ pub(crate) const SORT: Command = Command {
                 find: Find::Unknown,
             },
             KeySpec {
-                notes: "the key after STORE, which may stand at any place",
+                notes: "the key after STORE, which may appear at any position",
                 flags: flags!(KeyFlags: OW, UPDATE),
                 begin: BeginSearch::Unknown,
                 find: Find::Unknown,

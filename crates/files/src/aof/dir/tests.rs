@@ -31,7 +31,7 @@ fn command(n: u32) -> Vec<u8> {
 
 /// Returns the numbers of the test commands that would be loaded on restart.
 fn found(fs: &MemoryFs) -> Vec<u32> {
-    let dir = open(fs).expect("what is there can be loaded");
+    let dir = open(fs).expect("the existing files can be loaded");
     let mut numbers = Vec::new();
     for (path, _) in dir.parts() {
         let mut reader = AofReader::new(BufReader::new(fs.open(&path).unwrap()), 0);
@@ -269,7 +269,7 @@ fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
         assert_eq!(
             found(&restored),
             (0..14).collect::<Vec<_>>(),
-            "with these lines all is back"
+            "these lines restore all data"
         );
 
         let first = aof.last_increment() + 1;

@@ -347,7 +347,8 @@ fn command(n: u32) -> Vec<u8> {
 }
 
 fn open_dir(fs: &Arc<dyn Fs>) -> AofDir {
-    AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof").expect("what is there is whole")
+    AofDir::open(Arc::clone(fs), Path::new("/data"), "aof", "appendonly.aof")
+        .expect("the existing data is complete")
 }
 
 /// Returns the numbers of the test commands that would be loaded on restart. Only the last file may end in an

@@ -35,7 +35,7 @@ pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "7.0.0",
-        summary: "Tells whether a user may run a command, without running it.",
+        summary: "Reports whether a user may run a command, without running it.",
         complexity: "O(N), N: keys and patterns",
         args: &[
             Arg::string("username"),

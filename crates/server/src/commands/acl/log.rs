@@ -15,7 +15,7 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "6.0.0",
-        summary: "Lists what was denied lately, or forgets about it.",
+        summary: "Lists or clears recent ACL denials.",
         complexity: "O(N), N: entries returned",
         args: &[Arg::one_of("operation", &[Arg::integer("count"), Arg::word("reset", "RESET")]).opt()],
         ..Spec::DEFAULT

@@ -36,7 +36,7 @@ const ACL: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Server,
         since: "6.0.0",
-        summary: "Container of the commands about users and their permissions.",
+        summary: "Groups the subcommands for users and their permissions.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },

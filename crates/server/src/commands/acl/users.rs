@@ -19,7 +19,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
         group: CommandGroup::Server,
         since: "6.0.0",
-        summary: "Makes a user, or changes what one may do.",
+        summary: "Creates a user or changes its rules.",
         complexity: "O(N), N: rules given",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         args: &[Arg::string("username"), Arg::string("rule").opt().multi()],

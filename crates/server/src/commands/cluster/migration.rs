@@ -45,8 +45,8 @@ const CLUSTER_CANCELSLOTMIGRATIONS: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "9.0.0",
-        summary: "Gives up all migrations of slots from this node.",
-        complexity: "O(N), N: migrations given up",
+        summary: "Cancels this node's outgoing slot migrations.",
+        complexity: "O(N), N: migrations cancelled",
         ..Spec::DEFAULT
     },
     run: RUN,
@@ -59,7 +59,7 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "9.0.0",
-        summary: "Tells how migrations of slots from and to this node stand.",
+        summary: "Reports the status of this node's slot migrations.",
         complexity: "O(N), N: migrations",
         ..Spec::DEFAULT
     },
@@ -73,7 +73,7 @@ const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "9.0.0",
-        summary: "Begins to move hash slots of this node with their keys to other nodes.",
+        summary: "Starts migrating hash slots and their keys to other nodes.",
         complexity: "O(N), N: slots",
         args: &[Arg::block(
             "migration",
@@ -100,7 +100,7 @@ const CLUSTER_MIGRATION: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, STALE, NO_ASYNC_LOADING),
         group: CommandGroup::Cluster,
         since: "8.4.0",
-        summary: "Begins to move hash slots with their keys to this node, gives it up, or tells how it stands.",
+        summary: "Starts, cancels or reports on a migration of hash slots to this node.",
         complexity: "O(N), N: slots",
         args: &[Arg::one_of(
             "subcommand",

@@ -59,7 +59,7 @@ const CLUSTER: ServerCommand = ServerCommand {
         arity: -2,
         group: CommandGroup::Cluster,
         since: "3.0.0",
-        summary: "Container of the commands about the cluster.",
+        summary: "Groups the subcommands for the cluster.",
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },

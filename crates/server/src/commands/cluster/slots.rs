@@ -243,7 +243,7 @@ const CLUSTER_SLOT_STATS: ServerCommand = ServerCommand {
         flags: flags!(Flags: LOADING, STALE),
         group: CommandGroup::Cluster,
         since: "8.0.0",
-        summary: "Tells what hash slots of this node hold and cost.",
+        summary: "Reports usage statistics for this node's hash slots.",
         complexity: "O(N), N: keys; O(S log S) for ORDERBY, S: slots of this node",
         tips: &["nondeterministic_output", "request_policy:all_shards"],
         args: &[Arg::one_of(

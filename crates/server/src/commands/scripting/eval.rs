@@ -37,7 +37,7 @@ const EVAL: ServerCommand = ServerCommand {
         group: CommandGroup::Scripting,
         since: "2.6.0",
         summary: "Runs a Lua script.",
-        complexity: "As what the script does",
+        complexity: "Depends on what the script does",
         args: &[
             Arg::string("script"),
             Arg::integer("numkeys"),
@@ -68,7 +68,7 @@ const EVAL_RO: ServerCommand = ServerCommand {
         group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Runs a Lua script that does not write.",
-        complexity: "As what the script does",
+        complexity: "Depends on what the script does",
         args: &[
             Arg::string("script"),
             Arg::integer("numkeys"),
@@ -89,8 +89,8 @@ const EVALSHA: ServerCommand = ServerCommand {
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RW, ACCESS, UPDATE))],
         group: CommandGroup::Scripting,
         since: "2.6.0",
-        summary: "Runs a Lua script that the server knows, by its SHA1.",
-        complexity: "As what the script does",
+        summary: "Runs a cached Lua script, by its SHA1.",
+        complexity: "Depends on what the script does",
         args: &[
             Arg::string("sha1"),
             Arg::integer("numkeys"),
@@ -111,8 +111,8 @@ const EVALSHA_RO: ServerCommand = ServerCommand {
         keys: &[KeySpec::counted(2, flags!(KeyFlags: RO, ACCESS))],
         group: CommandGroup::Scripting,
         since: "7.0.0",
-        summary: "Runs a Lua script that the server knows and that does not write, by its SHA1.",
-        complexity: "As what the script does",
+        summary: "Runs a cached read-only Lua script, by its SHA1.",
+        complexity: "Depends on what the script does",
         args: &[
             Arg::string("sha1"),
             Arg::integer("numkeys"),

@@ -38,7 +38,7 @@ const FCALL: ServerCommand = ServerCommand {
         group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Calls a function of a library.",
-        complexity: "As what the function does",
+        complexity: "Depends on what the function does",
         args: &[
             Arg::string("function"),
             Arg::integer("numkeys"),
@@ -69,7 +69,7 @@ const FCALL_RO: ServerCommand = ServerCommand {
         group: CommandGroup::Scripting,
         since: "7.0.0",
         summary: "Calls a function of a library that does not write.",
-        complexity: "As what the function does",
+        complexity: "Depends on what the function does",
         args: &[
             Arg::string("function"),
             Arg::integer("numkeys"),

@@ -95,7 +95,7 @@ const KILL: ServerCommand = ServerCommand {
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
-        summary: "Ends the function that runs, if it has not written.",
+        summary: "Stops the running function, if it has not written.",
         complexity: "O(1)",
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..Spec::DEFAULT
@@ -131,8 +131,8 @@ const LOAD: ServerCommand = ServerCommand {
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
-        summary: "Makes a library of functions.",
-        complexity: "O(1), or as what the library's code does",
+        summary: "Loads a function library.",
+        complexity: "O(1), plus the time to run the library's code",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         args: &[
             Arg::word("replace", "REPLACE").opt(),
@@ -151,7 +151,7 @@ const STATS: ServerCommand = ServerCommand {
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
-        summary: "Tells which function runs, and how many there are.",
+        summary: "Reports which function runs, and how many there are.",
         complexity: "O(1)",
         tips: &[
             "nondeterministic_output",
@@ -210,7 +210,7 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             ("DELETE <library>", "Removes a library."),
             ("DUMP", "Returns all libraries as one string, for RESTORE."),
             ("FLUSH [ASYNC|SYNC]", "Removes all libraries."),
-            ("KILL", "Ends the function that runs, unless it has written."),
+            ("KILL", "Stops the running function, unless it has written."),
             (
                 "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
                 "Lists libraries and their functions, with the code if asked for.",
@@ -223,7 +223,7 @@ fn show_help(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
                 "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
                 "Restores a DUMP payload: FLUSH replaces all libraries, APPEND (the default) adds to them, REPLACE overwrites those of the same name.",
             ),
-            ("STATS", "Tells which function runs, and how many there are."),
+            ("STATS", "Reports which function runs, and how many there are."),
         ],
     )
 }

@@ -49,7 +49,7 @@ const RESTORE: ServerCommand = ServerCommand {
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
-        summary: "Brings back libraries out of a string of FUNCTION DUMP.",
+        summary: "Restores libraries from a FUNCTION DUMP payload.",
         complexity: "O(N), N: functions",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         args: &[

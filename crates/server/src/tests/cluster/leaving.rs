@@ -193,7 +193,7 @@ fn readonly_client_blocks_on_the_replica() {
         &[("READONLY", "+OK "), ("XREAD BLOCK 0 STREAMS {a}s $", "")],
     );
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::new())));
-    assert_eq!(mail(&s), "", "a new view is no reason to go");
+    assert_eq!(mail(&s), "", "a new view does not disconnect the client");
     let words: [&[u8]; 5] = [b"XADD", b"{a}s", b"1-1", b"f", b"v"];
     let mut raw = Vec::new();
     encode_command(&mut raw, &words);

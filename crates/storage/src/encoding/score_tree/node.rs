@@ -290,11 +290,11 @@ impl InnerNode {
     }
 
     pub(super) fn child(&self, at: usize) -> &TreeNode {
-        self.children[at].as_ref().expect("children stand at 0..len")
+        self.children[at].as_ref().expect("children are at 0..len")
     }
 
     fn child_mut(&mut self, at: usize) -> &mut TreeNode {
-        self.children[at].as_mut().expect("children stand at 0..len")
+        self.children[at].as_mut().expect("children are at 0..len")
     }
 
     fn len(&self) -> usize {

@@ -32,8 +32,8 @@ pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
         group: CommandGroup::Cluster,
         since: "9.0.0",
-        summary: "What nodes say to each other while slots migrate.",
-        complexity: "O(N), N: keys that an earlier try has left",
+        summary: "Internal command that nodes use to migrate slots.",
+        complexity: "O(N), N: keys left by an earlier attempt",
         args: &[Arg::one_of(
             "subcommand",
             &[
