@@ -137,7 +137,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let handler = handler(call.entry).ok_or_else(|| ServerError::new("ERR unknown subcommand"))?;
     if call.locked.is_some() && is_administrative(call.entry) {
         return Err(ServerError::new(
-            "ERR a change of the cluster must stand alone or in a transaction of nothing but CLUSTER subcommands",
+            "ERR a transaction that changes the cluster may contain only CLUSTER subcommands",
         ));
     }
     let may_wait = call.locked.is_none() && tokio::runtime::Handle::try_current().is_ok();
