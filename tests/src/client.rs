@@ -238,7 +238,7 @@ impl Client {
         } else {
             CHUNK
         };
-        // `resize` would write one byte at a time in an unoptimized build.
+        // Append a zeroed vector instead of calling `resize`, which is slow in an unoptimized build.
         self.buffer.append(&mut vec![0; chunk]);
         self.stream
             .set_read_timeout(Some(wait.max(Duration::from_millis(1))))?;

@@ -77,7 +77,7 @@ fn of_key(client: &mut Client, key: &[u8], clock: Clock) -> Result<String> {
         let words = words.iter().map(|w| w.as_bytes().to_vec());
         words.chain([key.to_vec()]).collect()
     };
-    // Of the commands used here, only XINFO and ZRANGE update the access clock.
+    // Read the key's LRU or LFU value first, because the XINFO and ZRANGE calls below would update it.
     let clock_text = match clock {
         Clock::None | Clock::Replayed => String::new(),
         Clock::Idle => {

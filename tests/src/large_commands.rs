@@ -83,8 +83,8 @@ pub fn run(selection: &Selection, oracle: bool, mut on_row: impl FnMut(&Row)) ->
     Ok(rows)
 }
 
-/// Returns [`lines::LINES`]. If `every_command` is set, adds the blocking commands and a template for each remaining
-/// server command.
+/// Returns the command templates to measure. By default these are [`lines::LINES`]. If `every_command` is set, all
+/// other server commands are added, including the blocking ones.
 fn all_lines(server: &Server, every_command: bool) -> Result<Vec<String>> {
     if !every_command {
         return Ok(lines::LINES.iter().map(|line| (*line).to_owned()).collect());

@@ -80,7 +80,7 @@ pub fn run(lines: &[Line], dir: &Path, adapt: impl Fn(&str) -> String) -> Result
         let mut printed = String::new();
         wait_until(line, || {
             let mut shell = Command::new("sh");
-            // If the terminal supports colour, redis-cli colours its output even when it is piped.
+            // Set `TERM=dumb` to disable colours. Otherwise redis-cli may colour its output even when it is piped.
             shell.args(["-c", &command]).current_dir(dir).env("TERM", "dumb");
             let output = shell.output()?;
             printed = String::from_utf8_lossy(&output.stdout).replace('\r', "");

@@ -88,7 +88,7 @@ impl Disk {
     /// Fails if the image cannot be copied or mounted.
     pub fn discard_unsynced(&self) -> Result<()> {
         let kept = self.copy_of_image()?;
-        // A child of a killed redis-server may still have files open.
+        // Retry the unmount, because a child process of the killed redis-server may still have files open.
         wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
         // Replace the image file, so that the mount uses a new loop device without the old device's cache.
         std::fs::rename(kept, self.image())?;

@@ -21,8 +21,8 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Limits the burst of writes after a stall. A rate-limited client skips the writes that are overdue by more than this
-/// duration.
+/// Maximum lag that a rate-limited client makes up for after a stall. Writes that are further behind schedule are
+/// skipped, to avoid a large burst.
 const MAX_CATCH_UP_TIME: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;

@@ -190,7 +190,7 @@ impl Server {
             let started = Server::spawn(&binary, options);
             match started.and_then(|mut s| s.wait_until_ready().map(|()| s)) {
                 Ok(server) => return Ok(server),
-                // Another process may take the chosen port before the server binds it.
+                // Retry with a new port, because another process took the chosen port before the server could bind it.
                 Err(error)
                     if attempt < START_ATTEMPTS && format!("{error:#}").contains("Failed listening") =>
                 {

@@ -205,7 +205,7 @@ impl Nodes {
         wait_until("the slot migration starts", || {
             let reply = client.call(&words)?;
             let says = |end: &[u8]| matches!(&reply, Reply::Error(text) if text.ends_with(end));
-            // The source may not have learned yet that it owns the slots.
+            // Retry on this error, because the source may not have learned yet that it owns the slots.
             let too_early = says(b"is not owned by the source of the migration");
             // The request may have been committed even if the node timed out waiting for the Raft majority.
             let open = says(b"the cluster's majority did not answer");
@@ -454,7 +454,8 @@ impl ClusterClient {
                 self.owners.remove(&slot);
                 pauses.rest();
             } else if error.starts_with("ERR The lease of this node expired") {
-                // The node stalled while the command ran, which can happen on a busy machine.
+                // The lease expired because the node stalled during the command, which can happen on a busy machine.
+                // The command may or may not have taken effect.
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);
             } else {

@@ -209,7 +209,8 @@ enum Wanted {
     Count(usize),
     Close,
     Silence,
-    /// At least this many replies. The exact number is unknown, because the step is being recorded for the first time.
+    /// Expect at least this many replies. Used for a new command in a transcript, whose replies have not been recorded
+    /// yet.
     AtLeast(usize),
 }
 

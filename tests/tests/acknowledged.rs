@@ -33,8 +33,8 @@ fn setup() -> Setup {
         .directive("replica-lag-max", "1500")
 }
 
-/// Picks a primary whose node group does not include the Raft leader. Returns the primary, its replicas, and a key that
-/// the primary owns.
+/// Picks a primary such that neither the primary nor any of its replicas is the Raft leader. Returns the primary, its
+/// replicas, and a key that the primary owns.
 fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
     let leader = cluster.leader().context("a leader")?;
     let leads = cluster.primary_of(leader)?.unwrap_or(leader);

@@ -571,7 +571,7 @@ fn missing_file_does_not_replace_the_data() -> Result<()> {
     Ok(())
 }
 
-/// A temporary file system of limited size. `new` returns `None` if this machine does not allow mounting one.
+/// A temporary file system of limited size. The constructor returns `None` if this machine does not allow mounting.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {

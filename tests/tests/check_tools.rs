@@ -222,8 +222,8 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             }
             // Redis parses `*3x` as 3 and accepts any line ending. Holdfast parses strictly.
             let stricter = mine.status.code() == Some(1) && mine_to <= redis_to;
-            // Redis also accepts a truncated `#TS:` annotation as complete. These annotations are written once per
-            // second.
+            // The tools also differ if the file ends inside a `#TS:` timestamp annotation. Redis accepts the partial
+            // annotation, but Holdfast does not.
             let in_annotation = cut && is_in_annotation(&whole, at);
             assert!(
                 stricter && (in_annotation || !cut && is_protocol(&whole, at)),
@@ -231,7 +231,8 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             );
         }
     }
-    // The two tools must agree in over 75% of the `2 * whole.len() / 3` cases.
+    // The two tools must agree in more than 75% of the cases. The loop above tests two cases for every three bytes of
+    // the file.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }

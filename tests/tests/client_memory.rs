@@ -47,7 +47,7 @@ fn maxmemory_clients_evicts_the_largest_connection() -> Result<()> {
     let list = list.text().context("a text")?;
     let memory = list.split(' ').find_map(|word| word.strip_prefix("tot-mem="));
     assert!(memory.context("tot-mem")?.parse::<u64>()? > 1_600_000, "{list}");
-    // Lowering the limit evicts the remaining client that has not set NO-EVICT, even if that client is idle.
+    // Lowering the limit evicts the `small` client too, even though it is idle. Only clients with NO-EVICT are exempt.
     watcher.command("CONFIG SET maxmemory-clients 2mb")?;
     assert!(is_closed(&mut small));
     assert_eq!(field(&mut watcher, "evicted_clients")?, 2);
@@ -65,7 +65,8 @@ fn new_output_limit_applies_to_existing_clients() -> Result<()> {
     slow.command("SUBSCRIBE c")?;
     publisher.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"])?;
     let message = "x".repeat(100_000);
-    // Data in the kernel's socket buffers does not count toward the limit.
+    // Publish until the subscriber is disconnected. This takes many messages, because data in the kernel's socket
+    // buffers does not count toward the limit.
     let gone = (0..10_000).any(|_| {
         let receivers = publisher.call(&["PUBLISH", "c", &message]);
         receivers.is_ok_and(|reply| reply.integer() == Some(0))

@@ -287,7 +287,8 @@ fn refused_seed_join_is_logged() -> Result<()> {
     let seed = format!("127.0.0.1:{}", nodes[0].bus_port() - 10_000);
     nodes[1].set("cluster-seeds", &seed);
     nodes[1].restart()?;
-    // The other nodes received no CLUSTER FORGET, so they still list the reset node as an unresponsive member.
+    // Reset the node without running CLUSTER FORGET on its peer. The peer still lists the node's ID as a member, so it
+    // refuses to let the node join again.
     ensure!(nodes[1].text(&["CLUSTER", "RESET", "SOFT"])? == "OK");
     wait_for_log(&nodes[1], "The name is taken")?;
     assert!(

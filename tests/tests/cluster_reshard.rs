@@ -58,14 +58,15 @@ fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
     Ok(index(client)? == before)
 }
 
-/// Moves slots as redis-cli does, until batching starts and a slot moves without waiting for a Raft commit. Returns
-/// that slot and all keys written.
+/// Moves slots one by one as redis-cli does, until the nodes start to batch their Raft commits. Returns the first slot
+/// that moved without its own commit, and all keys written.
 fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let mut keys = Vec::new();
     for slot in 0..2000 {
-        // Batching may have marked these two slots as migrating in advance. The source must still accept new keys.
+        // To batch its commits, the source may already have set this slot and the next to MIGRATING. It must still
+        // accept new keys in them, because no CLUSTER SETSLOT has been sent yet.
         keys.extend([key(slot, "late"), key(slot + 1, "early")]);
         for key in &keys[keys.len() - 2..] {
             ok(&mut source, &format!("SET {key} 1"))?;
@@ -211,8 +212,9 @@ fn migrate(nodes: &Nodes, key: &str) -> Result<Reply> {
         .command(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"))
 }
 
-/// Returns three slots that the target has set to IMPORTING in advance. The target cannot clear that state, because the
-/// source keeps the slots in the MIGRATING state.
+/// Sets up three slots that stay IMPORTING on the target, although no client asked the target to import them. The
+/// target reserves these slots in advance to batch its commits. It cannot cancel the reservation, because the source
+/// has set the slots to MIGRATING.
 fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
     let mut target = nodes.nodes[TARGET].connect()?;
     for first in (0..2000).step_by(20) {
@@ -221,7 +223,8 @@ fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
         slots
             .iter()
             .try_for_each(|slot| mark(nodes, SOURCE, *slot, "MIGRATING"))?;
-        // Make the target commit a Raft entry, so that it has also applied the source's earlier changes.
+        // Run a command that makes the target commit a Raft entry. Entries are applied in order, so the target then
+        // also knows about the source's changes above.
         mark(nodes, TARGET, first, "IMPORTING")?;
         if !asking(&mut target, &format!("GET {}", key(slots[2], "")))?.is_error() {
             return Ok(slots);
@@ -256,8 +259,8 @@ fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
     slots
         .iter()
         .try_for_each(|slot| mark(&nodes, SOURCE, *slot, "STABLE"))?;
-    // An atomic migration is refused while the slot is IMPORTING or MIGRATING, even if CLUSTER NODES hides that state.
-    // Its success therefore proves that the state was cleared.
+    // Check that the slot is no longer IMPORTING or MIGRATING. CLUSTER NODES may hide these states, so start an atomic
+    // migration instead. The migration is refused if the slot is still in either state.
     let line = format!(
         "CLUSTER MIGRATESLOTS SLOTSRANGE {unused} {unused} NODE {}",
         nodes.nodes[TARGET].id
@@ -275,8 +278,8 @@ fn migrate_does_not_move_a_key_of_a_reserved_slot() -> Result<()> {
     let nodes = start()?;
     let (slot, mut keys) = move_until_batched(&nodes)?;
     ensure!(migrate(&nodes, &key(slot + 1, "early"))?.is_error());
-    // Repeat the check with a slot that the target has set to IMPORTING in advance, but that is not MIGRATING on the
-    // source.
+    // Repeat the check with a slot that only the target has prepared. The slot is IMPORTING on the target, but not
+    // MIGRATING on the source.
     let key = key(5003, "");
     ok(&mut nodes.nodes[SOURCE].connect()?, &format!("SET {key} 1"))?;
     (5000..5003).try_for_each(|slot| mark(&nodes, TARGET, slot, "IMPORTING"))?;
@@ -292,7 +295,8 @@ fn a_second_target_waits_until_the_source_releases_its_mark() -> Result<()> {
     let nodes = Nodes::start(3, &[])?;
     mark(&nodes, TARGET, 1, "IMPORTING")?;
     mark(&nodes, SOURCE, 1, "MIGRATING")?;
-    // Make the second target commit a Raft entry, so that it has also applied the two changes above.
+    // Run a command that makes the second target commit a Raft entry. Entries are applied in order, so that node then
+    // also knows about the two changes above.
     mark(&nodes, SECOND_TARGET, 9, "IMPORTING")?;
     let mut second = nodes.nodes[SECOND_TARGET].connect()?;
     second.send(&[

@@ -104,8 +104,8 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         "{wrong}"
     );
 
-    // Delete the user from a connection that is logged in as that user. At this point one node is down, and another
-    // node has a subscriber logged in as the same user.
+    // The user deletes its own account. The deletion must also reach a node that is currently down, and a node where
+    // the user has a Pub/Sub connection.
     let mut listener = nodes[1].connect()?;
     listener.call(&["AUTH", "ann", secret])?;
     listener.call(&["SUBSCRIBE", "news"])?;
@@ -240,7 +240,8 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // Wait until the library is loaded before CLUSTER MEET, because either node may be the one that joins the other.
+    // Wait until the node has loaded its library, and only then run CLUSTER MEET. The test cannot control which node
+    // joins the other's cluster, and the library must survive in both cases.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");

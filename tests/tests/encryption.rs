@@ -182,8 +182,8 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     fill(&mut client)?;
     let before = digest(&mut client)?;
     assert_eq!(client.command("SAVE")?, Reply::ok());
-    // The server rejects a key file that is malformed or that changes the key for an existing ID. The old keys stay in
-    // use.
+    // The server rejects a malformed key file. It also rejects a file that assigns a different encryption key to an
+    // existing key ID. In both cases, the old keys stay in use.
     for (keys, word) in [
         (
             TWO.replace("two", "one"),
@@ -337,7 +337,8 @@ fn encrypted_torn_tail_is_handled_like_a_plain_one() -> Result<()> {
     drop(server);
     let last = parts(dir.path())?.pop().context("there is a part")?;
     let whole = fs::read(&last)?;
-    // Each command was synced separately, so each is in its own encrypted block.
+    // Truncate the file inside its last encrypted block. This damages only the last command, because each command was
+    // synced in its own block.
     fs::write(&last, &whole[..whole.len() - 3])?;
     let strict = logging(dir.path()).directive("aof-load-truncated", "no");
     let error = Server::start(Role::Subject, &strict)

@@ -6,7 +6,7 @@ use holdfast_tests::large_commands::{Plan, Row, Selection, run};
 
 /// Measured delays shorter than this (in ms) are always accepted, because they may be noise from a busy machine.
 const FLOOR_MS: f64 = 2_000.0;
-/// The factor by which the measured delay may exceed linear growth.
+/// Tolerance factor. The measured delay may be this many times longer than linear growth would predict.
 const MAX_GROWTH_RATIO: f64 = 10.0;
 
 #[test]

@@ -23,9 +23,9 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     let (primary, replica) = (start(of)?, start(at)?);
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    // Redis and Valkey do not replicate some changes, such as the creation of a consumer by a failed XCLAIM. No replica
-    // can match such a primary exactly. Compare with a second replica instead, which runs the same server as the
-    // primary.
+    // Redis and Valkey do not replicate some changes, such as a consumer created by a failed XCLAIM. Their replicas
+    // therefore differ from the primary. For these primaries, start a Redis or Valkey replica and use its data as the
+    // expected result.
     let reference = (of != Role::Subject).then(|| start(of)).transpose()?;
     if let Some(reference) = &reference {
         follow(reference, primary.address())?;
@@ -67,7 +67,7 @@ fn equal(cases: &[Case], left: &Server, right: &Server) -> Result<()> {
 fn differences(left: &Server, right: &Server) -> Result<String> {
     let (mut left_facts, mut right_facts) = (all_facts(left)?, all_facts(right)?);
     let first_ignored = match (left.binary().is_redis(), right.binary().is_redis()) {
-        // Redis 7.0 does not log how many entries a group has read.
+        // Ignore `entries-read`, because Redis 7.0 does not replicate how many entries a consumer group has read.
         (true, _) => Some("\"entries-read\""),
         // Ignore a consumer group's `lag`. It is a derived value, and the servers compute it differently after
         // deletions.

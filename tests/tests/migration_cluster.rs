@@ -178,9 +178,11 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Starts only two nodes of a three-node cluster. `names` gives their IDs, and `gone` gives the ID of the missing node.
-/// Both nodes must log the message `says` and wait for the missing node. They must start serving once CLUSTER FORGET
-/// has run on the nodes listed in `forgotten_on`.
+/// Tests a three-node cluster in which one node never starts. The other two nodes must log a message and wait. They
+/// must start serving once CLUSTER FORGET has removed the missing node.
+///
+/// `gone` is the ID of the missing node, and `names` holds the other two IDs. `says` is the expected log message.
+/// `forgotten_on` lists the nodes that receive CLUSTER FORGET.
 fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],

@@ -80,7 +80,8 @@ fn non_primary_peer_is_retried() -> Result<()> {
     let (server, _) = recovers(
         move |n, link| {
             link.send(&answers[n]);
-            // The primary then closes the connection, whether or not the replica has read the reply.
+            // Vary when the fake primary closes the connection: either immediately, or after the replica's next
+            // command.
             if n % 2 == 0 {
                 link.command();
             }
@@ -124,7 +125,8 @@ fn refusals_of_psync_are_waited_out() -> Result<()> {
 
 #[test]
 fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
-    // The accept queue holds one connection, so the kernel leaves further attempts pending.
+    // Simulate a primary that never accepts the connection. The accept queue has room for one connection, and the
+    // kernel leaves further attempts pending.
     let full = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listen(&full, Backlog::new(0)?)?;
     let _in_the_queue = TcpStream::connect(full.local_addr()?)?;
@@ -471,7 +473,8 @@ fn replica_awaiting_full_sync_has_no_offset() -> Result<()> {
     let offset = || info(&mut server.connect()?, "replication", "slave_repl_offset");
     assert_eq!(offset()?, "5000");
     ensure!(cut_link(&server)?);
-    // If the replica kept reporting its old offset, Sentinel would promote it.
+    // The replica now needs a full sync, so it must report offset 0. Its old, higher offset could make Sentinel promote
+    // it.
     wait_until("the offset says nothing", || Ok(offset()? == "0"))?;
     assert_eq!(keys(&server)?, 5, "the old data serve");
     Ok(())

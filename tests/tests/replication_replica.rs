@@ -775,7 +775,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
     Ok(())
 }
 
-/// Covers a replica whose external address differs from its local one.
+/// The primary must list a replica under its `replica-announce-ip` and `replica-announce-port`.
 #[test]
 fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

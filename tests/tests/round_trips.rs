@@ -46,8 +46,8 @@ fn facts(server: &Server, clock: Clock) -> Result<Facts> {
     facts::of(&mut server.connect()?, DATABASES, clock)
 }
 
-/// Saves an RDB file on the server `from` and checks it with `redis-check-rdb`. Then starts a new server that loads the
-/// file. `to` selects Holdfast or Redis.
+/// Transfers data to a new server through an RDB file. The server `from` saves the file, and `redis-check-rdb`
+/// validates it. The parameter `to` selects whether the new server is Holdfast or Redis.
 fn hand_over(from: &Server, to: Role, options: &Options) -> Result<Server> {
     let saved = from.connect()?.command("SAVE")?;
     ensure!(!saved.is_error(), "{saved:?}: {}", from.log());

@@ -362,7 +362,7 @@ fn a_dialect_is_written_where_fields_expire_and_both_are_read() -> Result<()> {
     client.command("HSET plain f v")?;
     assert_eq!(client.command("SAVE")?, Reply::ok());
     assert!(begins(b"REDIS0010")?);
-    // One hash is saved as a single blob, and the other element by element.
+    // Cover both RDB encodings: the small hash is saved as a single listpack, and the large hash field by field.
     client.command("HSET small f v g w")?;
     client.command("HPEXPIREAT small 9999999999999 FIELDS 1 f")?;
     let fields: Vec<String> = (0..4000).map(|i| format!("f{i} v")).collect();

@@ -37,7 +37,7 @@ fn size(client: &mut Client) -> Result<i64> {
     }
 }
 
-/// Waits until the target has imported the number of keys given by `least`.
+/// Waits until the target has imported some keys. The parameter `least` is the minimum number.
 fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
     let mut client = nodes.nodes[target].connect()?;
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
@@ -124,8 +124,8 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
-    // Values are compared by digest. The target chooses a collection's encoding from its current size, even if the
-    // collection used to be larger on the source.
+    // The comparison uses value digests, which do not depend on the encoding. A collection that has shrunk on the
+    // source may get a more compact encoding on the target.
     let differences = facts::differences(&before, &after);
     assert!(differences.is_empty(), "{differences}");
     nodes.wait_until_empty(0)

@@ -10,7 +10,8 @@ use crate::selector::Selector;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PasswordHash([u8; 32]);
 
-/// Maximum total number of passwords, patterns, first arguments, rules and selectors per user.
+/// Maximum number of items in a user's definition. Items are passwords, patterns, command rules, selectors, and allowed
+/// first arguments (as in `+select|0`).
 const MAX_ITEMS: usize = 10_000;
 
 impl PasswordHash {

@@ -155,7 +155,8 @@ impl SparseArray {
         *self = ring;
     }
 
-    /// Returns the range of keys in the `chunks` map that may cover elements in `range`.
+    /// Finds the chunks that may hold the array indexes in `range`. Returns them as a range of keys of the `chunks`
+    /// map.
     fn keys_for(&self, range: &RangeInclusive<u64>) -> RangeInclusive<u64> {
         let first = self.chunks.range(..=*range.start()).next_back();
         first.map_or(0, |(&key, _)| key)..=*range.end()
@@ -174,8 +175,8 @@ impl SparseArray {
 
     /// Merges adjacent chunks near `index` where they fit into one.
     fn merge_around(&mut self, index: u64) {
-        // Up to three chunks have changed: the one at `index` and one on each side. Each may now merge with a neighbor,
-        // so check five chunks, which form four pairs.
+        // The chunk at `index` and its two neighbors may have changed. A changed chunk may now fit together with an
+        // adjacent chunk, so check two chunks on each side of `index`.
         let Some(mut key) = self
             .chunks
             .range(..=index)

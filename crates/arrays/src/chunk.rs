@@ -91,7 +91,8 @@ impl ArrayChunk {
         start..end
     }
 
-    /// Returns `true` if the chunk is within its limits both before and after `index` is set to `value`.
+    /// Returns `true` if `value` can be stored at `index` without exceeding the chunk's limits. Always returns `false`
+    /// if the chunk is already oversized.
     pub(crate) fn can_set(&self, index: u64, value: &[u8]) -> bool {
         let Some(room) = MAX_BYTES.checked_sub(self.bytes.len()) else {
             return false;

@@ -154,8 +154,8 @@ impl<'a> RegexTranslator<'a> {
     }
 
     fn repetition(&mut self, operator: u8) -> Result<(), RegexError> {
-        // A repetition operator has no operand at the start of a pattern, group or alternative. Apply it to the empty
-        // string.
+        // A repetition operator such as `*` has nothing to repeat if it starts a pattern, group or alternative. Insert
+        // an empty group as its operand.
         if self.out.is_empty() || self.out.ends_with([':', '|']) {
             self.out.push_str("(?:)");
         }
@@ -242,7 +242,8 @@ impl<'a> RegexTranslator<'a> {
     }
 
     fn literal(&mut self, byte: u8) {
-        // In case-insensitive mode, `regex-lite` does not accept an escaped letter as the end of a range.
+        // Write letters unescaped. In case-insensitive mode, `regex-lite` rejects a range that ends with an escaped
+        // letter, such as `[a-\x7a]`.
         if byte.is_ascii_alphabetic() {
             self.out.push(byte.into());
         } else {

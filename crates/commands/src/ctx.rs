@@ -48,8 +48,9 @@ pub struct KeyWait {
     /// Arguments to replace when the command is retried, as (index, value) pairs sorted by index. For example, XREAD
     /// replaces `$` with the stream's last ID at the time of blocking.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// A number that identifies the condition that the command waits for. It avoids useless retries: if one blocked
-    /// command cannot be served, the server skips all others with the same `needs` and value type.
+    /// An identifier for the condition that the command is waiting for. The server uses it to avoid useless retries. If
+    /// one blocked command still cannot proceed, the server skips the others that wait for the same condition and value
+    /// type.
     pub needs: u64,
     /// If set, the command is retried after this many ms even if no key has changed. XREADGROUP with CLAIM uses this to
     /// wait for entries to become idle.
@@ -57,7 +58,8 @@ pub struct KeyWait {
 }
 
 impl KeyWait {
-    /// The [`KeyWait::needs`] value for a command that only needs its key to exist with the right type.
+    /// The value of [`KeyWait::needs`] for commands such as BLPOP, which can proceed as soon as the key exists and has
+    /// the right type.
     pub const ANY_VALUE: u64 = 0;
 }
 
@@ -142,7 +144,8 @@ impl Propagation {
         self.silent = true;
     }
 
-    /// Returns the encoded replacement commands and their count, or `None` if the command is logged verbatim.
+    /// Returns the RESP-encoded commands to log instead of the original command, and their count. Returns `None` if the
+    /// original command is logged verbatim.
     pub fn rewritten(&self) -> Option<(&[u8], usize)> {
         (self.silent || self.count > 0).then_some((&self.rewritten[..], self.count))
     }

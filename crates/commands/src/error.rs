@@ -68,7 +68,7 @@ pub enum CmdError {
     /// A timeout below 0.
     #[error("ERR timeout is negative")]
     TimeoutNegative,
-    /// The command passed the arity check, but parsing showed that the number of arguments is wrong.
+    /// The number of arguments is wrong. Handlers return this error for cases that the declared arity cannot express.
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
     /// A database number that does not exist.

@@ -145,8 +145,8 @@ impl Graph {
         sorted
     }
 
-    /// Makes the candidate with the highest level the search entry point, unless the current entry point has a higher
-    /// level. On a tie, the lowest ID wins.
+    /// Updates the node at which searches start. Picks the node with the highest level among `candidates` and the
+    /// current entry point. On a tie, the lowest ID wins.
     fn update_entry(&mut self, candidates: impl IntoIterator<Item = u32>) {
         self.entry = candidates
             .into_iter()

@@ -37,7 +37,7 @@ pub struct EncodedVector<'a> {
     pub bytes: Cow<'a, [u8]>,
     /// The Euclidean length of the original vector, or 1 for a zero vector.
     pub norm: f32,
-    /// For [`Quantization::Int8`], the component value that is encoded as 127. For other formats, 0.
+    /// The scale of [`Quantization::Int8`]: a component with this value is encoded as 127. Always 0 for other formats.
     pub range: f32,
 }
 

@@ -26,8 +26,8 @@ pub struct KeyArgs {
     pub step: usize,
 }
 
-/// A function that returns the key positions for a command name. It returns `None` if the positions cannot be
-/// determined from the name alone.
+/// A function that maps a command name to the positions of the command's keys. It returns `None` if the name is not
+/// enough to determine the positions.
 pub type KeysOf<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<KeyArgs>>;
 
 /// Returns `true` if the script is guaranteed to use only its declared keys.
@@ -131,7 +131,8 @@ struct AnalyzedScript<'s> {
     tokens: &'s [LuaToken<'s>],
     /// Lua variables that are assigned an element of `KEYS` at least once.
     keys: HashSet<&'s [u8]>,
-    /// Lua variables that are assigned anything other than an element of `KEYS` at least once.
+    /// Lua variables that may hold something other than a key. At least one assignment gives them a value that does not
+    /// come from `KEYS`.
     others: HashSet<&'s [u8]>,
 }
 
@@ -187,8 +188,8 @@ impl<'s> AnalyzedScript<'s> {
         None
     }
 
-    /// If a `KEYS[...]` expression starts at token index `at`, returns the index of the first token after the
-    /// expression.
+    /// Skips over the `KEYS[...]` expression at token index `at`, and returns the index of the next token. Returns
+    /// `None` if no such expression starts there.
     fn index_after_key(&self, at: usize) -> Option<usize> {
         let is_key = self.name(at) == Some(b"KEYS") && self.is(at + 1, "[");
         is_key.then(|| self.closing(at + 1)).flatten().map(|end| end + 1)

@@ -15,12 +15,14 @@ const MAX_DEPTH: usize = 4000;
 /// The limit is needed because a small table can produce unbounded output, by referencing itself or by referencing
 /// another table many times. SCRIPT KILL would not help, because the script has already finished.
 const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
-/// Work charged against `MAX_STEPS` for each table. Tables cost extra because of lookups of fields such as `err`.
+/// Cost of converting one table, in steps (see `MAX_STEPS`). A table costs more than a scalar, because it must be
+/// checked for special fields such as `err`.
 const TABLE_STEPS: usize = 8;
-/// Work charged against `MAX_STEPS` for each member of a map or set, which is buffered before it is written.
+/// Cost of converting one member of a map or set, in steps (see `MAX_STEPS`). These members cost extra because they are
+/// buffered before they are written.
 const BUFFERED_MEMBER_STEPS: usize = 8;
-/// Number of copied bytes that count as one step toward `MAX_STEPS`. An array's length is inserted after its elements
-/// are written, so the elements must be shifted in the buffer.
+/// Moving this many bytes in the reply buffer costs one step (see `MAX_STEPS`). Bytes are moved when an array's header
+/// is inserted in front of its already written elements.
 const BYTES_PER_STEP: usize = 64;
 
 /// An aggregate that is being written.
@@ -37,7 +39,7 @@ enum ResultFrame {
     Rest(Vec<Value>),
 }
 
-/// The remaining limits on reply size and work while a script's result is converted.
+/// Tracks how much reply space and how much work are still allowed while a script's result is converted to a reply.
 struct ResultBudget {
     /// Maximum length of the reply buffer, in bytes. If the buffer grows beyond this length, the result is too large.
     end: usize,

@@ -289,8 +289,8 @@ fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     string.map(Value::String)
 }
 
-/// Returns the string length for a `c0` option. The length is the previously unpacked value, which is removed from
-/// `results`.
+/// Returns the string length for the format option `c0`, which reads a length-prefixed string. The length was unpacked
+/// just before, so it is popped from `results`.
 fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> {
     let length = match results.last() {
         Some(last @ (Value::Number(_) | Value::String(_))) => args.lua().coerce_number(last.clone())?,
@@ -303,8 +303,8 @@ fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> 
     Ok(to_word(length) as usize)
 }
 
-/// Reads an integer, keeping only its low 64 bits. For an integer wider than 64 bits, the position of the sign bit is
-/// taken modulo 64. This reproduces the behavior of an oversized shift in C on x86-64.
+/// Reads an integer, keeping only its low 64 bits. For wider integers, Redis locates the sign bit with a shift that
+/// overflows. To match its behavior on x86-64, the shift count is taken modulo 64.
 fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     let join = |word: u64, byte: &u8| word << 8 | u64::from(*byte);
     let word = if big_endian {

@@ -21,7 +21,8 @@ use crate::server::Server;
 
 type Job = fn(&mut Cron, &mut Worker);
 
-/// The job table: name, interval in `hz` ticks (0 means once a second), and function.
+/// The periodic jobs. Each entry has a name, an interval and a function. The interval is in cron ticks (there are `hz`
+/// ticks per second), and 0 means once a second.
 const JOBS: &[(&str, u32, Job)] = &[
     ("active-expire", 1, active_expire),
     ("expire-fields", 1, expire_fields),

@@ -224,8 +224,8 @@ fn wait_for_replicas(server: &Server) -> bool {
     server.replication.primary.request_acks(&server.replication, end);
     let mut state = shutdown.state.lock();
     loop {
-        // Stop if this shutdown was aborted. If a new shutdown has started since the abort, the `waits` counter has
-        // changed.
+        // Stop if this shutdown was aborted. Compare the `waits` counter too, because a new shutdown may have started
+        // since the abort.
         if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
             return false;
         }

@@ -58,7 +58,8 @@ impl ThreadWatch {
         }
     }
 
-    /// Checks the thread. If its batch is slow, returns the duration so far and whether a report is due.
+    /// Checks whether the thread's current batch of commands is taking too long. If so, returns the elapsed time and a
+    /// flag that says whether to log a report now.
     fn check_thread(&mut self, server: &Server) -> Option<(Duration, bool)> {
         let batch = server.engine.activity.batch(self.row);
         let busy = &server.engine.scripts.busy;

@@ -151,7 +151,7 @@ fn run(primary: &Server, commands: u64) -> Result<(f64, f64)> {
             core: None,
         },
     )?;
-    // The CPU time can be lower than before, because `cpu_ns` does not count threads that have exited.
+    // Saturate at 0, because the total can decrease: `cpu_ns` does not count threads that have exited.
     let used = cpu::cpu_ns(primary.pid())?.saturating_sub(before);
     Ok((used as f64 / 1000.0 / commands as f64, load.per_second / 1000.0))
 }

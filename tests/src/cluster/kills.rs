@@ -64,7 +64,7 @@ pub fn campaign(setup: Setup, rounds: usize) -> Result<Report> {
 }
 
 /// Picks the nodes to kill. Normally, each round kills the next primary. Every third round kills the Raft leader
-/// instead. If the leader is a replica, the round also kills a primary that the leader does not replicate from.
+/// instead. If the leader is a replica, a primary is killed too, but never the leader's own primary.
 fn victims(cluster: &Cluster, round: usize) -> Result<Vec<usize>> {
     let primaries = cluster.primaries();
     let next = *primaries

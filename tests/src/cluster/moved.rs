@@ -98,8 +98,8 @@ impl Round {
         wait_until_writable(cluster, &super::load::PROBES, Instant::now())
     }
 
-    /// Waits until the restarted nodes have found each other and have marked the missing nodes as failed. Always waits
-    /// for at least the duration `late`.
+    /// Waits until the restarted nodes have found each other and have marked the missing nodes as failed. The parameter
+    /// `late` is the minimum time to wait.
     fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
         let begin = Instant::now();
         let (back, missing) = self.order.split_at(self.order.len() - self.late);

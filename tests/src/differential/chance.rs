@@ -21,7 +21,8 @@ pub struct Check {
 enum CheckKind {
     /// For SPOP: Redis runs SCARD, then SREM of the members that Holdfast popped.
     Popped { members: usize, wanted: Option<i64> },
-    /// Redis runs the original command, then confirms that the elements picked by Holdfast exist.
+    /// For commands such as SRANDMEMBER: Redis runs the original command, and is then asked whether the elements that
+    /// Holdfast picked exist.
     Picked {
         picked: Vec<Reply>,
         values: Option<Vec<Reply>>,
@@ -29,8 +30,8 @@ enum CheckKind {
     },
 }
 
-/// Returns the queries that validate a random reply from Holdfast. Returns `None` for errors, nulls, empty replies and
-/// deterministic commands, for which Redis should just run the original command.
+/// Returns the Redis queries that validate a random reply from Holdfast. Returns `None` if the reply involves no random
+/// choice, as with errors, nulls and empty replies. Redis then just runs the original command.
 pub fn check(args: &[Vec<u8>], subject: &Reply) -> Option<Check> {
     let name = args.first()?.to_ascii_uppercase();
     let picked = picked_bytes(subject);

@@ -53,8 +53,8 @@ pub struct Config {
     pub against: Oracle,
     /// Also compare keyspace events.
     pub events: bool,
-    /// A directive for checking that the test can detect differences. If set, Holdfast is replaced by a second
-    /// reference server. That server runs with this directive, so it behaves differently from the first.
+    /// A directive that deliberately causes differences, to check that the test detects them. If set, the test compares
+    /// two reference servers, and only one of them gets this directive.
     pub planted: Option<(String, String)>,
 }
 
@@ -102,7 +102,7 @@ pub struct Report {
 /// # Errors
 /// Fails if a server does not start or a connection breaks.
 pub fn run(config: &Config) -> Result<Report> {
-    // Redis checks the timeouts of blocked clients only `hz` times per second.
+    // Raise `hz` so that blocking commands time out promptly. Redis checks their timeouts only `hz` times per second.
     let options = Options::new().threads(config.threads).directive("hz", "500");
     let oracle = Server::start(config.against.role(), &options)?;
     let subject = match &config.planted {

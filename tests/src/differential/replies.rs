@@ -143,7 +143,8 @@ fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     };
     match reply {
         Reply::Integer(time) if *time > MIN_TIMESTAMP_MS => Reply::Integer(0),
-        // An entry of XPENDING or XREADGROUP CLAIM: ID, owner or fields, idle time and delivery count.
+        // An entry in the reply of XPENDING or XREADGROUP CLAIM. Its four elements are the ID, the consumer (or the
+        // entry's fields), the idle time and the delivery count.
         Reply::Array(elements)
             if matches!(
                 elements.as_slice(),

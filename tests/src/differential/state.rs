@@ -188,8 +188,8 @@ fn too_big_for_listpack(key: &[u8], kind: &Reply, subject: &mut Side<'_>) -> Res
         .map(<[u8]>::len)
         .collect();
     let longest = lengths.iter().copied().max().unwrap_or_default();
-    // Skip elements that are short enough to be integers, because a listpack stores integers in fewer bytes than their
-    // text.
+    // Leave elements of up to 20 bytes out of the total. They may be integers, which take less space in a listpack than
+    // their text.
     let total: usize = lengths.iter().filter(|length| **length > 20).sum();
     let fits = lengths.len() <= entries && longest <= value_bytes && total <= bytes;
     Ok((!fits).then(|| {

@@ -89,7 +89,8 @@ impl Stream {
     fn transaction(&mut self) -> Unit {
         let connection = self.connection;
         let other = (connection + 1) % CONNECTIONS;
-        // Valkey aborts a transaction that contains MULTI or WATCH. Redis only rejects these commands.
+        // Do not generate MULTI or WATCH inside a transaction for Valkey. Valkey would abort the whole transaction,
+        // whereas Redis rejects only that command.
         let may_nest = !self.pool.knows(VALKEY9);
         let mut commands: Vec<(usize, Args)> = Vec::new();
         let mut push = |connection: usize, args: Args| commands.push((connection, args));

@@ -30,8 +30,8 @@ struct ListChecker<'h> {
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The position of each value in the final read.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Pairs of calls in which the first must take effect before the second. An append must precede the next append to
-    /// the list. It must also precede every read that returned the appended value as the last element.
+    /// Ordering constraints, as pairs of (earlier call, later call). An append comes before the next append to the same
+    /// list. It also comes before every read whose result ends with the appended value.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,
@@ -80,8 +80,8 @@ impl<'h> ListChecker<'h> {
         }
     }
 
-    /// Checks that the final reads contain all of a call's appends, in order. If the call's outcome is unknown, it is
-    /// also valid for all of its appends to be missing.
+    /// Checks that the values appended by a call appear in the final lists, in order. A call with an unknown outcome
+    /// may not have run, so its values may also be missing altogether.
     fn check_appends(&mut self, index: usize) {
         let call = &self.history[index];
         let mut kept = HashMap::new();

@@ -40,7 +40,7 @@ pub struct RecordedCall {
     pub start_us: u64,
     /// Timestamp taken just after the reply arrived or the client gave up, in µs.
     pub end_us: u64,
-    /// The request. Its results are valid only if the call was answered.
+    /// The operation, including the values that the server returned. These values are valid only if a reply arrived.
     pub operation: ClientOperation,
     /// Whether the call took effect, as far as the client knows.
     pub outcome: CallOutcome,

@@ -58,8 +58,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // Find the missing values. A value is missing if it was never popped, but a later pop found the queue empty or
-    // returned a newer value.
+    // Find values that vanished from the queue. Such a value was pushed and never popped. Yet a later pop skipped it,
+    // by returning either nothing or a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()
@@ -75,8 +75,9 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
     found
 }
 
-/// Reports missing values as lost, unless a pop with an unknown outcome may have removed them. Each such pop can
-/// account for only one value. The pop must have started before the value was found to be missing.
+/// Reports the missing values that must have been lost. A missing value is not reported if a pop with an unknown
+/// outcome could have taken it. That pop must have started before the value went missing, and it can explain only one
+/// value.
 fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
     gone.sort_unstable();
     pop_starts_us.sort_unstable();

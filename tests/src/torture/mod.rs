@@ -272,8 +272,8 @@ impl Campaign {
         Ok(())
     }
 
-    /// Starts the server and verifies its data. Sometimes first simulates a crash during loading, with an extra start
-    /// and kill.
+    /// Starts the server and verifies its data. Before that, the server may be started and quickly killed, to simulate
+    /// a crash during loading.
     fn start(&mut self) -> Result<Server> {
         for _ in 0..self.rng.random_range(0..3) {
             let server = Server::launch(self.config.role, &self.options())?;

@@ -27,7 +27,7 @@ const FILE: &str = "transcripts.txt";
 const STOPS: &str = "(stops)";
 /// Marks a step whose reply changed between runs.
 const VARIES: &str = "(varies)";
-/// How long to wait for a reply on the first run of a transcript, before recording that the server is blocked.
+/// Reply timeout for the first run of a transcript. If no reply arrives in time, the server is recorded as blocked.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The replies of one server that differ from the expected replies in one transcript.
@@ -97,7 +97,8 @@ impl TranscriptRecording {
         transcript.steps().filter_map(describe).collect()
     }
 
-    /// Returns the server's reply to a step, or `None` if no difference is recorded.
+    /// Returns the recorded reply to a step. Only unexpected replies are recorded, so the result is `None` for other
+    /// steps.
     fn reply(&self, step: &Step) -> Option<&str> {
         let unknown = step.command().is_some_and(|name| self.lacks.contains(&name));
         self.replies
@@ -131,8 +132,8 @@ fn timed_out(step: &Step, actual: &[String]) -> bool {
     waited && !matching::matches(&step.expected, actual)
 }
 
-/// Checks the `[holdfast]` reason lines of a transcript. Reports a missing reason if an expected reply differs from
-/// both Redis and Valkey. Also reports reasons that are not needed.
+/// Checks that a transcript explains its intentional differences. If an expected reply differs from both Redis and
+/// Valkey, a `[holdfast]` line must give the reason. Reports both missing and unnecessary `[holdfast]` lines.
 pub fn unexplained(
     transcript: &Transcript,
     redis: &TranscriptRecording,

@@ -144,8 +144,8 @@ fn table<'a>(ctx: &'a mut Ctx<'_, '_>, shard: usize) -> &'a KeyTable {
 
 /// Returns the expiry cutoff for a scan. Keys that expire at or before this time are treated as missing.
 ///
-/// A scan skips expired keys instead of deleting them. Deleting a key would require logging a DEL while its shard is
-/// locked. However, commands are logged when they finish, and by then the scan has unlocked the shard.
+/// A scan skips expired keys instead of deleting them, because it could not log the deletions. A DEL must be logged
+/// while the key's shard is locked, but a scan unlocks each shard before anything is logged.
 pub(super) fn live_at(ctx: &Ctx<'_, '_>) -> i64 {
     match ctx.data.on_expired {
         OnExpired::Remove | OnExpired::Hide => ctx.data.now_ms,

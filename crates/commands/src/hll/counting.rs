@@ -150,8 +150,8 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
 /// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key is looked up again but merged
 /// only once.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
-    // Size threshold for detecting repeated keys, in bytes. Merging a value this small again is cheaper than tracking
-    // its key.
+    // Values up to this size, in bytes, are merged again if their key is repeated. For small values, that is cheaper
+    // than detecting the repeated key.
     const MAX_REMERGED_BYTES: usize = 64;
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

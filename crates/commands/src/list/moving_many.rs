@@ -177,9 +177,9 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // `elements` is in pop order, but must be in the order of the destination list. BULK keeps the source order, so
-    // reverse the elements if they were popped from the back. OBO pushes them one by one, so reverse them if they go to
-    // the front.
+    // Rearrange `elements` from the order in which they were popped to their order in the destination list. BULK keeps
+    // the source order, which is the reverse of popping from the back. OBO (one by one) pushes each element separately,
+    // so pushing to the front reverses them.
     let reversed = match what.bulk {
         true => what.from == ListEnd::Back,
         false => what.to == ListEnd::Front,

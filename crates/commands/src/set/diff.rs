@@ -73,8 +73,9 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Minimum number of subtracted sets that SDIFF checks with one lookup per member of the first set. The largest sets
-/// are chosen for this. Any further set is scanned instead, if it is smaller than the first set.
+/// Number of sets that SDIFF always subtracts by lookup. SDIFF can subtract a set in two ways: look up each member of
+/// the first set in it, or scan it. This many of the largest sets use lookups. The remaining sets are scanned if they
+/// are smaller than the first set.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.

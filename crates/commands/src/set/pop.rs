@@ -39,7 +39,8 @@ pub(crate) const SPOP: Command = Command {
 const POPPED: Event = Event(Class::Set, "spop");
 /// Maximum number of members per logged SREM, as in Redis.
 const MAX_MEMBERS_PER_SREM: usize = 1024;
-/// Ratio of popped to remaining members that makes SPOP switch strategy, as in Redis.
+/// Threshold that selects the SPOP strategy, as in Redis. It is compared with the number of popped members divided by
+/// the number of remaining members.
 ///
 /// Below this ratio, SPOP picks the members to remove. Otherwise it picks the members to keep and builds a new set from
 /// them. The choice is visible to clients, because the new set may have a different encoding.
@@ -116,7 +117,8 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn pick_remaining(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
-        // Tell the new set to expect a non-integer member, so that it starts as a listpack.
+        // Make the new set start as a listpack instead of an intset. The empty string stands for any non-integer
+        // member.
         staying.expect(b"", 1, limits);
     }
     for _ in 0..count {

@@ -202,8 +202,8 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let duplicate = message
         .as_ref()
         .and_then(|(producer, message)| match is_replaying {
-            // Redis also logs an XADD that it detected as a duplicate, and leaves its entry ID as `*`. Always treat
-            // such a command as a duplicate, even if the deduplication record has expired since.
+            // In a log written by Redis, an XADD whose entry ID is still `*` was a duplicate and added nothing. Treat
+            // it as a duplicate here too, even if the deduplication record has expired since.
             true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
             false => stream.dedup().find(producer, message, now_ms),
         });
@@ -269,8 +269,8 @@ type MessageName<'a> = (&'a [u8], &'a [u8]);
 
 /// Logs XADD in a deterministic form, with an explicit entry ID and an exact trim.
 ///
-/// The IDMP option is logged as a separate XIDMPRECORD command, because Redis checks for duplicates even when it
-/// replays XADD IDMP. A Redis replica might still remember a message that this server has forgotten, and would then
+/// The IDMP option is logged as a separate XIDMPRECORD command. If it stayed in the XADD, a Redis replica would repeat
+/// the duplicate check. The replica might still have a deduplication record that has expired here, and would then
 /// wrongly drop the entry.
 fn log(
     log: &mut Propagation,

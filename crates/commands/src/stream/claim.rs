@@ -201,8 +201,8 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes the edit after XCLAIM or XAUTOCLAIM. Also logs the creation of the consumer and any change to the
-/// last-delivered ID. These are skipped if replaying a logged XCLAIM has the same effect.
+/// Finishes modifying the stream after XCLAIM or XAUTOCLAIM. The command may also have created a consumer or changed
+/// the group's last-delivered ID. These changes are logged separately, unless an XCLAIM in the log already covers them.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,

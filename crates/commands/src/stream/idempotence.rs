@@ -111,8 +111,8 @@ impl<'a> IdempotencyKey<'a> {
     }
 }
 
-/// Derives a message name from the fields and values, regardless of their order. Redis 8.8 derives the same name, so
-/// duplicates are still detected after a stream moves between Redis and Holdfast.
+/// Derives the idempotent ID for IDMPAUTO from an entry's fields and values, regardless of their order. Redis 8.8
+/// derives the same ID, so duplicates are still detected after a stream moves between Redis and Holdfast.
 fn fingerprint<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> Vec<u8> {
     let (mut sums, mut xors) = ([0_u64; 2], [0_u64; 2]);
     for (field, value) in fields {
@@ -189,8 +189,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let (now_ms, is_replaying) = (ctx.data.now_ms, ctx.is_replaying());
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    // Skip these checks when replaying a log. The entry may have been trimmed since. The primary may also have reused
-    // an idempotent ID after it expired there.
+    // Skip the next two checks when replaying a log, because a valid log can fail them. The entry may have been trimmed
+    // since it was added. The primary may also have reused an expired idempotent ID.
     if !is_replaying && !stream.contains(id) {
         stream.unchanged();
         return Err(CmdError::msg("ERR No such message in stream"));

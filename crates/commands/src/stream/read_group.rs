@@ -218,8 +218,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         }
     }
 
-    /// Writes the consumer's pending entries to the reply and increments their delivery counts. Replicas receive the
-    /// new counts only when another command changes those entries.
+    /// Writes the consumer's pending entries to the reply and increments their delivery counts. These increments are
+    /// not replicated. A replica gets the new count the next time that another command changes the entry.
     fn history(&mut self, out: &mut Reply, after: StreamId, count: usize, budget: &mut StreamReplyBudget) {
         let most = if count == 0 { usize::MAX } else { count };
         let ids: Vec<StreamId> = match (self.stream.group(self.place.group), after.next()) {

@@ -173,8 +173,9 @@ impl<'t> LcsTable<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Returns `true` if cell `(i, j)` is larger than its left neighbour. If the bytes differ, its value then came from
-    /// the cell above, so backtracking moves up and skips a byte of `a`.
+    /// Returns `true` if backtracking should move up from cell `(i, j)` when the two bytes differ. Moving up skips a
+    /// byte of `a`. This is the right move if the cell is larger than its left neighbour, because its value must then
+    /// have come from above.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }

@@ -27,8 +27,8 @@ impl Graph {
         }
     }
 
-    /// Finds the longest redundant link of a node. A link is redundant if its target can also be reached through
-    /// another neighbor, over two shorter links.
+    /// Finds the longest redundant link of a node. A link A-C is redundant if there are links A-B and B-C that are both
+    /// shorter than A-C.
     fn redundant_link(
         &self,
         neighbors: &[Neighbor],
@@ -50,8 +50,8 @@ impl Graph {
             })
     }
 
-    /// Finds a link that the node can hand over to one of its neighbors. Returns `(far, target)`: the link between the
-    /// node and `far` can be replaced by a link between `target` and `far`.
+    /// Finds a link that the node can hand over to a neighbor. Returns two nodes, `(far, target)`. The caller can
+    /// unlink `far` from this node and link it to `target` instead.
     fn movable_link(
         &self,
         neighbors: &[Neighbor],

@@ -242,9 +242,9 @@ impl JsonEncoder<'_> {
     /// Decides whether to encode a table as an array or an object. The table becomes an array if all its keys are
     /// positive integers and the array would not be too sparse.
     ///
-    /// As in lua-cjson, an index that overflows a C `int` makes the computed array length negative. A smaller index
-    /// later in the iteration replaces that length. If the length is still negative at the end, the table becomes an
-    /// object.
+    /// This function reproduces an overflow in lua-cjson, which tracks the highest index in a C `int`. A huge index can
+    /// make that value negative, until a later index overwrites it. If the final value is negative, the table becomes
+    /// an object.
     fn shape(&mut self, table: &Table) -> Result<JsonShape> {
         let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
         table.for_each(|key: Value, value: Value| {

@@ -82,8 +82,9 @@ impl Packer<'_> {
         })
     }
 
-    /// Writes an array or map header. For up to 15 entries, the `narrow` tag and the count share one byte. Larger
-    /// counts use the tag `wide` with 16 bits, or the tag `wide + 1` with 32 bits.
+    /// Writes an array or map header. The parameters `narrow` and `wide` are MessagePack type tags. A count of up to 15
+    /// is packed into the same byte as `narrow`. A 16-bit count follows the tag `wide`, and a 32-bit count follows the
+    /// tag `wide + 1`.
     fn header(&mut self, entries: usize, narrow: u8, wide: u8) {
         match entries {
             0..=15 => self.out.push(narrow | entries as u8),
@@ -105,8 +106,8 @@ impl Packer<'_> {
     /// if no precision is lost, and a 64-bit float otherwise.
     fn number(&mut self, number: f64) {
         let integer = number as i64;
-        // Exclude 2^63, which does not fit in an `i64`. It passes the first test only because the cast saturates to
-        // `i64::MAX`, which rounds back to 2^63.
+        // Exclude 2^63, which does not fit in an `i64`. The round-trip comparison does not catch this value: the cast
+        // saturates to `i64::MAX`, and converting back to a float rounds up to 2^63 again.
         if integer as f64 == number && integer != i64::MAX {
             self.integer(integer);
         } else if f64::from(number as f32) == number {

@@ -69,7 +69,8 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
 struct Cursor {
     /// Identifies the server process that issued the cursor. 0 at the start of a slot range.
     fingerprint: u64,
-    /// The first slot of the range being scanned. It is encoded as a `{tag}`, so that clients route to its owner.
+    /// The first slot of the range being scanned. The cursor's text contains a hash tag for this slot, so that clients
+    /// send the next call to the slot's owner.
     slot: u16,
     /// The cursor within the current shard's table.
     within: u64,
@@ -137,7 +138,7 @@ fn tags() -> &'static [String] {
         let mut tags = vec![String::new(); usize::from(SLOTS)];
         let mut missing = tags.len();
         let mut length = 1;
-        // Three characters are enough to cover every slot, as a test verifies.
+        // Try ever longer hash tags until every slot has one. A test verifies that three characters are enough.
         while missing > 0 && length <= 4 {
             for mut n in 0..LETTERS.len().pow(length) {
                 let mut word = vec![0; length as usize];

@@ -282,8 +282,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check the permissions again after subscribing. An ACL change that revokes access disconnects only existing
-        // subscribers, so a concurrent change could have missed this client.
+        // Check the permissions again after subscribing, to avoid a race with ACL changes. Revoking access to a channel
+        // disconnects its subscribers, but this client may not have been subscribed yet at that moment.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_subscribe(name, is_pattern)) {

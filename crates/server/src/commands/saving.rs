@@ -228,8 +228,8 @@ fn is_saving(server: &Server) -> bool {
     server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
-/// Publishes this worker's change counter before a save. Otherwise, earlier writes in the same pipeline would be
-/// counted as unsaved after the save.
+/// Adds this worker's count of changes to the server's total before a save. Otherwise, earlier writes in the same
+/// pipeline would be counted after the save and appear to be unsaved.
 fn count_changes(call: &mut Call<'_, '_>) {
     let server = Arc::clone(call.server);
     server.engine.stats.add(call.w.id, &mut call.w.counters);

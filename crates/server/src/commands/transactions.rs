@@ -236,8 +236,8 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         )
     };
     if multi.queue.iter().any(|(entry, _)| ends_subscription(entry)) {
-        // Deliver pending messages before the EXEC reply, unless the client uses tracking. With tracking, the messages
-        // may include an invalidation, which must not arrive before the values that EXEC read.
+        // Deliver pending push messages before the EXEC reply, unless the client uses CLIENT TRACKING. A pending
+        // invalidation must arrive after the values that EXEC read. Otherwise the client would cache stale values.
         if !call.session.tracks {
             call.deliver_mail(begin);
         }

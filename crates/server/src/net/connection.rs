@@ -53,11 +53,11 @@ pub struct Connection {
     session: Session,
     /// Output not yet written to the socket.
     out: Output,
-    /// Describes the messages from other threads (such as Pub/Sub messages) in the reply buffer. `None` if there are no
-    /// such messages. `Some(true)` if a message may report a write, and `Some(false)` otherwise.
+    /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. The flag is `true` if
+    /// any of these messages may report a write.
     mail: Option<bool>,
-    /// The value of the server's role change counter when the delayed replies were produced. If the counter differs
-    /// later, the role has changed in the meantime.
+    /// Used to detect a role change while replies are delayed. Holds the server's count of role changes at the time
+    /// when the replies were produced.
     era: u64,
     /// Input that has not been executed yet, starting at `taken`.
     backlog: Vec<u8>,
@@ -105,7 +105,7 @@ impl Connection {
         }
     }
 
-    /// Returns the replication link to continue with, if the client has become a replica.
+    /// If the client has become a replica, returns the replication link that takes over this connection.
     fn as_link(&mut self) -> Option<ReplicaLink<'_>> {
         let attachment = self.attached.take()?;
         let unsent = self.out.take_all();

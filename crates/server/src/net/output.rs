@@ -67,8 +67,8 @@ impl Output {
         &mut self.bytes
     }
 
-    /// Delays the newly appended bytes until the log is durable up to `offset`. Replies to reads (`wrote` is `false`)
-    /// stop waiting if the AOF or the replicas fail.
+    /// Delays the newly appended bytes until the log is durable up to `offset`. Pass `wrote = false` for replies to
+    /// read commands. Those replies are sent anyway if the AOF or the replicas fail.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
         match self.marks.back_mut() {
@@ -119,7 +119,8 @@ impl Output {
         old.bytes.split_off(old.sent)
     }
 
-    /// Forgets which offset is registered with the reply gate, so that `take_offset_to_await` returns the offset again.
+    /// Forgets that a wakeup was requested for the delayed output. `take_offset_to_await` then returns the offset
+    /// again, so that the caller requests a new wakeup.
     pub fn reset_awaited_offset(&mut self) {
         self.asked = None;
     }

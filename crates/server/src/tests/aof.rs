@@ -374,7 +374,8 @@ fn without_a_base_for_new_data_writes_are_refused() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// Turning the AOF off allows writes again, because clients no longer rely on the file.
+/// Writes are refused while the AOF has no base file. Turning the AOF off must allow writes again, because the server
+/// then no longer promises to persist them.
 #[test]
 fn disabling_an_aof_without_a_base_allows_writes() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
@@ -421,8 +422,8 @@ fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     assert!(server.persistence.aof.state() != AofState::Off);
 }
 
-/// CONFIG SET must not wait for an AOF that another client is turning on. Inside EXEC this would deadlock, because EXEC
-/// holds the shard locks that the AOF's snapshot needs.
+/// While one client is enabling the AOF, another client's CONFIG SET must not wait for it. Inside EXEC, waiting would
+/// deadlock, because EXEC holds the shard locks that the AOF's snapshot needs.
 #[test]
 fn unrelated_config_set_does_not_wait_for_aof_start() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");

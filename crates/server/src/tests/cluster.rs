@@ -26,7 +26,7 @@ struct Node {
     other: NodeId,
     /// Number of remaining lease checks that will succeed.
     lease: Arc<AtomicU64>,
-    /// Number of upcoming `is_behind` calls that will report this node's cluster state as outdated.
+    /// Simulates an outdated cluster state: `is_behind` returns `true` for this many more calls.
     behind: Arc<AtomicU64>,
 }
 
@@ -579,8 +579,8 @@ fn invalid_admin_commands_are_rejected() {
 
 const LATE: &str = "-ERR The lease of this node expired while the command ran. The command may or may not have taken effect ";
 
-/// Runs each command repeatedly, letting the lease expire after 0, 1, 2, ... lease checks. Stops once the command
-/// completes before the lease expires. A write may be acknowledged only if it ran while the lease was valid. If the
+/// Tests lease expiry at every point in a command. The lease expires at the first lease check, then at the second, and
+/// so on, until the command completes. A write may be acknowledged only if it ran while the lease was valid. If the
 /// write did not run, the reply must say so.
 #[test]
 fn nothing_is_acknowledged_when_the_lease_is_over() {
@@ -632,7 +632,8 @@ fn reads_end_with_the_lease_unless_they_are_allowed() {
     for lease_checks in 0..3 {
         node.lease.store(lease_checks, Ordering::SeqCst);
         let reply = node.fixture.run(&mut s, "GET a");
-        // A command that has not run yet may wait for a lease.
+        // An empty reply is acceptable if the lease expired before the command ran. The command is then waiting for a
+        // new lease.
         assert!(
             reply == DOWN || (reply.is_empty() && lease_checks < 2),
             "{lease_checks}: {reply}"

@@ -220,7 +220,7 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut s = fixture.session();
     fixture.run(&mut s, "SET stays v\nSET goes v EX 100");
     fixture.w.policy = EvictionPolicy::VolatileLru;
-    // Simulate a key that was chosen for eviction while it still had an expiry time.
+    // Simulate a race: the key `stays` was chosen for eviction, but its expiry was removed before the eviction ran.
     assert!(!execute::evict(&mut fixture.w, 0, b"stays"));
     assert!(execute::evict(&mut fixture.w, 0, b"goes"));
     fixture.w.policy = EvictionPolicy::AllKeysLru;

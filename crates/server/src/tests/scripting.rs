@@ -131,8 +131,8 @@ fn many_scripts_on_many_threads_count_right() {
                     let mut w = Worker::new(Arc::clone(&server.engine), 0);
                     let mut failed = 0;
                     for i in 0..RUNS {
-                        // At first the script uses only its declared key. Later it writes that key and then an
-                        // undeclared one.
+                        // In the first 50 runs, the script writes only its declared key. In later runs, it also writes
+                        // an undeclared key.
                         let (own, other) = (format!("own{t}"), format!("o{}", (t + i) % 7));
                         let script = "redis.call('incr', KEYS[1]) if ARGV[1] then redis.call('incr', ARGV[1]) end return 1";
                         let script = format!("{script} -- {}", i % 50);

@@ -156,7 +156,8 @@ fn split_layers(header: u64, mut fields: &[u64]) -> Option<StoredLayers> {
     let mut layers = Vec::with_capacity(level + 1);
     for _ in 0..=level {
         let (&[count, capacity], rest) = fields.split_first_chunk()?;
-        // Check against the stored capacity instead of M, because VREM can leave a valid node with extra links.
+        // Check the link count against the capacity stored in the file. The limit implied by the HNSW parameter M would
+        // be too strict, because VREM can leave a node with extra links.
         if count > capacity {
             return None;
         }

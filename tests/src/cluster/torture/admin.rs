@@ -87,8 +87,8 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and replaces it with an empty node. If no other node of its group is primary after the kill, keeps
-    /// the killed node's disk intact and returns `false`.
+    /// Kills a node and replaces it with an empty node. The replacement needs a live primary for the node's slots. If
+    /// there is none, this function keeps the killed node's disk intact and returns `false`.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards

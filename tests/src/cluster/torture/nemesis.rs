@@ -27,8 +27,8 @@ pub(super) struct Nemesis<'r> {
     counts: BTreeMap<ClusterFault, usize>,
 }
 
-/// The nodes' roles at the start of an episode (a group of overlapping faults). The roles are used to aim most faults
-/// at one primary and its replicas. Data is at risk only when several of its copies fail together.
+/// The nodes' roles just before a group of faults is injected. The test aims most faults at one primary and its
+/// replicas, because data is at risk only when several of its copies fail together.
 #[derive(Debug)]
 struct EpisodeRoles {
     primary: usize,
@@ -109,8 +109,8 @@ impl<'r> Nemesis<'r> {
         }
     }
 
-    /// Injects a fault. A single-node fault affects `nodes[0]`, and a multi-node fault affects `nodes[..several]`.
-    /// Returns `false` if the fault cannot be injected now.
+    /// Injects a fault. A single-node fault affects the first of `nodes`. For a multi-node fault, `several` is the
+    /// number of affected nodes. Returns `false` if the fault cannot be injected now.
     fn inject(
         &mut self,
         fault: ClusterFault,

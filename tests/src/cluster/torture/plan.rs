@@ -48,8 +48,8 @@ pub enum ClusterFault {
     SlowDisk,
     /// One node is killed, and its append-only file ends in the middle of a command.
     TornFile,
-    /// Nodes lose their unsynced data. This can affect any number of nodes with `appendfsync always`, but only one with
-    /// `everysec`.
+    /// A power loss, in which nodes lose their unsynced data. With `appendfsync always`, the test cuts power to any
+    /// number of nodes. With `everysec`, it cuts power to only one node.
     PowerLoss,
     /// One node loses its disk and is removed with CLUSTER FORGET. A new node replaces it.
     ReplaceNode,
@@ -125,9 +125,8 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if no other fault may be active at the same time as `fault`. This applies to faults that destroy
-    /// one copy of the data or are not atomic. Combined with a second fault, they could lose data even on a correct
-    /// server.
+    /// Returns `true` if `fault` must be injected alone. This applies to faults that destroy one copy of the data or
+    /// are not atomic. Combined with a second fault, they could lose data even on a correct server.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

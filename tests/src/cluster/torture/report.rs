@@ -32,8 +32,8 @@ pub struct TortureReport {
     pub unknown: usize,
     /// Number of anomalies of each kind.
     pub anomalies: BTreeMap<AnomalyKind, usize>,
-    /// The durations of the data loss windows. A window is a period in which the appends to one slot were acknowledged
-    /// but later lost.
+    /// The duration of each period of data loss. During such a period, the cluster acknowledged writes to a slot and
+    /// later lost them.
     pub loss_windows: Vec<Duration>,
 }
 

@@ -21,7 +21,7 @@ use crate::wait::wait_for;
 const CLIENTS: usize = 18;
 /// Interval at which clients switch to new keys, in seconds. This keeps the lists short.
 const GENERATION_SECONDS: u64 = 20;
-/// How long clients run without a rate limit before a fault, and again after it.
+/// Duration of the burst of unthrottled calls just before a fault. An equally long burst follows the fault.
 const BURST: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -187,7 +187,7 @@ impl ClientControl {
     }
 }
 
-/// Returns the IDs of the two lists that clients use together with the object `id`.
+/// Maps an object ID to a pair of list IDs. Object number `n` corresponds to the lists `2n` and `2n + 1`.
 fn lists(id: ObjectId) -> [ObjectId; 2] {
     [0, 1].map(|nth| ObjectId {
         number: 2 * id.number + nth,

@@ -116,7 +116,7 @@ impl Call<'_> {
         self.0.iter().skip(2).any(|arg| arg.len() > LISTPACK_VALUE_BYTES)
     }
 
-    /// For ACL DRYRUN and COMMAND GETKEYS, returns the command in their arguments. Returns other commands unchanged.
+    /// Returns the command that ACL DRYRUN or COMMAND GETKEYS asks about. Any other command is returned unchanged.
     fn inner(&self) -> Call<'_> {
         let start = if self.has_at(1, "DRYRUN") {
             3

@@ -70,7 +70,8 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
         let word = word.trim_matches(['"', '(', ')']);
         word.starts_with(['+', '-']) && !word.ends_with("@all")
     };
-    // Keep parentheses and quotes, because the closing parenthesis of a selector may be attached to an ignored rule.
+    // When dropping a rule, keep any parentheses and quotes attached to it. For example, the `)` in `+get)` closes a
+    // selector and must still be compared.
     let rest = |line: String| -> String {
         let words = line
             .split(' ')

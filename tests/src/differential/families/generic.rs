@@ -155,9 +155,9 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a command with a source key and a destination key, usually of the same type. The generator assumes a key's
-/// type from its name. If values often moved to names meant for another type, most later commands would fail with
-/// WRONGTYPE.
+/// Builds a command with a source key and a destination key. Key names imply a type in this test, so both names are
+/// usually chosen from the same type. Otherwise many keys would end up with an unexpected type, and most later commands
+/// would fail with WRONGTYPE.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());

@@ -271,8 +271,8 @@ fn pending(p: &mut Pool) -> Command {
     }
 }
 
-/// Returns a minimum idle time for claiming entries. It matches either all entries, or only those whose delivery time
-/// was explicitly set far in the past.
+/// Returns a `min-idle-time` argument whose effect does not depend on timing. It is 0, very large, or an edge case. The
+/// large value matches only entries whose delivery time was explicitly set far in the past.
 fn idle(p: &mut Pool) -> &'static str {
     p.one_of(&["0", "0", "0", "1000000000", "-1", "x"])
 }

@@ -205,9 +205,9 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
             SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
-            // A set has no defined order, so sort it anyway if the result must be deterministic. This applies to STORE,
-            // because replicas must store the same list. It also applies to scripts, because their writes may depend on
-            // the result.
+            // Sort a set even if the BY pattern disables sorting, when the result must be deterministic. A set has no
+            // defined order of its own. With STORE, replicas must store the same list. In a script, later writes may
+            // depend on the result.
             if matches!(options.by, SortBy::Nothing) && (options.store.is_some() || in_script) {
                 (options.by, options.alpha) = (SortBy::Element, true);
             }

@@ -18,8 +18,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Size threshold for sharing BY weights, in bytes. To save memory, duplicate elements share one copy of a weight of at
-/// least this size.
+/// Minimum size, in bytes, at which a BY weight is shared instead of copied. Sharing saves memory when the same element
+/// occurs many times in the input.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.

@@ -95,8 +95,8 @@ pub(super) fn slot(word: &[u8]) -> Result<u16, ServerError> {
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 
-/// Collects a command's slots and rejects duplicates. If `taken` is `Some(true)`, every slot must be assigned. If it is
-/// `Some(false)`, every slot must be unassigned.
+/// Collects a command's slots and rejects duplicates. The parameter `taken` adds a check: `Some(true)` requires every
+/// slot to have an owner, and `Some(false)` requires every slot to be unassigned.
 fn named(
     ask: &ClusterCall<'_, '_>,
     slots: impl Iterator<Item = Result<u16, ServerError>>,
@@ -168,8 +168,8 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
         // just assigned the slot to another node.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
-        // Skip slots that this node is only importing. DELSLOTS takes effect on all nodes here, so it would take these
-        // slots away from the node that still owns them.
+        // Skip slots that this node is importing but does not own. In Holdfast, DELSLOTS applies to the whole cluster,
+        // so it would take these slots away from their current owner.
         let is_elsewhere = |slot: &u16| matches!(view.route(*slot), Route::Elsewhere { importing: true, .. });
         let slots: SlotSet = slots.iter().filter(|slot| !is_elsewhere(slot)).collect();
         if !slots.is_empty() {
@@ -336,8 +336,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Returns the Raft entry that must be committed before a dead primary can be removed, or `None` if no entry is needed.
-/// The entry promotes a replica. If the primary has no replicas, the entry unassigns its slots instead.
+/// Builds the Raft entry that takes a dead primary's slots away, so that the node can be removed. The entry promotes a
+/// replica, or unassigns the slots if there is no replica. Returns `None` if no entry is needed.
 fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let node_group = ask.view.state.node_group_of(node);
@@ -475,8 +475,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // Do not refuse yet if this node has keys, because they may be about to be flushed. This happens when redis-cli
-    // removes a replica from the cluster and then immediately sends CLUSTER RESET.
+    // A primary with keys must refuse CLUSTER RESET, but postpone that decision because a flush may be pending. This
+    // happens when redis-cli removes a replica from the cluster and then immediately resets it.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {

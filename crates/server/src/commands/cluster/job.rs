@@ -183,8 +183,8 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Returns what the subcommand must wait for during resharding, if anything. Earlier CLUSTER SETSLOT changes may not be
-/// committed yet, and some subcommands depend on them.
+/// Decides whether the subcommand must wait before it runs, and for what. During resharding, earlier CLUSTER SETSLOT
+/// changes may not be committed yet, and some subcommands depend on them.
 fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
     match entry.short_name() {
         "nodes" | "shards" | "slots" => ReshardWait::for_owners(cluster),

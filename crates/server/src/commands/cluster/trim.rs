@@ -85,8 +85,8 @@ fn parse(args: Args<'_>) -> Result<SlotSet, ServerError> {
 
 /// Fails if this node owns or imports one of the slots.
 fn ensure_unserved(cluster: &holdfast_cluster::Cluster, slots: &SlotSet) -> Result<(), ServerError> {
-    // Read the importing slots before the slot owners. If an import finishes between the two reads, its slots then
-    // still appear in at least one of the results.
+    // Read the importing slots first and the slot owners second. In the opposite order, an import could finish between
+    // the two reads, and its slots would appear to be neither owned nor importing.
     let incoming = cluster.routing.incoming_slots().unwrap_or_default();
     let view = cluster.view();
     slots.iter().try_for_each(|slot| match view.route(slot) {

@@ -60,7 +60,8 @@ const RULES: &[Rule] = &[
     ),
 ];
 
-/// Returns `true` if `whole` exceeds `part * tenths / 10` and the absolute difference is significant.
+/// Returns `true` if `whole` is larger than `part` by both a given factor and a significant number of bytes. The factor
+/// is given in tenths, so 15 means 1.5.
 fn exceeds(whole: u64, part: u64, tenths: u64) -> bool {
     u128::from(whole) * 10 > u128::from(part) * u128::from(tenths)
         && whole.saturating_sub(part) > MIN_DIFFERENCE_BYTES

@@ -259,8 +259,8 @@ fn check_and_serialize(
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.shard_ref(shard_of(locked.keyspace(), key));
-    // Refuse to move a key that another MIGRATE is sending. That MIGRATE would find the key gone, assume that a client
-    // had deleted it, and delete it on the target too.
+    // Refuse to move a key that an earlier MIGRATE is still sending. If this command removed the key, the earlier
+    // MIGRATE would mistake that for a DEL and delete the key on its target too.
     if !plan.copy
         && plan
             .keys
@@ -281,8 +281,9 @@ fn check_and_serialize(
     Ok(dumps)
 }
 
-/// Returns `true` if the key's slot was marked as MIGRATING in advance, but CLUSTER SETSLOT has not been called for it
-/// yet. Such a slot sends no ASK redirects, so clients could not find a key that was moved.
+/// Returns `true` if the key's slot is reserved for an upcoming migration. To speed up resharding, a node sets slots to
+/// MIGRATING before CLUSTER SETSLOT asks for it. A reserved slot sends no ASK redirects yet, so clients could not find
+/// a key that was moved.
 fn is_reserved(engine: &Engine, key: &[u8]) -> bool {
     engine.routing.get().is_some_and(|cluster| {
         let (view, slot) = (cluster.view(), engine.keyspace.hash(key).slot);

@@ -36,8 +36,8 @@ pub struct DumpedKey {
 }
 
 impl DumpedKey {
-    /// Converts the target's error reply to a `TargetError`. If the target could not parse a non-portable payload, the
-    /// message also says which RDB format the payload uses.
+    /// Converts the target's error reply to a `TargetError`. The target may have rejected the DUMP payload because it
+    /// does not support the RDB format. In that case, the message also names the format.
     pub fn refusal(&self, reply: String) -> TargetError {
         let is_unreadable = reply.contains("payload version") || reply.contains("Bad data format");
         if is_unreadable && !self.format.is_portable() {

@@ -334,7 +334,7 @@ pub(super) fn begin_change<'s>(call: &Call<'_, '_>, server: &'s Server) -> Resul
 
 fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let scripts = &call.server.engine.scripts;
-    // Reply BUSY if the busy script was started by EVAL, because FUNCTION STATS can report only on functions.
+    // FUNCTION STATS can describe a running function, but not a running EVAL script. In the EVAL case, reply BUSY.
     if scripts.busy.flag.load(Ordering::Relaxed) && scripts.busy.oldest(ScriptKind::Function).is_none() {
         return Err(ServerError::new(BUSY_SCRIPT));
     }

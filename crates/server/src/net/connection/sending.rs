@@ -42,8 +42,8 @@ enum Awaits {
 }
 
 impl Awaits {
-    /// Determines when a reply that depends on log offset `offset` may be sent. `open` holds the offsets that the AOF
-    /// and the replicas have confirmed so far.
+    /// Determines when a reply may be sent. The reply depends on the writes up to log offset `offset`. The parameter
+    /// `open` says how much of the log the AOF and the replicas have confirmed.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.allows_reply(offset, wrote) {
             true => Self::Nothing,
@@ -124,9 +124,9 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match dependency_offset {
-            // Wait for the latest write in the log, because the exact offset is unknown in these two cases. A message
-            // from another thread may depend on any write. A replica does not track the offset of each shard's last
-            // write.
+            // It is unknown which write this output depends on, so wait for the latest write in the log. This happens
+            // for messages from other threads, which may report any write. It also happens on replicas, which do not
+            // track the last write to each shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.last_change_offset(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -155,8 +155,8 @@ impl Connection {
         self.session.client.kill();
     }
 
-    /// Records that mailbox messages were added to the worker's reply. For `tells_of_writes`, see
-    /// [`Client::take_mail`](holdfast_engine::client::Client::take_mail).
+    /// Records that messages from other threads were added to the reply buffer. `tells_of_writes` is `true` if any of
+    /// them may report a write (see [`Client::take_mail`](holdfast_engine::client::Client::take_mail)).
     pub(super) fn note_mail(&mut self, tells_of_writes: bool) {
         self.mail = Some(tells_of_writes || self.mail == Some(true));
     }
@@ -217,13 +217,13 @@ impl Connection {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             if self.session.client.released_in.load(Ordering::Relaxed) != 0 {
-                // Waking this client also removed it from the reply gate's wait list. Some output is still delayed, so
-                // register for another wakeup.
+                // The client was woken because some writes were confirmed, but part of its output is still waiting. A
+                // wakeup fires only once, so request another.
                 self.out.reset_awaited_offset();
             }
             match self.out.take_offset_to_await() {
-                // Register for a wakeup before checking for a role change (`era`). A role change wakes only registered
-                // clients, so the opposite order could miss it.
+                // Register for a wakeup first, and then check whether the server's role has changed. In the opposite
+                // order, a role change between the two steps would never wake this client.
                 Some(offset) if self.wait_at_gate(offset) && self.session.engine.gate.era() == self.era => {
                     return Poll::Pending;
                 }
@@ -298,7 +298,8 @@ impl Connection {
 /// Commits the AOF up to the offset that this worker's clients are waiting for. Does nothing if another thread performs
 /// the commits. Called when the worker is idle.
 pub fn before_sleep(server: &Server, lane: usize) {
-    // Delay the AOF commit by up to the duration of two fsyncs, so that it can include the writes of more clients.
+    // Delay the AOF commit briefly, so that one fsync covers the writes of more clients. The delay is at most twice as
+    // long as an fsync takes.
     if server.engine.gate.should_delay_commit(
         lane,
         2 * server.persistence.aof.average_sync_time(&server.persistence),

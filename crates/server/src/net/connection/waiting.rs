@@ -28,7 +28,8 @@ pub(super) enum Waiting {
     Pause {
         frame: OwnedFrame,
         timer: Pin<Box<Sleep>>,
-        /// True if the client is paused or throttled. If false, the command is simply retried when the timer fires.
+        /// True if the command is waiting because of a client pause or throttling. False if the command was postponed
+        /// for another reason, and only waits for the timer.
         held: bool,
     },
 }

@@ -82,7 +82,8 @@ fn mail(s: &Session) -> String {
     String::from_utf8_lossy(&mail).replace("\r\n", " ")
 }
 
-/// Runs the script repeatedly, letting the lease expire after 0, 1, 2, ... lease checks.
+/// Tests lease expiry at every point in a script. The lease expires at the first lease check, then at the second, and
+/// so on.
 #[test]
 fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";

@@ -1,4 +1,5 @@
-//! Tests the routing of slots that were marked as MIGRATING in advance, before any CLUSTER SETSLOT command.
+//! Tests the routing of reserved slots. To speed up resharding, a node reserves slots by setting them to MIGRATING
+//! before CLUSTER SETSLOT asks for it.
 
 use holdfast_consensus::state::FailoverKind;
 
@@ -42,7 +43,8 @@ fn a_reserved_mark_is_ignored_until_the_operator_sets_it() {
         &mut s,
         &[("SET {a}1 1", "+OK "), (&mark, "+OK "), ("SET a 1", ASK_A)],
     );
-    // After a restart, ASK replies are delayed until the node has committed a Raft entry.
+    // Simulate a restart, after which the node's migration state may be outdated. The node delays ASK redirects until
+    // it has committed a new Raft entry.
     node.fixture.cluster().routing.reserved.set_unconfirmed(true);
     node.check(&mut s, &[("GET {a}1", "$1 1 "), ("SET a 1", "")]);
 }
