@@ -86,8 +86,8 @@ impl FieldType {
             i128::from(value as u64)
         };
         let (_, max) = self.limits();
-        // Redis computes `max - value` in 64 bits. The subtraction wraps for very negative values, so Redis treats
-        // those values as greater than the maximum.
+        // Reproduce a Redis quirk. Redis computes `max - value` in 64 bits, which wraps for very negative values. Such
+        // values therefore saturate to the maximum instead of the minimum.
         let room_wraps = self.signed && max - wide > i128::from(i64::MAX);
         let fitted = match overflow {
             Overflow::Sat if room_wraps && self.bits < 64 => max as i64,

@@ -196,7 +196,8 @@ fn dedup_sources<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
         return sources.to_vec();
     }
     let memory = |source: &[u8]| (source.as_ptr(), source.len());
-    // For each source: the number of occurrences, and the number kept so far.
+    // Maps each distinct source to two counts: how often it occurs in `sources`, and how often it has been added to the
+    // result.
     let mut times: HashMap<(*const u8, usize), (usize, usize)> = HashMap::new();
     for source in sources {
         times.entry(memory(source)).or_default().0 += 1;

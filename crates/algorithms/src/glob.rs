@@ -24,8 +24,8 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
     let mut pattern = pattern;
     let mut rest = text;
-    // The backtracking point: the rest of the pattern after the latest `*`, and the text position of the latest attempt
-    // to match that rest.
+    // Where to resume after a mismatch. Holds the pattern after the most recent `*`, and the text that this pattern was
+    // last tried on.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {

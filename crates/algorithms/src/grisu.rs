@@ -85,7 +85,8 @@ fn to_decimal(value: f64) -> (u64, i32) {
 fn scaling(exponent: i32) -> (u64, i32, u32) {
     /// log2(10), multiplied by 2^16.
     const LOG2_10: i32 = 217_706;
-    // Two powers of ten may be suitable. Start the search at this estimate, so that the choice matches Redis's output.
+    // If two powers of ten are suitable, the starting point of the search decides which is used. This starting point
+    // gives the same output as Redis.
     let estimate = (f64::from(-exponent - 87) * std::f64::consts::LOG10_2) as i32;
     let mut index = (estimate - FIRST_POWER) / POWER_STEP;
     loop {

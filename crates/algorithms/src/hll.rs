@@ -288,7 +288,7 @@ fn invalidate_cached_count(hll: &mut [u8]) {
 /// plus 1).
 fn index_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, HASH_SEED);
-    // Set the bit just above the remaining hash bits, so that the count of trailing zeros cannot exceed `RANK_BITS`.
+    // Set a sentinel bit at position `RANK_BITS`. It limits the count of trailing zeros when all other bits are 0.
     let rest = hash >> INDEX_BITS | 1 << RANK_BITS;
     (hash as usize & (REGISTERS - 1), rest.trailing_zeros() as u8 + 1)
 }

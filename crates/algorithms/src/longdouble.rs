@@ -186,7 +186,8 @@ fn add(a: Finite, b: Finite) -> LongDouble {
         return finite(high.negative, big + small, sticky, exponent);
     }
     if big >= small {
-        // If `small` lost low bits (`sticky`), the exact difference is between `big - small - 1` and `big - small`.
+        // If `sticky` is set, `small` was rounded down. The exact difference then lies between `big - small - 1` and
+        // `big - small`.
         let negative = if big == small && !sticky {
             false
         } else {

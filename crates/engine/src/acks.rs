@@ -51,7 +51,7 @@ pub struct AckCondition {
     pub local: Option<i64>,
 }
 
-/// How many copies of the log have reached an offset: the local append-only file (0 or 1) and the replicas.
+/// The result of WAIT or WAITAOF: how many replicas have reached an offset, and whether the local append-only file has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckCount {
     local: i64,

@@ -274,8 +274,8 @@ impl Applier {
         }
     }
 
-    /// Skips a command that is not allowed in an AOF or replication stream. Returns an error if it is a write command,
-    /// because the data on this server then lacks that write.
+    /// Skips a command that is not allowed in an AOF or replication stream. Skipping a write command loses data, so
+    /// that case returns an error.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.skip_command(wrong_arity(entry), raw),
@@ -395,8 +395,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// On a replica, adds shard 0 to `set` if the set is empty. Holding a shard lock prevents a snapshot from starting
-    /// while the command is being appended to the log.
+    /// On a replica, makes sure that `set` is not empty, by adding shard 0 if necessary. The caller then holds at least
+    /// one shard lock, so no snapshot can start while the command is appended to the log.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()

@@ -188,7 +188,8 @@ impl Blocking {
         keys.collect::<HashSet<_>>().len()
     }
 
-    /// Queues a client on its keys. The caller holds the keys' shards and has just found no data for the command.
+    /// Adds a client to the wait queue of each of its keys. Called when a blocking command finds no data. The keys'
+    /// shards must still be locked.
     pub fn enter(&self, locked: &mut Locked<'_>, client: &Arc<Client>, blocked: &Blocked<'_>) -> Arc<Waiter> {
         let keyspace = locked.keyspace();
         let Blocked {

@@ -142,8 +142,8 @@ pub struct Client {
     pub fd: i32,
     /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
-    /// Used for group commit. The [reply gate](crate::gate) wakes clients in numbered groups, and this is the number of
-    /// the client's last group. Reset to 0 when the client waits again.
+    /// The number of the group commit that released this client's last reply (see the [reply gate](crate::gate)). Reset
+    /// to 0 when the client waits again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -385,8 +385,10 @@ impl Client {
         self.send_reply(bytes, true);
     }
 
-    /// Sends the reply to a blocked command, like [`Client::send`]. Set `tells_of_writes` if the reply may reveal a
-    /// write. The reply is then delayed until that write is durable, even if the disk is failing.
+    /// Sends the reply to a blocked command, like [`Client::send`].
+    ///
+    /// Set `tells_of_writes` if the reply may contain the result of a write. Such a reply always waits until the write
+    /// is durable. Other replies stop waiting if the disk fails.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
         let mut mail = self.mail.lock();
         if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)
@@ -443,7 +445,8 @@ impl Client {
         self.net_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts one command. Only the connection's own thread may call this, because the increment is not atomic.
+    /// Increments this client's command count. The increment is not atomic, so only the connection's own thread may
+    /// call this method.
     #[inline]
     pub fn count_command(&self) {
         let count = self.commands.load(Ordering::Relaxed);

@@ -58,8 +58,8 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
                 return ShardSet::All;
             }
             let mut keys = KeyRefs::new();
-            // Ignore malformed arguments, because the handler reports them. `keys` still contains every key that the
-            // handler can access before it fails.
+            // Ignore the error, because the command handler reports malformed arguments. The handler can only access
+            // the keys found before the error, and those are in `keys`.
             let _malformed = find_keys(entry.spec, frame, &mut keys);
             for key in keys {
                 set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
@@ -142,8 +142,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // The command locked the shards one at a time, so it is unknown which writes it saw. To be safe, make its reply
-        // wait for the latest write to any shard.
+        // The command locked the shards one at a time, so it may have read any recent write. Delay its reply until all
+        // writes so far are durable.
         KeyPlan::ShardByShard => w.record_read_dependency(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => {
             w.record_read_dependency(locked.logged_to())
@@ -175,8 +175,8 @@ fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &
     // for an older change, and would discard a value that is up to date.
     notify_listeners(w, locked, w.client_id);
     let mut keys = KeyRefs::new();
-    // Ignore malformed arguments, because the command has already replied with an error. As in Redis, the keys that
-    // precede the malformed argument are still tracked.
+    // Ignore the error, because the command has already reported its malformed arguments to the client. As in Redis,
+    // the keys found before the error are still tracked.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     let keys = keys
         .iter()
@@ -421,8 +421,8 @@ pub fn after_unlock(w: &mut Worker) {
     }
 }
 
-/// Evicts one key. Returns `false` if the key is gone, the policy exempts it, or eviction is left to the primary. The
-/// caller must hold no locks.
+/// Evicts one key. Returns `false` if the key no longer exists or may not be evicted under the current policy. Also
+/// returns `false` on a replica that ignores `maxmemory`. The caller must hold no locks.
 pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     if w.engine.keyspace.hidden.has(key) {
         return false;
@@ -636,8 +636,8 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
         // The server that sent the command decides when keys expire.
         OnExpired::Ignore
     } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {
-        // Treat the key as missing but do not delete it, because reads must not change data in import mode, on a
-        // replica or during a pause.
+        // Treat an expired key as missing, but do not delete it. Reads must not change data in import mode, on a
+        // replica, or during a pause.
         OnExpired::Hide
     } else {
         OnExpired::Remove

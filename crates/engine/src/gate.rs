@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use crate::client::{Client, flag};
 use round::Round;
 
-/// The AOF or the replicas: a place that a write must reach before its reply is sent.
+/// A destination that a write must reach before its reply is sent: the AOF or the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GateSource {
     /// This server's append-only file. Replies wait for the sync with `appendfsync always`, and only for the write with
@@ -58,8 +58,8 @@ pub struct Open {
     /// A reply to a read may be sent if its log offset is at most this value. The value can exceed `wrote`, because
     /// reads stop waiting when the disk fails or too few replicas remain.
     pub read: u64,
-    /// True if the server's role has changed since the replies were produced. The offsets `wrote` and `read` will then
-    /// never advance again.
+    /// True if the server's role has changed since the replies were produced. Replies that are still waiting will then
+    /// never be sent.
     pub is_over: bool,
 }
 
@@ -103,12 +103,12 @@ pub struct Gate {
 struct Lane {
     /// The waiting clients, each with the log offset that it waits for.
     waiting: Mutex<Vec<(u64, Arc<Client>)>>,
-    /// Group commit state. Decides whether to delay the next fsync until recently answered clients have written again.
+    /// Group commit state. Decides whether to delay the next fsync to collect more writes.
     round: Mutex<Round>,
     /// True if the thread should poll its sockets again instead of sleeping.
     should_delay_commit: AtomicBool,
-    /// The highest log offset that a client has waited for, or 0 if none has waited. Reset by
-    /// [`Gate::take_requested_offset`]. The next field, `times`, counts these waits.
+    /// The highest log offset that any client has waited for since the last [`Gate::take_requested_offset`], or 0 if
+    /// there were no waits.
     asked: AtomicU64,
     times: AtomicU32,
     /// Wakes this thread's `Gate::serve` task, which in turn wakes the waiting clients.
@@ -140,8 +140,8 @@ impl Gate {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Returns `true` if replies can be sent without further checks. This requires that waiting for the AOF and for
-    /// replicas is off. The role change counter (`Gate::era`) must also still equal `era`.
+    /// Returns `true` if replies can be sent immediately. Two conditions must hold: replies wait for neither the AOF
+    /// nor replicas, and the role has not changed since `era` was read from `Gate::era`.
     #[inline]
     pub fn is_fully_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
@@ -163,15 +163,15 @@ impl Gate {
         least.unwrap_or(u64::MAX)
     }
 
-    /// Returns the log offsets up to which a client's replies may be sent. `era` is the value of the role change
-    /// counter when the replies were produced.
+    /// Returns the log offsets up to which a client's replies may be sent. `era` is the result of `Gate::era` from when
+    /// the replies were produced, and is used to detect a role change.
     pub fn open_for(&self, client: &Client, era: u64) -> Open {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         if waits && state >> ERA_SHIFT != era {
-            // `settled` is the offset that the replicas had confirmed at the latest role change. If the role has
-            // changed more than once since the replies were produced, that offset does not apply. Treat nothing as
-            // confirmed.
+            // The role has changed, so only writes that the replicas confirmed before the change may be acknowledged.
+            // `settled` holds that offset, but only for the latest role change. After several changes, treat all writes
+            // as unconfirmed.
             let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
@@ -187,8 +187,8 @@ impl Gate {
         self.open_now(state, waits)
     }
 
-    /// Returns the log offsets up to which replies may be sent, assuming no role change since they were produced.
-    /// `waits` is true if the replies must also wait for replicas.
+    /// Returns the log offsets up to which replies may be sent. Does not check for role changes. `waits` is true if the
+    /// replies must also wait for replicas.
     fn open_now(&self, state: u64, waits: bool) -> Open {
         let sources = if waits {
             state
@@ -217,10 +217,10 @@ impl Gate {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Makes every reply to a data command wait until the log is confirmed up to at least `offset`.
+    /// Sets the minimum log offset that replies to data commands wait for.
     ///
-    /// A reply normally waits for the last write to the shards that its command used. Shards do not record that offset
-    /// for data from a file or a former primary, so `offset` is used instead.
+    /// A reply normally waits for the last write to the shards that its command used. The offset of that write is
+    /// unknown if the data was loaded from a file or replicated from a former primary. The minimum covers such data.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
@@ -252,9 +252,8 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Turn off waiting for replicas and increment the role change counter in one atomic step. Otherwise a
-        // connection could see that waiting is off but miss the role change. It would then acknowledge a write that the
-        // replicas lack.
+        // Stop waiting for replicas and record the role change in one atomic step. A connection that saw only the first
+        // update would acknowledge a write that the replicas have not received.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
@@ -289,13 +288,14 @@ impl Gate {
         taken
     }
 
-    /// Sets whether the append-only file is unwritable. In that state, replies to write commands keep waiting, but
-    /// replies to read commands are sent. This includes replies that are already waiting.
+    /// Records whether writes to the append-only file are failing. While they fail, replies to reads stop waiting for
+    /// the file and are sent. Replies to writes keep waiting.
     pub fn set_stuck(&self, stuck: bool) {
         self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
 
-    /// Sets whether `source` is currently unable to confirm writes. While it is, replies to reads do not wait for it.
+    /// Records whether `source` has stopped confirming writes, for example because of a disk error. Replies to reads do
+    /// not wait for such a source.
     pub fn set_stuck_source(&self, source: GateSource, stuck: bool) {
         let bit = bit(source) as u8;
         let before = match stuck {
@@ -359,8 +359,10 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if an idle event loop should collect more writes before it commits the AOF (group commit). `lane`
-    /// is the loop's index. `longest` is the maximum delay, measured from when the loop last woke its waiting clients.
+    /// Returns `true` if an idle event loop should wait for more writes before it commits the AOF (group commit).
+    ///
+    /// `lane` is the loop's index. The wait ends at most `longest` after the loop released its previous group of
+    /// replies.
     pub fn should_delay_commit(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -390,7 +392,8 @@ impl Gate {
                 .should_delay_commit
                 .swap(false, Ordering::Relaxed)
             {
-                // Yielding makes the runtime poll for events, without blocking, before it runs this task again.
+                // Keep the runtime from sleeping while it collects more writes. After a yield, it polls the sockets
+                // without blocking and then runs this task again.
                 let _pending = pin!(tokio::task::yield_now()).poll(cx);
             }
             Poll::Pending
@@ -526,7 +529,7 @@ mod tests {
         assert!(!open.allows_reply(6, false));
         assert!(!gate.is_fully_open(0) && gate.is_fully_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
-        // After two role changes, all replies that were produced before both changes are blocked.
+        // After a second role change, no reply from before the first change may be sent.
         gate.end_era();
         assert!(!gate.open_for(&waits, 0).allows_reply(1, true));
     }

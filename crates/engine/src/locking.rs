@@ -95,7 +95,8 @@ fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4
         return frame.get(index.into()).into_iter().collect();
     }
     let mut keys = KeyRefs::new();
-    // Ignore malformed arguments: the handler will report them, and accesses only the keys found before them.
+    // Ignore the error, because the command handler reports malformed arguments. The handler can only access the keys
+    // found before the error.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     keys.iter().map(|key| frame.arg(key.index as usize)).collect()
 }

@@ -56,8 +56,8 @@ impl Reclaim {
 
     /// Records that `n` objects have been freed.
     ///
-    /// The `maxmemory` check subtracts `pending_bytes` from `used_memory`. `used_memory` is therefore lowered first.
-    /// Otherwise the difference would briefly be too high.
+    /// Updates `used_memory` before `pending_bytes`. Eviction is based on `used_memory - pending_bytes`, so the
+    /// opposite order would briefly overstate memory use.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);

@@ -31,10 +31,11 @@ pub struct Role {
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;
-    /// Appends commands to the log. They must not change any data. Returns the new end offset, or `None` if appending
-    /// is currently not allowed.
+    /// Appends commands that change no data, such as PUBLISH, to the replication log. Returns the new end offset, or
+    /// `None` if appending is currently not allowed.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id to store in a file that contains the data up to log offset `end`.
+    /// Returns the replication id to save in a data file. `end` is the log offset at which the file's data was
+    /// captured.
     fn id_at(&self, end: u64) -> ReplId;
     /// Called when the data has been loaded.
     fn load_finished(&self);

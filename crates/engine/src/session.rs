@@ -139,14 +139,14 @@ pub struct Session {
     pub is_monitor: bool,
     /// Monotonic time when the client was last released from a pause or throttle, in ms.
     pub released_at_ms: i64,
-    /// True if the postponed command is waiting because of a pause or write throttling. A command postponed for any
-    /// other reason is retried after a short delay.
+    /// True if this client's next command is delayed by a pause or write throttling. If a command is delayed for
+    /// another reason, it is simply retried after a short time.
     pub is_held: bool,
     /// `Some` if pending mailbox messages were copied to the reply buffer before a command ran. The value is `true` if
     /// those messages may reveal the result of a write.
     pub early_mail: Option<bool>,
-    /// Set if this client's command was postponed because another client's slow command is using one of its keys.
-    /// Identifies the slow command.
+    /// The slow command that this client is waiting for, if any. That command belongs to another client and has locked
+    /// a key that this client needs.
     awaited_command: Option<crate::locking::SlowCommandId>,
     /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
     pub arrival: Arrival,

@@ -47,7 +47,8 @@ impl Throttle {
         self.on.load(Ordering::Relaxed) != 0
     }
 
-    /// Returns `true` if writers must wait until throttling ends, rather than continue after a brief delay.
+    /// Returns `true` if writes are blocked until throttling ends. Otherwise, throttling only delays each writer
+    /// briefly.
     #[inline]
     pub fn stops(&self) -> bool {
         self.on.load(Ordering::Relaxed) & !bit(Cause::Snapshot) != 0

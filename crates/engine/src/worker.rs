@@ -30,7 +30,7 @@ pub enum Source {
     /// The commands come from clients. Changes are logged, and expired keys are removed.
     #[default]
     Clients,
-    /// The append-only file at startup. Nothing is logged and no notifications are sent.
+    /// The commands come from the append-only file at startup. Nothing is logged and no notifications are sent.
     Replay,
     /// The commands come from the primary. The stream is copied unchanged to this server's log, so the commands'
     /// effects are not logged separately.
@@ -57,11 +57,11 @@ pub struct Worker {
     pub transaction: Option<Transaction>,
     /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
     pub written_to: u64,
-    /// The highest log offset that this batch's replies depend on. It is stored as offset + 1, so that 0 can mean "no
-    /// dependency". See [`Worker::record_read_dependency`].
+    /// The log offset that must be durable before this batch's replies are sent. Stored as offset + 1, so that 0 can
+    /// mean "none". See [`Worker::record_read_dependency`].
     seen: u64,
-    /// The value of the role change counter when the batch began. The [reply gate](crate::gate) compares it with the
-    /// current value to detect a role change.
+    /// The number of role changes that had occurred when the batch began. The [reply gate](crate::gate) uses it to
+    /// detect a later role change.
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
@@ -115,7 +115,7 @@ pub struct Worker {
     settings_version: Option<u64>,
     /// True while a batch is running.
     in_batch: bool,
-    /// True if commands must not report their changes to the listeners. The caller reports them later, with
+    /// True if change notifications are postponed. The code that sets this flag must later notify the listeners with
     /// `execute::report_deferred_changes`.
     pub(crate) defers_changes: bool,
     /// Sequence number of the latest batch of commands.
@@ -142,8 +142,8 @@ pub struct Transaction {
 /// Buffers larger than this (in bytes) are freed after a batch.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
-/// One thread's reference to the engine. Commands clone this instead of the `Arc<Engine>`, because all threads would
-/// contend for that reference count.
+/// A per-thread wrapper around the `Arc<Engine>`. Commands clone a reference to the wrapper, so that threads do not
+/// contend for the engine's reference count.
 #[repr(align(128))]
 #[derive(Debug)]
 pub struct LocalEngine(Arc<Engine>);
@@ -279,7 +279,8 @@ impl Worker {
         self.seen = self.seen.max(logged_to + 1);
     }
 
-    /// Returns and resets the log offset that the pending replies must wait for. See [`Self::record_read_dependency`].
+    /// Returns the log offset that must be durable before the pending replies are sent, and clears the stored offset.
+    /// See [`Self::record_read_dependency`].
     #[inline]
     pub fn take_read_dependency(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)

@@ -28,8 +28,8 @@ pub struct Introduction {
     pub eof: bool,
     /// True if the replica accepts a new replication ID in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
-    /// True if the replica announced `capa promotable`. This means that its data came from this server's address,
-    /// possibly before a restart, and that Sentinel may promote it.
+    /// True if the replica announced `capa promotable`. Sentinel may promote such a replica. The capability also states
+    /// that the replica has data from this server, possibly from before this server restarted.
     pub promotable: bool,
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,

@@ -15,7 +15,7 @@
 //!
 //! Must not know: clocks, the written data, the clients.
 
-/// Determines the permitted write rate, which is the remaining buffer space divided by this time in ms.
+/// The permitted write rate is chosen so that the remaining buffer space would last this long, in ms.
 const TIME_LEFT_MS: u64 = 5_000;
 /// Maximum burst size, expressed as milliseconds of writing at the permitted rate. Unused write allowance accumulates
 /// only up to this amount.
@@ -80,8 +80,8 @@ impl FullSyncThrottle {
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // `room` becomes negative when writers exceed the rate. Limit how far it can fall, so that even a huge command
-        // blocks writers only for a limited time.
+        // `room` is the number of bytes that may still be written. If it is negative, writers wait until it recovers.
+        // The lower bound limits that wait after a huge command.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !sample.is_full()
     }
@@ -166,8 +166,8 @@ mod tests {
         assert!((taken..most).contains(&written), "{written} of {taken}");
     }
 
-    /// The retained data must stay close to its limit at any writer and replica speed. It may exceed the limit only by
-    /// the data written in one sampling interval, plus the data that the minimum rate allows.
+    /// Checks that the retained log data stays close to its limit at any writer and replica speed. Two kinds of excess
+    /// are allowed: writes between two samples, and writes at the guaranteed minimum rate.
     #[test]
     fn many_seeds_stay_below_the_bound() {
         for seed in 0..200u64 {

@@ -215,7 +215,7 @@ impl World {
         }
         self.counts.restarts += 1;
         self.drop_replicas(n);
-        // Save again, because a primary's saved state may date from when the server was still a replica.
+        // Save the current state. The previous save may have been made in a different role, before a promotion.
         self.save(n);
     }
 

@@ -28,8 +28,8 @@ pub(crate) fn max_decompressed_len(len: u64) -> u64 {
 pub(crate) struct Compressor {
     /// Maps the hash of a three-byte sequence to its most recent position, stored as `base + position + 1`.
     positions: Vec<u32>,
-    /// Offset added to every value stored in `positions`. It grows with each string. Entries from earlier strings are
-    /// therefore recognized by their smaller values, and the table rarely needs clearing.
+    /// Offset added to every value stored in `positions`. It is increased for each new string. Stale entries from
+    /// earlier strings can be recognized by comparing them with `base`, so the table rarely needs clearing.
     base: u32,
 }
 

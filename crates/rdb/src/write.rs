@@ -46,7 +46,8 @@ impl<W: Write> RdbWriter<W> {
         self.out
     }
 
-    /// Calls `write` with a non-generic writer that has the same output and compressor.
+    /// Calls `write` with a type-erased (`dyn Write`) version of this writer. Both share the same output and
+    /// compressor.
     pub(crate) fn with_dyn<R>(&mut self, write: impl FnOnce(&mut RdbWriter<&mut dyn Write>) -> R) -> R {
         let mut writer = RdbWriter {
             out: &mut self.out as &mut dyn Write,

@@ -38,7 +38,8 @@ pub fn lru_idle_ms(clock: u32, now_ms: i64) -> u64 {
     u64::from(lru_clock(now_ms).wrapping_sub(clock) & CLOCK_MAX) * 1000
 }
 
-/// Returns the clock value for an access `idle_s` seconds ago, clamped to the longest representable idle time.
+/// Returns the LRU clock value of a key that has been idle for `idle_s` seconds. The idle time is capped at the maximum
+/// that the clock can represent.
 pub fn lru_clock_idle(now_ms: i64, idle_s: u64) -> u32 {
     let idle = idle_s.min(u64::from(CLOCK_MAX - 1)) as u32;
     lru_clock(now_ms).wrapping_sub(idle) & CLOCK_MAX

@@ -138,7 +138,7 @@ pub struct Effects {
     pub removals: Vec<Removal>,
     /// Fields that expired, in order.
     pub field_removals: Vec<FieldRemoval>,
-    /// Number of expired hash fields. Fields are counted even if their expiry caused the whole hash to be deleted.
+    /// Number of hash fields that expired. Includes the fields of hashes that became empty and were deleted.
     pub expired_fields: u64,
     /// Events of the classes in `event_mask`, in order.
     pub events: Vec<KeyEvent>,
@@ -213,7 +213,7 @@ impl Effects {
         }
     }
 
-    /// Inserts `event` before the most recently raised event. The caller must pass that most recent event as `last`.
+    /// Records `event` so that it is published before `last`. `last` must be the most recently raised event.
     pub fn event_before(&mut self, db: u32, event: Event, last: Event, key: &[u8]) {
         let recorded = self.events.pop_if(|recorded| recorded.event == last);
         self.event(db, event, key);

@@ -65,8 +65,8 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// A thread needs this mutex to add shard locks to those that it already holds. Two threads that did so at the same
-    /// time could deadlock. See [`Extender`].
+    /// The permit to lock more shards while already holding some. Only one thread may do so at a time, because two such
+    /// threads could deadlock. See [`Extender`].
     extender: Mutex<()>,
     /// True while a thread runs `Locked::extend_to_all`. To avoid a deadlock, other threads that are waiting for a
     /// shard must then release the shards that they hold.

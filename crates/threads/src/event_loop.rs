@@ -155,7 +155,8 @@ impl EventLoop {
         self.claim(ticket).then_some(has_yielded).ok_or(TakenOver)
     }
 
-    /// Returns a number, the *ticket*, that identifies the current run of a task. Returns `None` if no task is running.
+    /// Returns the id of the task poll that is in progress, or `None` if no task is running. This id is called a
+    /// *ticket*.
     pub(crate) fn running_ticket(&self) -> Option<u64> {
         Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
     }

@@ -45,7 +45,8 @@ pub struct LoopPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// The event loops. Each is paired with the id of the task run that was in progress at the last check, if any.
+    /// The event loops, each with the id of the task poll that the last check saw. If the next check sees the same id,
+    /// the task is slow.
     loops: Vec<(Arc<EventLoop>, Option<u64>)>,
     /// The loops that are waiting for a thread.
     unattended: Vec<Arc<EventLoop>>,
@@ -132,7 +133,9 @@ impl LoopPool {
                 }
             };
             if event_loop.run(&self.is_stopped, on_task).is_err() {
-                // The slow task may have left work for the runtime's `before_sleep` hook, such as an AOF commit.
+                // Another thread took over the loop while this thread ran a slow task. Wake the loop so that its
+                // `before_sleep` hook runs again. That hook finishes the task's work, for example by committing the
+                // AOF.
                 event_loop.wake();
             }
             self.state.lock().idle_threads += 1;

@@ -21,8 +21,8 @@ impl LongDouble {
         }
     }
 
-    /// Returns a sort key that compares the exponent before the mantissa. A larger exponent always means a larger
-    /// magnitude, because only numbers with the lowest exponent can have leading zeros in their mantissa.
+    /// Returns a sort key that compares the exponent first and then the mantissa. This order is correct because
+    /// mantissas are normalized. Subnormal numbers are the exception, but they all have the lowest exponent.
     fn rank(self) -> (i8, i64, i128) {
         match self {
             LongDouble::Infinite { negative: true } => (-2, 0, 0),

@@ -19,8 +19,8 @@ impl Acks {
             .entry(need.kind())
             .or_default()
             .insert(place, Arc::clone(waiter));
-        // The client checked the condition before it was registered. Check again, in case an acknowledgement arrived in
-        // between.
+        // An acknowledgement may have arrived after the client's own check, but before the client was registered here.
+        // Check the condition again.
         self.serve_if_met(engine, need, waiter);
     }
 

@@ -35,7 +35,7 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     }
     let defaults = defaults(&engine.config);
     for words in lines {
-        // A `user` line defines the user from scratch. Even `default` keeps none of its built-in permissions.
+        // A `user` line replaces the user completely. For the `default` user, this removes the built-in permissions.
         let user = declared(words, &defaults)?;
         engine
             .acl

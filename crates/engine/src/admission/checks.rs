@@ -19,8 +19,8 @@ type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Grace period after a throttled client has waited, in ms. It lets the rest of the client's pipeline run without
-/// another delay.
+/// How long a client is exempt from throttling after it has been delayed, in ms. This lets the rest of its pipeline run
+/// without another delay.
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
@@ -78,7 +78,8 @@ pub(super) fn acl(
     Ok(())
 }
 
-/// Applies the user's ACL rules to a script's command, if the user was restricted when the script started.
+/// Checks a script's command against the user's ACL rules. The check is skipped if the user had all permissions when
+/// the script started.
 #[inline]
 pub(super) fn script_acl(
     session: &mut Session,
@@ -119,8 +120,8 @@ pub(super) fn slot(
         // Inside MULTI, queue the command instead of replying ASK. EXEC then routes the whole transaction, and replies
         // ASK only if all of its keys have migrated.
         //
-        // Redirecting now could make the client write to the target a key that has not migrated yet. MIGRATE would
-        // later overwrite that write.
+        // An ASK now could send the whole transaction to the target while some of its keys are still here. MIGRATE
+        // would later overwrite the client's changes to those keys.
         Err(Redirect::Ask(..)) if session.multi.is_some() && !runs_inside_multi(entry) => Ok(()),
         routed => Ok(routed?),
     }
@@ -184,7 +185,8 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
         && match script.in_exec {
-            // Inside EXEC, only check the limit. Eviction is impossible, because EXEC holds shard locks.
+            // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
+            // while EXEC holds its locks.
             true => w.engine.is_over(w.maxmemory),
             false => !w.engine_handle().make_room(w),
         };
@@ -312,8 +314,7 @@ pub(super) fn script_slot(
     Ok(())
 }
 
-/// Redirects a blocked client whose slot has moved. If the slot is still being transferred to its new owner, the client
-/// keeps waiting.
+/// Redirects a blocked client whose slot has moved. While the move is still in progress, the client stays blocked.
 #[inline]
 pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     match waiters::elsewhere(&w.engine, waiter) {

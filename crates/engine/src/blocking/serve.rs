@@ -34,8 +34,8 @@ use crate::observe;
 use crate::registry::Run;
 use crate::worker::Worker;
 
-/// The blocked clients to try next, in order of arrival. Clients with the same requirements form a class, and the map
-/// contains only the oldest client of each class.
+/// The blocked clients to try next, in order of arrival. If several clients wait for the same condition, only the first
+/// is included.
 type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 
 /// The outcome of trying to serve a client.
@@ -43,8 +43,8 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
-    /// The key has no data for this client, nor for other clients with the same requirements. The value is an optional
-    /// retry delay in ms.
+    /// The key cannot serve this client yet. Other clients that wait for the same condition can be skipped. Holds an
+    /// optional retry delay in ms.
     StillBlocked(Option<u64>),
 }
 
@@ -60,7 +60,8 @@ pub fn serve_ready(w: &mut Worker) {
 
 /// Serves the clients blocked on one key. If their commands create keys, those keys are added to `ready`.
 ///
-/// Returns a retry delay in ms if a command is only waiting for time to pass, as XREADGROUP with CLAIM can be.
+/// Returns a retry delay in ms if a command may succeed later without any change to the key. An example is XREADGROUP
+/// with CLAIM.
 pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) -> Option<u64> {
     let mut retry_ms = None;
     let engine = Arc::clone(&w.engine);
@@ -88,8 +89,8 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
     retry_ms
 }
 
-/// Returns the oldest waiter on `key` from each class. A class groups waiters with the same requirements. The key must
-/// be locked.
+/// Groups the clients blocked on `key` by the condition that they wait for, and returns the first client of each group.
+/// The key must be locked.
 fn first_waiters(locked: &Locked<'_>, key: &Key) -> Turns {
     let shard = locked.keyspace().shard_of(key_slot(&key.1));
     let queue = locked.shard_ref(shard).queue(key.0, &key.1).into_iter();

@@ -23,8 +23,9 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let pending_free_bytes = self.pending_free_bytes();
-        // Unsent replies are subtracted from the memory in use, but other threads allocate and free them concurrently.
-        // Read their size both before and after the total, and subtract the larger value to avoid needless evictions.
+        // Unsent replies do not count toward `maxmemory`, so their size is subtracted from the total. Other threads can
+        // change that size at any time. Read it before and after reading the total, and use the larger value to avoid
+        // needless evictions.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());

@@ -118,8 +118,10 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if a pause or write throttling delays the command. `waited` is true if the client has just been
-    /// delayed. Throttling then delays the client again only if writes are stopped completely.
+    /// Returns `true` if the command must wait because of a pause or write throttling.
+    ///
+    /// Set `waited` if the client has just finished waiting. Such a client is exempt from throttling, unless the
+    /// throttle is blocking all writes.
     #[inline]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.has_write_pause()

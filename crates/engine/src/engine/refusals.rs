@@ -33,8 +33,8 @@ mod refuse {
     pub const DATA_LOST: u8 = 128;
 }
 
-/// The error reply of a primary that has lost its data. It has its own error code so that Sentinel starts a failover;
-/// Sentinel treats LOADING and MASTERDOWN as healthy replies.
+/// The error reply of a primary that has lost its data. The reply must make Sentinel start a failover. LOADING and
+/// MASTERDOWN cannot be used, because Sentinel treats them as signs of a healthy server.
 const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
     REPLICAOF NO ONE accepts the loss.";
 /// The error reply for write commands while there are fewer good replicas than `min-replicas-to-write`.
@@ -144,11 +144,10 @@ impl Engine {
         }
     }
 
-    /// Called when a replica connects that still has the data from before this server restarted. The replica must be
-    /// eligible for promotion.
+    /// Called when a promotable replica connects with data from before this server restarted.
     ///
-    /// Returns an error for the replica if this server has lost its data and is waiting for a failover. A full sync
-    /// would erase the replica's copy too.
+    /// If this server has lost its data and is waiting for a failover, returns an error to send to the replica. A full
+    /// sync must be refused, because it would erase the replica's data too.
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {

@@ -9,16 +9,16 @@
 
 use std::time::{Duration, Instant};
 
-/// Minimum group size for group commit. If fewer clients were answered after the last fsync, the next fsync is not
-/// delayed.
+/// Minimum number of clients for a group commit. The next fsync is delayed only if the previous fsync released replies
+/// to at least this many clients.
 const MIN_CLIENTS: u32 = 4;
-/// A delayed fsync does not wait for the slowest clients. With a value of 8, it starts once 7/8 of the clients that
-/// were just answered have written again.
+/// Limits how many clients a group commit waits for. With a value of 8, the slowest 1/8 are ignored: the fsync starts
+/// once the other 7/8 have sent their next write.
 const STRAGGLER_DIVISOR: u32 = 8;
-/// Fsyncs stop being delayed after this many useless delays in a row. A delay is useless if fewer than half of the
-/// clients that were just answered write again.
+/// Group commit is suspended after this many failed attempts in a row. An attempt fails if fewer than half of the
+/// expected clients send a write while the fsync is delayed.
 const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
-/// Number of fsyncs that run without a delay after delaying has proved useless.
+/// Number of fsyncs for which group commit is suspended after repeated failed attempts.
 const BACKOFF_ROUNDS: u32 = 200;
 
 /// A group of clients whose replies were sent after the same fsync.
@@ -34,14 +34,14 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Records that a client has written again. `released_in` is the number of the group in which the client was last
-    /// answered. Clients from older groups are ignored.
+    /// Counts a client that has sent its next write. Only clients of the current group are counted. `released_in` is
+    /// the number of the client's group.
     pub(super) fn record_write(&mut self, released_in: u32) {
         self.back += u32::from(released_in == self.number);
     }
 
-    /// Starts a new group of clients, whose replies are being sent now. `answered` is the size of the group. Returns
-    /// the group's number, which is never 0.
+    /// Starts a new group. It consists of the `answered` clients that are receiving their replies now. Returns the
+    /// group's number, which is never 0.
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;

@@ -63,7 +63,8 @@ impl Top {
             let mut costs: Vec<u64> = self.costs.values().copied().collect();
             let (_, least, _) = costs.select_nth_unstable_by(kept - 1, |a, b| b.cmp(a));
             let least = *least;
-            // Also drop some keys whose cost equals the cutoff. Otherwise a table of equal costs would never shrink.
+            // Keys whose cost equals the cutoff (`least`) are kept only while there is room. If all of them were kept,
+            // a table in which every key has the same cost would never shrink.
             let mut room = kept - costs.iter().filter(|cost| **cost > least).count();
             let mut floor = 0;
             self.costs.retain(|_, cost| {

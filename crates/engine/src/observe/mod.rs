@@ -122,7 +122,8 @@ pub struct Meter {
     notice_reply: usize,
     /// Whether histograms are recorded (`latency-tracking`).
     tracking: bool,
-    /// True if every command must be passed to `record::notice`, regardless of the thresholds.
+    /// True if every command is recorded in detail, as MONITOR requires. Otherwise only slow or large commands are
+    /// passed to `record::notice`.
     watched: bool,
     /// Whether per-slot statistics are recorded.
     slots: bool,
@@ -197,7 +198,7 @@ impl Meter {
         self.watched = self.slots || observe.monitors.any() || observe.hot_keys.is_running();
     }
 
-    /// Restarts the timer, so that the time since the last command is not charged to the next command.
+    /// Restarts the timer, so that the time spent between commands does not count toward the next command's duration.
     #[inline]
     pub fn skip(&mut self) {
         self.mark = self.clock.ticks();

@@ -21,9 +21,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use holdfast_resp::parse_i64;
 use parking_lot::Mutex;
 
-/// How long writes are refused after Sentinel announces another primary, in ms. This equals five hello intervals, and
-/// each announcement restarts it. The refusal expires so that this server becomes writable again if the sentinels
-/// disappear.
+/// How long writes are refused after Sentinel announces another primary, in ms (five hello intervals). Each
+/// announcement restarts the timer. If the sentinels disappear, the timer expires and this server accepts writes again.
 const WRITE_REFUSAL_MS: i64 = 10_000;
 /// Maximum number of Sentinel primary names to remember. A server can have several names if different operators monitor
 /// it with their own sentinels.
@@ -60,8 +59,8 @@ impl<'m> Hello<'m> {
 /// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// Maps each name that Sentinel uses for this server to a configuration epoch. It is the latest epoch in which
-    /// Sentinel announced this server as the primary.
+    /// The latest configuration epoch in which Sentinel announced this server as the primary. The key is the primary's
+    /// name in Sentinel.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
     /// Writes are refused until the monotonic clock reaches this time, in ms.
     until_ms: AtomicI64,

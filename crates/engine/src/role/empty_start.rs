@@ -9,7 +9,7 @@
 
 use parking_lot::Mutex;
 
-/// Length of the detection period after a primary starts with no data, in ms. If a replica that still has data
+/// How long a primary that started empty watches for signs of data loss, in ms. If a replica that still has data
 /// reconnects in this period, a failover is triggered. The period is short, because the failover discards all writes
 /// accepted since startup.
 const DETECTION_MS: i64 = 15_000;

@@ -33,11 +33,11 @@ enum RoutedFor {
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Lets the current script keep using the present cluster state, so that a later change cannot make it fail halfway.
-/// This applies only if the cluster is up and no slot is being handed off. Called as soon as a script or transaction
-/// holds its locks.
+/// Allows the current script to finish even if the cluster state changes while it runs. Called as soon as a script or
+/// transaction holds its locks. Has no effect if the cluster is down, or if writes to any slot are paused.
 ///
-/// This is safe because cluster changes wait for those locks, and the lease is checked again at the end (see [`late`]).
+/// This is safe for two reasons. Cluster changes wait for the script's locks, and the lease is checked again when the
+/// script ends (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -46,8 +46,8 @@ pub fn mark_admitted(w: &mut Worker) {
     }
 }
 
-/// Returns an error reply if this primary's lease expired while the command ran, because another node may own the slot
-/// by now. The keys must still be locked.
+/// Returns an error reply if this primary's lease expired while the command ran. Without a lease, another node may
+/// already have taken over the slot. The keys must still be locked.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
     if router.holds_lease(&w.engine) {
@@ -298,8 +298,8 @@ fn decide<'f>(
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
-            // A reserved slot was set to MIGRATING in advance, and none of its keys has moved yet. Treat every key as
-            // present, so that the client is not redirected.
+            // A reserved slot is already marked MIGRATING, but its migration has not started. The target has no keys
+            // yet, so an ASK redirect would be wrong. Prevent it by treating every key as present.
             let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(view, hash.slot);
             routing.add(key, hash.slot, || is_reserved() || key_lookup.exists(key, hash))?;
         }
@@ -313,9 +313,9 @@ fn decide<'f>(
             && !rules.down
             && by != RoutedFor::Script
         {
-            // The slot may have been set to MIGRATING only in advance, and that state may be about to be undone. A key
-            // that a redirected client created on the target would then be lost. So the source waits until its view of
-            // the slot is certain.
+            // Redirect only if the slot is certain to stay MIGRATING; otherwise wait. A slot that was marked early, to
+            // speed up resharding, may be about to return to normal. If the client were redirected now, any key that it
+            // created on the target would be lost.
             let is_source = routing.slot().is_some_and(|slot| view.group_owns(slot));
             if is_source && (cluster.reserved.is_unconfirmed() || !reader.is_current()) {
                 return Err(Redirect::Wait);
@@ -328,8 +328,8 @@ fn decide<'f>(
         }
         return Err(redirect);
     }
-    // Writes wait while the role is changing: either a manual failover has stopped writes, or the cluster has promoted
-    // this node but it still runs as a replica.
+    // Delay writes during a role change. There are two cases. On the old primary, a manual failover has stopped writes.
+    // On the new primary, the promotion is committed but the server is still running as a replica.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {

@@ -28,7 +28,8 @@ pub struct Importing {
 }
 
 impl Importing {
-    /// Creates the state of a session that may change `slots` until `over` is set.
+    /// Creates the state of an import session. The session may modify `slots` until the `over` flag signals the end of
+    /// the import.
     pub fn new(id: MigrationId, slots: SlotSet, over: Arc<AtomicBool>, flushes: u64) -> Self {
         Self {
             id,
@@ -45,7 +46,7 @@ impl Importing {
     }
 
     /// Returns the protocol limits for a connection that imports slots. Command size is unlimited, because the source
-    /// has already accepted the data, and it sends a whole stream key as one command.
+    /// node has already accepted the data. A command can be very large: an entire stream is sent as one command.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,

@@ -37,13 +37,14 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// The time at which this primary noticed that its lease had expired, in ms on the monotonic clock. Otherwise 0.
+    /// When this primary noticed that its lease had expired, in ms on the monotonic clock. 0 if no expiry is recorded.
     down_since_ms: AtomicI64,
-    /// True if a blocked client was not served because writes were briefly paused.
+    /// True if a blocked client was skipped during a brief write pause, and must be retried later.
     pub passed_over: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
-    /// The slots that were set to MIGRATING or IMPORTING in advance, before CLUSTER SETSLOT was received for them.
+    /// The slots that this node set to MIGRATING or IMPORTING early, to speed up resharding. CLUSTER SETSLOT has not
+    /// arrived for them yet.
     pub reserved: ReservedMarks,
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
@@ -91,9 +92,10 @@ impl SlotRouting {
         self.covered.load(Ordering::Relaxed) && !self.has_dead_owner.load(Ordering::Relaxed)
     }
 
-    /// Returns `true` if this node is still in contact with the cluster. The test depends on the node's role in `view`.
-    /// A primary needs a valid lease. A replica must have had a Raft leader within the last `cluster-node-timeout`;
-    /// otherwise it stops serving READONLY clients.
+    /// Returns `true` if this node is still in contact with the cluster.
+    ///
+    /// For a primary, this means that its lease is valid. For a replica, it means that a Raft leader was known within
+    /// the last `cluster-node-timeout`. A replica that has lost contact stops serving READONLY clients.
     #[inline]
     pub fn is_up(&self, config: &Config, view: &View) -> bool {
         if view.is_primary() {
@@ -115,8 +117,8 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary lost its lease less than `failover_time` ago. Commands then wait instead of
-    /// failing, because a lease is often missing for a moment after a Raft election or a promotion.
+    /// Returns `true` if this primary lost its lease less than `failover_time` ago. During that period, commands wait
+    /// instead of failing. Short gaps in the lease are normal after a Raft election or a promotion.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {

@@ -127,8 +127,9 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// replica priority. A node with priority 0 is never promoted automatically.
     fn report(&self, offset: u64, ready: bool, priority: u32);
 
-    /// Reports that the data files are loaded. `kept` is true if they contained the data from this node's previous run.
-    /// Must be called before `report` marks the dataset as complete.
+    /// Reports that the data files are loaded. `kept` is true if the data from this node's previous run was restored.
+    ///
+    /// Call this method before calling `report` with `ready` set to true.
     fn loaded(&self, kept: bool);
 
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.

@@ -11,7 +11,8 @@ use holdfast_consensus::SlotSet;
 use holdfast_consensus::state::{Fence, NodeGroup, View};
 use parking_lot::RwLock;
 
-/// The slots that were marked as MIGRATING or IMPORTING in advance. Routing ignores these marks.
+/// The slots that this node set to MIGRATING or IMPORTING early, to speed up resharding. They are routed as normal
+/// slots until CLUSTER SETSLOT arrives.
 #[derive(Debug, Default)]
 pub struct ReservedMarks {
     /// The slots, and the epoch in which they were reserved.
@@ -20,15 +21,15 @@ pub struct ReservedMarks {
 }
 
 impl ReservedMarks {
-    /// Returns `true` if this node set the slot to MIGRATING or IMPORTING in advance, and is still waiting for the
-    /// matching CLUSTER SETSLOT.
+    /// Returns `true` if the slot is reserved: it is already marked MIGRATING or IMPORTING, but CLUSTER SETSLOT has not
+    /// arrived yet.
     pub fn contains(&self, view: &View, slot: u16) -> bool {
         let (fence, slots) = &*self.slots.read();
         slots.contains(slot) && *fence == view.my_node_group().map(NodeGroup::fence)
     }
 
-    /// Calls `change` to edit the set of reserved slots. `own` identifies this node's current epoch. Reservations from
-    /// any other epoch are discarded first.
+    /// Calls `change` to edit the set of reserved slots. Reservations are valid for only one cluster epoch. `own`
+    /// identifies the current epoch; if it has changed, the set is cleared first.
     pub fn update<R>(&self, own: Fence, change: impl FnOnce(&mut SlotSet) -> R) -> R {
         let (fence, slots) = &mut *self.slots.write();
         if fence.replace(own) != Some(own) {
@@ -37,8 +38,8 @@ impl ReservedMarks {
         change(slots)
     }
 
-    /// Returns `true` if the MIGRATING state of this node's slots cannot be trusted yet. After a restart, an earlier
-    /// Raft proposal to clear that state may still be committed.
+    /// Returns `true` if it is not yet certain which of this node's slots are MIGRATING. This happens after a restart:
+    /// the node may have asked Raft to clear a MIGRATING state, and that request may still be committed.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Acquire)
     }

@@ -55,7 +55,7 @@ impl Redirect {
             Self::Unbound => "CLUSTERDOWN Hash slot not served".into(),
             Self::Moved(slot, address) => format!("MOVED {slot} {address}"),
             Self::Ask(slot, address) => format!("ASK {slot} {address}"),
-            // `Wait` reaches the client as an error only if the command cannot be delayed.
+            // `Wait` normally delays the command. This error is used only where a delay is impossible.
             Self::Wait => "TRYAGAIN The slot is being transferred to another node".into(),
             Self::NotImported(slot) => format!("ERR no migration is importing slot {slot}"),
         }
@@ -123,7 +123,8 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
-    /// True if this node set the slot to MIGRATING or IMPORTING in advance, and CLUSTER SETSLOT has not arrived yet.
+    /// True if the slot is *reserved*: this node set it to MIGRATING or IMPORTING early, to speed up resharding. The
+    /// reservation ends when CLUSTER SETSLOT arrives for the slot.
     is_reserved: bool,
 }
 
@@ -206,12 +207,12 @@ impl<'v, 'k> Routing<'v, 'k> {
 
     /// Returns `true` if the command may run on a slot that this node is importing. Normally, ASKING is sufficient.
     ///
-    /// The rules are stricter for a reserved slot, which was set to IMPORTING in advance. ASKING is accepted only if
-    /// the source is also MIGRATING the slot to this node, because the source may redirect clients after a failover or
-    /// restart.
+    /// A reserved slot is marked IMPORTING before its migration starts, and has stricter rules.
     ///
-    /// RESTORE-ASKING is always refused for a reserved slot. The source may already have cancelled its MIGRATING state
-    /// without this node knowing.
+    /// ASKING is accepted only if the source has marked the slot as MIGRATING to this node. Such a source forgets the
+    /// reservation after a failover or restart, and then starts to redirect clients here.
+    ///
+    /// RESTORE-ASKING is always refused, because the source may already have cancelled the migration.
     fn may_import(&self, slot: u16, client_mode: ClientMode) -> bool {
         if !self.is_reserved {
             return client_mode.asking || self.implies_asking;
@@ -272,7 +273,8 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 Ok(())
             }
-            // This node is a replica of the owner. Only the primary knows whether a missing key has migrated.
+            // This node is a replica of the slot's owner. A missing key may have been migrated. Only the primary can
+            // tell, so reads of such keys are redirected to it.
             Route::Mine { .. } => {
                 if self.pubsub || (client_mode.readonly && !self.writes && !self.missing) {
                     return Ok(());

@@ -14,7 +14,8 @@ pub struct Router {
     pub(super) slot_pause: Arc<SlotPause>,
     /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// True if the running script ignores cluster changes until it ends. See [`super::check::mark_admitted`].
+    /// True if the running script may finish even if the cluster goes down or writes to its slot are paused. See
+    /// [`super::check::mark_admitted`].
     pub(super) is_admitted: bool,
 }
 

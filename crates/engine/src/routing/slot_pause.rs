@@ -33,7 +33,8 @@ pub struct SlotPauseGuard {
 }
 
 impl SlotPause {
-    /// Returns `true` if a handoff is in progress. The result is reliable while the caller holds a shard lock.
+    /// Returns `true` if writes to any slot are paused for a migration. The result is reliable while the caller holds a
+    /// shard lock.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
@@ -55,8 +56,8 @@ impl SlotPause {
         all.push(slots.clone());
         self.on.store(true, Ordering::Release);
         drop(all);
-        // Lock each shard once, to wait for writes that are already running. Any later writer sees the pause when it
-        // checks again under its lock.
+        // Lock and unlock each shard, to wait for the writes that are already running. Later writes cannot miss the
+        // pause, because they check for it after locking their shard.
         for shard in 0..keyspace.shard_count() {
             drop(keyspace.lock_one(shard as u16));
         }

@@ -69,11 +69,11 @@ pub struct Busy {
     /// Number of scripts that are over the time limit but are not in `running`, because the Lua hook has not run for
     /// them yet.
     silent: AtomicUsize,
-    /// One entry per thread, normally 0. While the thread runs a slow script that is not in `running` yet, the entry is
-    /// the script's [`ScriptKind`] plus 1.
+    /// For each thread, the kind of slow script that it is running, stored as [`ScriptKind`] plus 1. Covers only
+    /// scripts that are not in `running` yet. 0 means none.
     silent_on: Box<[AtomicU8]>,
-    /// Set if SCRIPT KILL arrived before the Lua hook had registered the slow script. The next script to be registered
-    /// is killed.
+    /// True if SCRIPT KILL arrived for a slow script that is not in `running` yet. The next script that the Lua hook
+    /// adds to `running` is killed.
     kill_pending: AtomicBool,
 }
 
@@ -150,7 +150,8 @@ impl Busy {
         self.running.lock().iter().find(|r| r.row == row).cloned()
     }
 
-    /// Records that a thread's script has exceeded its time limit before the Lua hook could register it.
+    /// Records that the script on thread `row` is over its time limit. Used for scripts that the Lua hook has not added
+    /// to `running` yet.
     pub fn mark_unresponsive(&self, row: usize, kind: ScriptKind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);

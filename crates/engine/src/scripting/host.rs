@@ -56,10 +56,11 @@ pub(super) struct ScriptRules<'a> {
 pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
     Nothing,
-    /// Restart the script with all shards locked. A script that has already had side effects cannot restart, so it uses
-    /// the `Extender` to lock the remaining shards.
+    /// Restart the script with all shards locked. If the script has already had side effects, lock the remaining shards
+    /// instead, using the `Extender` permit.
     ///
-    /// There is no `Extender` if the script is read-only or is proven to use only its declared keys.
+    /// The permit is `None` if it cannot be needed: the script is read-only, or is proven to use only its declared
+    /// keys.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -220,8 +221,8 @@ impl ScriptHost<'_, '_> {
         let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
-        // Restart the script if it has had no effects yet. A read-only script is restarted even if it has published
-        // messages or written log lines, which are then repeated.
+        // Restart the script if it has had no side effects yet. A read-only script is always restarted, so its Pub/Sub
+        // messages and log lines may appear twice.
         if !self.state.wrote && (!self.seen.has_output || !self.state.may_write) {
             self.seen.must_restart = true;
             return Err(Refusal::Stop);
@@ -262,7 +263,8 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn memory_limit(&self) -> Option<usize> {
-        // Raise the limit after a write, because an out-of-memory error would leave the writes half done.
+        // Raise the Lua memory limit once the script has written data. An out-of-memory error would now leave the
+        // script's changes incomplete.
         let is_limited = self.state.wrote && self.rules.memory_limit != 0;
         is_limited.then(|| self.rules.memory_limit.max(memory_after_write()))
     }
@@ -318,8 +320,9 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // At shutdown, stop the script, because its locks block the final save. Do not stop it if it has written data
-        // and the AOF is on. In that case, the watchdog ends the process without saving.
+        // Stop the script at shutdown, because its locks block the final save. The exception is a script that has
+        // written data while the AOF is on. That script keeps running, and the watchdog ends the process without
+        // saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
@@ -357,8 +360,8 @@ fn log_line(level: LogLevel, text: &[u8]) {
     }
 }
 
-/// The `Host` implementation used while loading a function library. The library's log messages are written only by the
-/// thread that received the load command, and suppressed on other threads.
+/// The `Host` implementation used while loading a function library. Every thread loads its own copy of the library. To
+/// avoid duplicate log messages, only the thread that received the load command writes them.
 pub(super) struct LoadingHost {
     pub(super) quiet: bool,
 }

@@ -154,8 +154,9 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // A script that uses an undeclared key after a write cannot restart, so it must lock more shards while it
-            // runs. That requires the `Extender`, which must be acquired before any shard lock.
+            // A script cannot be restarted once it has written. If it then uses an undeclared key, it has to lock more
+            // shards, which requires the `Extender` permit. Acquire the permit now, because that is not allowed while
+            // holding shard locks.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extend_permit_unless(&busy.flag);

@@ -123,13 +123,12 @@ impl Session {
         flow
     }
 
-    /// Updates `seen_to` after a command, so that a later WAIT covers everything that the command wrote or read.
+    /// Updates `seen_to`, the log offset that this client's next WAIT will wait for. Called after each command.
     ///
-    /// After a blocking command, WAIT waits for the whole log. Another thread runs the blocked command and logs its
-    /// writes, so their offset is not known here.
+    /// After a write, the offset is the end of that write. After any other command, WAIT waits for the whole log. This
+    /// includes a command that blocked, because another thread logs its writes.
     ///
-    /// The new offset may be lower than the previous one. This can happen if the server became a replica, had its log
-    /// reset, and was promoted again.
+    /// The offset can decrease, because the log may have been reset while this server was a replica.
     fn note_seen(&mut self, w: &Worker) {
         self.seen_to = if w.written_to == 0 {
             WHOLE_LOG
@@ -233,7 +232,7 @@ impl Session {
                 }
                 let mark = w.reply.mark();
                 let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
-                // Check that this node is still the primary. For a command that blocked, this is checked when the
+                // Check that this node is still the primary. If the command blocked, the check is postponed until the
                 // client is served.
                 if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
                     admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));
@@ -272,8 +271,8 @@ impl Session {
         }
     }
 
-    /// Moves pending mailbox messages to the reply buffer. If keys were evicted to make room for a command, the client
-    /// then receives their invalidations before the command's reply.
+    /// Moves pending mailbox messages to the reply buffer before a command runs. Keys may just have been evicted to
+    /// make room for the command. Their tracking invalidations must reach the client before the reply.
     fn deliver_mail_early(&mut self, w: &mut Worker) {
         if self.replies == Replies::On && self.client.has_mail() {
             let mut mail = Vec::new();

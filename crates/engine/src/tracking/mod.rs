@@ -39,9 +39,9 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 pub struct TrackingOptions {
     /// Whether the client gets invalidations for all keys that match its prefixes, even keys that it has not read.
     pub bcast: bool,
-    /// Whether a command's keys are tracked only if the command follows `CLIENT CACHING yes`.
+    /// OPTIN mode: keys are not tracked by default. `CLIENT CACHING yes` turns tracking on for the next command.
     pub optin: bool,
-    /// Whether a command's keys are tracked unless the command follows `CLIENT CACHING no`.
+    /// OPTOUT mode: keys are tracked by default. `CLIENT CACHING no` turns tracking off for the next command.
     pub optout: bool,
     /// Whether to skip invalidations for the client's own changes.
     pub noloop: bool,

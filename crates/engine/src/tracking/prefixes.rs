@@ -97,8 +97,10 @@ impl Prefixes {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Implements [`super::Tracking::check_prefixes`]. As in Redis, the error is about the first prefix in `new` that
-    /// has a collision. A collision with an existing prefix takes precedence over a collision within `new`.
+    /// Implements [`super::Tracking::check_prefixes`].
+    ///
+    /// As in Redis, the error names the first prefix in `new` that overlaps another. If that prefix overlaps both an
+    /// existing and a new prefix, the existing one is reported.
     pub fn check(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         let own = self.of(client);
         let own: BTreeSet<&[u8]> = own.iter().map(|p| &**p).collect();

@@ -24,8 +24,8 @@ type Part = IndexMap<Box<[u8]>, Ids, foldhash::fast::RandomState>;
 const PARTS: usize = 128;
 /// Largest number of keys that [`TrackingTable::clear`] frees on the calling thread.
 const MAX_KEYS_FREED_INLINE: usize = 10_000;
-/// The number of client ids at which a key's list is first pruned of clients that have stopped tracking. The list is
-/// pruned again each time its size doubles. Otherwise a key that never changes would accumulate ids forever.
+/// When a key's list of readers reaches this size, clients that have stopped tracking are removed from it. The cleanup
+/// repeats each time the list doubles. Otherwise a key that never changes would accumulate client ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
 
 #[repr(align(128))]

@@ -453,7 +453,7 @@ impl LogBlocks {
         self.blocks.push_back(Block { at, bytes });
     }
 
-    /// Drops the oldest block. Its buffer is reused for the tail if the tail has no capacity left.
+    /// Drops the oldest block. If `tail` has run out of space, it reuses the dropped block's buffer.
     fn drop_first(&mut self) {
         let Some(block) = self.blocks.pop_front() else {
             return;

@@ -59,7 +59,7 @@ pub struct Greeting {
     pub wanted: ResumePoint,
     /// True during FAILOVER, when this server is the old primary and is connecting to the replica that will replace it.
     pub fails_over: bool,
-    /// True if this replica holds data from the primary that it is reconnecting to, and Sentinel can promote it.
+    /// True if Sentinel may promote this replica, and its data came from the primary that it is now reconnecting to.
     pub promotable: bool,
 }
 

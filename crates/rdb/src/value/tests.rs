@@ -70,7 +70,8 @@ fn check_skim(body: &[u8], version: u16) {
         assert_eq!(copy, value[..value.len() - read.len()], "{ty:?}");
     }
     assert_eq!(copy, value[..value.len() - skimmed.len()], "{ty:?}");
-    // Even when the copy limit is reached, every byte consumed so far must be in the copy.
+    // The copy must contain every byte that was read from the input, even if copying stopped at the size limit
+    // (`room`).
     for room in 0..copy.len().min(300) {
         let (mut skimmed, mut some) = (value, Vec::new());
         let mut tee = Tee::new(&mut skimmed, &mut some, room);

@@ -60,8 +60,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Removes the collections that a running snapshot has only partly scanned, and returns how many were removed. The
-    /// snapshot takes ownership of these collections so that it can finish scanning them.
+    /// Moves partly scanned collections from the databases to the running snapshot, which still has to finish scanning
+    /// them. Returns the number of collections moved.
     fn remove_partly_scanned(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_snapshot() else {
@@ -83,8 +83,8 @@ impl Data<'_, '_> {
 
     /// Swaps two databases. All shards must be locked.
     ///
-    /// The swap triggers WATCH for each key that exists in either database. There is one exception: WATCH is not
-    /// triggered if the key is missing from the watched database and has expired in the other database.
+    /// A watched key counts as changed if it exists in either database. The exception is a missing key that is replaced
+    /// by an expired key, because clients see no difference.
     ///
     /// Clients that are blocked on a key are woken if the key exists after the swap. They are also woken if the key was
     /// a stream and no longer exists.

@@ -35,8 +35,8 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Report hidden (expired but still stored) fields only in `OnExpired::Remove` mode. In the other modes, the
-        // caller never writes to a hash that has hidden fields.
+        // Expired fields that are still stored matter only in `OnExpired::Remove` mode, where they must be removed
+        // before a write. In the other modes, a hash with hidden fields is never written to.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.has_hidden_fields())

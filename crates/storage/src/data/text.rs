@@ -8,9 +8,10 @@ use std::cell::Cell;
 use crate::encoding::entry::Entry;
 use crate::value::{HeapStr, Value, ValueRef};
 
-/// Maximum length in bytes of a modified string that stays inline in its entry. An inline string is copied on every
-/// change, which takes tens of nanoseconds. A separate buffer would avoid the copy, but would use about 100 more bytes
-/// per key.
+/// Maximum length in bytes up to which a string stays inline in its entry when a command modifies it.
+///
+/// An inline string is copied on every change, which takes tens of nanoseconds. A separate buffer would avoid the copy,
+/// but would use about 100 more bytes per key.
 const MAX_INLINE_EDIT_BYTES: usize = 256;
 thread_local! {
     /// Reusable buffer that holds a short string while it is modified.

@@ -253,8 +253,8 @@ impl Entry {
         None
     }
 
-    /// Returns the features of this value that need a newer RDB version. Only streams and extension values are checked.
-    /// For other types, the result is empty.
+    /// Returns the features that this stream or extension value uses, such as XNACK. They determine the RDB version.
+    /// The result is empty for all other types.
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
         match self.byte(0) {
@@ -531,8 +531,8 @@ impl Entry {
         }
     }
 
-    /// Changes the entry's layout from `old` to `new`, keeping its content. `shift` must move the bytes that follow the
-    /// expiry to their new offset.
+    /// Changes the entry's layout from `old` to `new`, keeping its content. The `shift` callback must move everything
+    /// after the expiry field to its new offset.
     fn reshape(
         &mut self,
         old: EntryHeader,

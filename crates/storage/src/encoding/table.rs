@@ -423,8 +423,8 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // `min` includes the expiry times of the keys in `out`, because the caller has not removed those keys yet. The
-        // next call for this chunk recomputes the minimum.
+        // The expired keys in `out` are still in the table, so `min` may be too low once the caller removes them. That
+        // is harmless: the next call for this chunk recomputes it.
         chunk.min_expire_ms = min;
         true
     }
@@ -611,7 +611,8 @@ impl KeyTable {
     }
 }
 
-/// Returns the next scan cursor. Sets the cursor's bits above `mask`, then increments the cursor in reversed bit order.
+/// Returns the next scan cursor, using the reverse binary increment of Redis's `dictScan`. Only the bits in `mask` are
+/// used.
 pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }

@@ -201,9 +201,10 @@ pub(crate) struct Undo<C, V: UndoPayload> {
 }
 
 impl<C, V: UndoPayload> Undo<C, V> {
-    /// Records that an element is about to change. `old` is its value or score before the change, or `None` if the
-    /// element does not exist or has already been scanned. `ahead` is true if the element will be ahead of the scan
-    /// cursor after the change.
+    /// Records that an element is about to change.
+    ///
+    /// `old` is the value or score to save for the snapshot. Pass `None` if the element is new or has already been
+    /// scanned. `ahead` is true if the changed element will lie in the part that has not been scanned yet.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
         if (old.is_none() && !ahead) || self.changed.contains(name) {
             return;
@@ -231,7 +232,8 @@ impl<C, V: UndoPayload> Undo<C, V> {
         !self.changed.is_empty() && self.changed.contains(name)
     }
 
-    /// Removes and returns a batch of saved old values. The batch is empty if none remain.
+    /// Removes and returns one batch of the old values that were saved for the snapshot. Returns an empty batch if none
+    /// remain.
     pub(crate) fn take_old(&mut self) -> Vec<(Box<[u8]>, V)> {
         self.last_weight = BATCH_WEIGHT; // all remaining batches are full
         self.old.pop().unwrap_or_default()

@@ -19,8 +19,8 @@ use super::{Keyspace, Shard};
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A thread that has to wait for a slow command releases its other shards and retries. It does so at most this many
-/// times, so that it cannot starve.
+/// Maximum number of times that a thread releases its shards and retries because a slow command is in its way. The
+/// limit prevents starvation.
 const MAX_BACKOFFS: usize = 4;
 
 /// The reason a lock wait was abandoned.
@@ -178,8 +178,8 @@ impl Keyspace {
                     });
                 }
                 Err(GaveUp::Asked) => return None,
-                // Another thread is running `extend_to_all`, so this thread has released its shards without using them.
-                // Wait for the other thread, then retry.
+                // This thread released its shards because another thread needs to lock all of them (`extend_to_all`).
+                // Wait for that thread, then retry.
                 Err(GaveUp::Extension) => drop(self.extension.lock()),
                 Err(GaveUp::SlowHolder(shard)) => {
                     backoffs += 1;
@@ -315,9 +315,9 @@ impl<'k> Locked<'k> {
 
     /// Locks all remaining shards without releasing the current locks. Used when a script accesses an undeclared key.
     ///
-    /// This cannot deadlock, because every other thread eventually releases its locks. A thread that has only some of
-    /// the locks it needs releases them, and retries after this call. A thread that already has all its locks, or needs
-    /// only one lock, never waits while holding a lock.
+    /// This breaks the lock order but cannot deadlock. If another thread holds some shards and is waiting for more, it
+    /// releases them and retries later. The remaining lock holders already have every shard that they need, so they
+    /// will finish.
     pub fn extend_to_all(&mut self, _permit: &Extender<'_>) {
         if self.holds_all() {
             return;

@@ -37,8 +37,8 @@ struct KeyWatchers {
     /// The flags of the clients that WATCH this key, indexed by the flag's memory address. A flag is removed once it
     /// has been set.
     flags: BTreeMap<usize, WatchFlag>,
-    /// Present while the key is migrating to another server. The flag is set if the key has changed since the migration
-    /// began.
+    /// `Some` while the key is being migrated to another server. The inner flag is set if the key changes during the
+    /// migration.
     in_transit: Option<AtomicBool>,
 }
 

@@ -11,7 +11,7 @@ fn set(shards: &[u16]) -> ShardSet {
     set
 }
 
-/// Simulates a write by a script. It adds a blocked client to a key in the shard, so that the test can count the writes
+/// Simulates a script's write to a shard. Each write is recorded as a dummy blocked client, which the test can count
 /// later.
 fn count(locked: &mut Locked<'_>, shard: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);

@@ -35,7 +35,8 @@ impl WaitQueue {
         self.0.is_empty()
     }
 
-    /// Returns the first client in class `from.class` whose ticket number is at least `from.ticket`.
+    /// Returns the next client at or after queue position `from`. Only clients that wait for the same condition
+    /// (`from.class`) are considered.
     pub fn next(&self, from: WaitTicket) -> Option<(WaitTicket, &Waiting)> {
         let last = WaitTicket {
             ticket: u64::MAX,

@@ -30,7 +30,8 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Returns the size of this saved value in bytes, excluding memory shared with the live value.
+    /// Returns the extra memory that this saved value uses, in bytes. Memory that is shared with the key's current
+    /// value is not counted.
     fn cost(&self) -> usize {
         /// Estimated bytes lost to rounding per allocation.
         const ALLOC_OVERHEAD_BYTES: usize = 16;

@@ -99,7 +99,8 @@ impl<'k> Walker<'k> {
             self.emit_table(db, table, sink);
             return Ok(WalkProgress::More);
         }
-        // Scan removed collections first, because only the snapshot is keeping them in memory.
+        // Scan the collections that were deleted during the snapshot first. Their memory can be freed as soon as they
+        // are scanned.
         let removed = self.cut.removed.lock().keys().next().copied();
         let next_big = removed.or_else(|| self.cut.bigs.lock().keys().next().copied());
         if let Some(id) = next_big {
@@ -282,8 +283,9 @@ fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
 
 impl Shard {
     fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
-        // After many aborted snapshots, the 8-bit `epoch` could wrap around to a value that old entries still have.
-        // They would then look already saved. Prevent this by giving all entries the current epoch.
+        // An entry counts as saved if its `epoch` equals the shard's. Aborted snapshots leave old epochs in the
+        // entries, and the 8-bit counter could eventually wrap around to one of them. Reset all entries before that can
+        // happen.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in &mut self.dbs {

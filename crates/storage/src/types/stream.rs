@@ -97,8 +97,8 @@ struct StreamData {
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     /// Producer-assigned message ids for deduplication, if any were given.
     dedup: Option<Box<Dedup>>,
-    /// True if some group may have an entry that XNACK released. While this flag is false, writes skip the search for
-    /// released entries.
+    /// True if a consumer group may contain entries that were released by XNACK. If false, there is no need to search
+    /// the groups for such entries.
     may_have_released: bool,
 }
 

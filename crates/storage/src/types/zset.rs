@@ -128,8 +128,8 @@ impl Zset {
         {
             return Err(ZsetError::Score);
         }
-        // Limit the preallocation, because a large listpack would cause a much larger allocation here. An entry can
-        // take just 2 bytes in the listpack, but takes more than 20 in the hash set.
+        // Cap the initial capacity. An entry can take just 2 bytes in the listpack but takes over 20 in the `HashSet`,
+        // so a large input could force a huge allocation.
         let mut seen = HashSet::with_capacity((items / 2).min(limits.max_listpack_entries));
         if !packed::pairs(&pack).all(|pair| seen.insert(pair.member.to_cow())) {
             return Err(ZsetError::Duplicate);

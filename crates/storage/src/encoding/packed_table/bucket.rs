@@ -31,8 +31,8 @@ const FLAG_LARGE: u8 = 1;
 /// An entry of the table: its field (or member) and its value (empty in sets).
 pub type Entry<'a> = (&'a [u8], &'a [u8]);
 
-/// A bucket, 16 bytes in size. It is normally a fat pointer to the blob. If the bucket has large entries, it is a thin
-/// pointer to a `Mixed`, which holds both the blob and those entries.
+/// A 16-byte handle to a bucket. It normally holds the address and length of the packed entries (the blob). If the
+/// bucket has large entries, the handle points to a `Mixed` instead.
 #[derive(Clone)]
 pub(super) enum PackedBucket {
     Packed(Box<[u8]>),

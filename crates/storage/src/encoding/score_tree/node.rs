@@ -36,8 +36,8 @@ impl NodeCounts {
 
 /// Whether a node is the first or the last on its tree level.
 ///
-/// An insertion at either end of the tree does not split a full node in half. The old entries stay together instead, so
-/// their node remains full. This saves memory when members are added in score order, as with timestamps.
+/// A full node is normally split in half. For an insertion at either end of the tree, the full node is kept and the new
+/// entry starts a new node. This saves memory when members are added in score order, as with timestamps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,

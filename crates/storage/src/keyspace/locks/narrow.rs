@@ -21,13 +21,13 @@ use smallvec::SmallVec;
 use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
 use crate::keyspace::{Keyspace, Shard};
 
-/// The keys of a shard that a running slow command does not use. They are moved here, under a separate lock, so that
-/// other clients can still access them.
+/// The part of a shard that stays available during a slow command. It holds all keys except those that the slow command
+/// uses, and has its own lock.
 #[derive(Debug, Default)]
 pub(in crate::keyspace) struct Remainder {
     keys: Mutex<Shard>,
-    /// A counter that is odd while a slow command has split the shard. It is incremented at the split, and again when
-    /// the two parts are merged.
+    /// Incremented when a slow command splits the shard, and again when the parts are merged. An odd value means that
+    /// the shard is currently split.
     generation: AtomicU32,
 }
 

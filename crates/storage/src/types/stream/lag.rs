@@ -52,8 +52,8 @@ impl Stream {
         if added == 0 || self.is_empty() {
             return Some(0);
         }
-        // The group has read none of the remaining entries, so the lag is the stream's length. A lag based on
-        // `entries-read` would also count the entries that were trimmed before the group read them.
+        // The group has read none of the entries that are still in the stream, so the lag is the stream's length. Do
+        // not use `entries-read` here, because the result would include unread entries that were trimmed.
         if group.last_id.max(self.0.max_deleted_id) < self.0.first_id {
             return Some(self.0.len as i64);
         }
@@ -69,8 +69,8 @@ impl Stream {
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {
-            // Adding 1 is correct only if no entry after `last_id` was deleted or trimmed. A removed entry between
-            // `last_id` and `id` would have to be counted too.
+            // Increment the counter only if no entry after `last_id` was deleted or trimmed. Otherwise the group may
+            // have skipped removed entries, and the counter would be too low.
             Some(read)
                 if read < added && last_id >= self.0.first_id && !self.has_tombstones_from(last_id) =>
             {

@@ -62,8 +62,8 @@ impl Stream {
         }
     }
 
-    /// Discards unused state of idempotent XADD (IDMP) and XNACK. If expired IDMP ids were kept, the stream would be
-    /// saved with a newer RDB version than necessary.
+    /// Cleans up state that idempotent XADD (IDMP) and XNACK no longer need. Both features require a newer RDB version,
+    /// so the cleanup may allow the stream to be saved in an older format.
     pub fn discard_unused_state(&mut self, now_ms: i64) {
         self.0.may_have_released = self.has_released_entries();
         if let Some(dedup) = &mut self.0.dedup {

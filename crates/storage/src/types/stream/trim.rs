@@ -95,8 +95,8 @@ impl Stream {
         removed
     }
 
-    /// Trims only the entries that every group has read and acknowledged, and skips the others. As in Redis, trimming
-    /// stops after the first node that MAXLEN or MINID would not remove entirely.
+    /// Trims only the entries that every group has read and acknowledged, and skips the others. As in Redis, the last
+    /// node examined is the one that contains the MAXLEN or MINID boundary.
     fn trim_acknowledged(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
         // The slowest group has read only up to this id, so no later entry can be trimmed.
         let last_read = self
