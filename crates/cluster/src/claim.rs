@@ -135,8 +135,8 @@ async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots that may contain keys left over from a finished migration to or from this node group. Only slots
-/// that now belong to another group are included.
+/// Returns the slots that may contain leftover keys from a finished migration. These are slots that this node group was
+/// exporting or importing, and that now belong to another group.
 fn migrated_slots(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

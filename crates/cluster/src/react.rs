@@ -58,8 +58,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        // Check whether this node has left its group for a new group without slots. If the new group has slots, the
-        // node instead joined it as a replica and was promoted between the two views. Its data must then be kept.
+        // Check whether this node was detached from its group, which leaves it in a new group without slots. A new
+        // group with slots means something else: the node joined that group as a replica and was then promoted. In that
+        // case, its data must be kept.
         let is_detached = before
             .my_node_group()
             .zip(view.my_node_group())
@@ -118,8 +119,8 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     match wanted {
         ConfiguredRole::Primary => {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
-                // Refresh the in-sync set before any reply is sent, because the other in-sync replicas may lack data
-                // that this node has.
+                // This node may have writes that the other in-sync replicas lack. Load the in-sync set now, so that
+                // client replies wait for those replicas.
                 in_sync::watch::refresh(cluster);
                 tracing::info!("This node is now the primary of its node group");
             }
@@ -273,7 +274,8 @@ fn fail_waiters_if_down(cluster: &Cluster) {
         redirect_waiters(cluster);
     }
     if view.is_primary() && !cluster.routing.is_up(&cluster.engine.config, &view) {
-        // Another node may be the primary now, so the outcome of writes that are waiting for replicas is unknown.
+        // Disconnect the clients whose writes are still waiting for replicas. Another node may be the primary now, so
+        // this node cannot tell whether those writes will survive.
         cluster.engine.gate.disconnect_waiting();
     }
 }
@@ -336,9 +338,10 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Returns the slots that this node has lost to another node group, and whose keys can be deleted. Unassigned slots are
-/// skipped until they get an owner. If this group has regained a slot or is importing it, the slot is removed from
-/// `cluster.lost`.
+/// Returns the slots whose keys can be deleted because another node group now owns them. Unassigned slots are skipped
+/// until they get an owner.
+///
+/// Also updates `cluster.lost` by removing the slots that this group owns again or is importing.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let incoming_slots = cluster.routing.incoming_slots().unwrap_or_default();
     let comes = |slot| incoming_slots.contains(slot) || is_importing(view, slot);

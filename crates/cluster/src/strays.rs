@@ -74,8 +74,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// Restarts the scan from the first shard. Call this whenever this node loses slots, even if the current scan
-    /// already includes those slots.
+    /// Restarts the scan from the first shard. Call this whenever this node loses slots, because shards that were
+    /// already scanned may contain keys of those slots.
     pub fn restart(&mut self) {
         *self = Self::default();
     }

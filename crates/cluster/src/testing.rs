@@ -23,7 +23,7 @@ pub struct Agreed {
     changing: Mutex<()>,
     /// Number of lease checks that will still succeed, or [`ENDLESS_LEASE`] for no limit.
     lease: Arc<AtomicU64>,
-    /// Number of upcoming checks that will report this node's view as older than the committed state.
+    /// Simulates a stale view. This many further checks will report that the node is behind the committed state.
     pub behind: Arc<AtomicU64>,
 }
 

@@ -363,7 +363,7 @@ pub fn percentiles(text: &[u8]) -> Vec<f64> {
 /// one`.
 pub fn replicaof_text(args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     match args {
-        // An empty value means no primary. It comes only from the default value or CONFIG REWRITE.
+        // An empty value means that there is no primary. Only the built-in default and CONFIG REWRITE produce it.
         [b""] => Ok(Vec::new()),
         [host, port] if host.eq_ignore_ascii_case(b"no") && port.eq_ignore_ascii_case(b"one") => {
             Ok(Vec::new())

@@ -188,8 +188,8 @@ impl Config {
         }
     }
 
-    /// Returns the directives given at startup that are obsolete, or that are ignored and set to their default value.
-    /// [`Config::ignored`] does not list these.
+    /// Returns the startup directives that have no effect and are not listed by [`Config::ignored`]. There are two
+    /// kinds: obsolete directives, and unsupported directives that are set to their default value.
     pub fn ignored_defaults(&self) -> Vec<&'static str> {
         let is_default =
             |name: &&str| Param::find(name.as_bytes()).is_none_or(|param| self.is_default(param));

@@ -90,9 +90,9 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     )?;
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
-    // Pick a primary to kill together with the leader. Its replica must not be the leader, because the replica has to
-    // take over. The primary must not be a voter either: two of the five voters may be dead already, and losing a third
-    // would leave no majority.
+    // Pick a primary to kill together with the leader. The primary's replica must survive to take over, so that replica
+    // cannot be the leader. The primary must be a non-voter, because two of the five voters may be dead already and a
+    // majority must remain.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))

@@ -250,8 +250,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // Move only the last nodes to start to brand-new addresses. The nodes can find each other only if one of them
-        // is running at an address that the others already know.
+        // Give previously unused addresses only to the nodes that start last. The nodes can find each other only if at
+        // least one running node has a known address.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }

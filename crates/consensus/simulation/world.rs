@@ -136,7 +136,7 @@ pub struct World {
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// The cluster in which each proposal was committed. This is the proposer's cluster at the time of the answer.
+    /// For each proposal, the cluster that the proposing node belonged to when it received the result.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,

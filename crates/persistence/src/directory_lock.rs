@@ -23,7 +23,7 @@ impl Neighbours {
         let mut own = self.0.lock();
         *own = None;
         let dir = config.dir();
-        // Detection is impossible if the directory cannot be opened or the file system has no locks.
+        // Skip the check for other servers if the directory cannot be opened or the file system has no locks.
         let Ok(opened) = File::open(&dir) else { return };
         match Flock::lock(opened, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => *own = Some(lock),

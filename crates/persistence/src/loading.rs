@@ -59,7 +59,7 @@ impl From<insert::LoadFailure> for LoadError {
 /// How to handle keys that already exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
-    /// No key may already exist, so a file with a duplicate key is rejected.
+    /// Loading fails if a key already exists or appears twice in the file.
     Refuse,
     /// Existing keys are replaced.
     Replace,

@@ -105,8 +105,8 @@ impl Snapshots {
         self.begin(&mut running, purpose)
     }
 
-    /// Cancels the running snapshot, waits for it to end, and claims the right to take a new one. Returns `None` if
-    /// `is_obsolete` reports that the new snapshot is no longer needed.
+    /// Cancels the running snapshot and waits for it to end. Returns a guard that allows the caller to start a new
+    /// snapshot. Returns `None` if `is_obsolete` reports that the new snapshot is no longer needed.
     pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_obsolete: impl Fn() -> bool) -> Option<Claim> {
         let mut running = self.running.lock();
         while running.is_some() && !is_obsolete() {

@@ -69,15 +69,14 @@ struct ReplicationState {
     /// True during shutdown. Commands such as PING are then no longer replicated, because the log must not grow past
     /// the offset saved in the final RDB or AOF.
     is_shutting_down: bool,
-    /// The replication id and offset loaded from the RDB or AOF. This position allows a partial resync if the server
-    /// becomes a replica right after startup. It becomes invalid when the log grows, or when the server sends its new
-    /// id to a replica.
+    /// The replication id and offset loaded from the RDB or AOF. They allow a partial resync if the server becomes a
+    /// replica right after startup. They become invalid once the server logs a write or starts serving a replica.
     restored_position: Option<LogPosition>,
 }
 
 impl ReplicationState {
-    /// Returns the position that was loaded from the files, if nothing has been logged since. In that case the data is
-    /// unchanged, and other servers still identify it by the old replication id.
+    /// Returns the replication id and offset that were loaded from the RDB or AOF. Returns `None` if the log has grown
+    /// since, because that position no longer describes the data.
     fn loaded_position(&self, end: u64) -> Option<LogPosition> {
         self.restored_position.filter(|place| place.offset == end)
     }
@@ -87,7 +86,8 @@ impl ReplicationState {
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
-    /// Returns the offset that `node` has acknowledged, or `None` if it is neither in the in-sync set nor joining it.
+    /// Returns the offset that `node` has acknowledged. Returns `Some` only for replicas that are in the in-sync set or
+    /// are joining it.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
@@ -211,8 +211,8 @@ impl Replication {
         }
         self.engine.note_role(true);
         if self.engine.role.has_backlog() {
-            // The new primary may be a former replica that shares this server's history. The log's end offset is
-            // therefore valid for a partial resync, even if it is 0.
+            // Allow a partial resync even at offset 0, because the new primary may be a former replica of this server
+            // and share its history.
             self.follower.has_synced.store(true, Ordering::Relaxed);
         }
         self.primary.keep_backlog(self);
@@ -318,9 +318,8 @@ impl Replication {
                 state.restored_position = Some(place);
             }
             if self.engine.log.end_offset() == offset {
-                // Remember the selected database, so that files written at this offset record it. This server may still
-                // become a replica and partially resync from here, and the primary does not repeat the SELECT in that
-                // case.
+                // Remember the selected database, so that it is stored in any RDB or AOF written at this offset. A
+                // later partial resync from this offset needs it, because the primary will not send SELECT again.
                 self.engine.log.start_mirroring(db);
             }
             self.primary.record_no_replicas(self);
@@ -372,8 +371,8 @@ impl RoleOwner for Replication {
         may_grow.then(|| self.engine.log.append_control(commands))
     }
 
-    /// Returns the replication id to record in a file that ends at offset `end`. Other servers identify the file's data
-    /// by this id. The caller must hold all shard locks.
+    /// Returns the replication id to store in an RDB or AOF file. `end` is the replication offset of the file's data.
+    /// The caller must hold all shard locks.
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
         state

@@ -45,7 +45,8 @@ pub struct Conversion {
     /// True if the file was renamed during this startup.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator excluded from the conversion (CLUSTER FORGET) before this node had met any other node.
+    /// Nodes that an operator excluded from the conversion with CLUSTER FORGET. This set holds only exclusions made
+    /// while this node was still alone in its cluster.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -314,7 +315,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         cluster.stop_converting(&cluster.engine.config);
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
-        // Do not report this node's former slots yet, because they must not be served before the data is loaded.
+        // Wait until the data is loaded before reporting which slots this node owned in Redis Cluster. Otherwise the
+        // node could be told to serve them too early.
     } else if has_reported(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());
@@ -345,16 +347,16 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
 async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
     let cluster_id = cluster.view().state.cluster;
     crate::wide::merge_libraries(cluster).await?;
-    // This node may have joined another cluster since it sent the libraries. Skip the report in that case. The next
-    // attempt sends the libraries and the report to the new cluster.
+    // Send the report only if this node is still in the cluster that received its function libraries. If the node has
+    // joined another cluster, the next attempt sends both again.
     if cluster.view().state.cluster == cluster_id {
         cluster.plane().propose(report).await?;
     }
     Ok(())
 }
 
-/// Returns `true` if this node has reported its former role and the report is still accurate. The report says whether
-/// the node has any keys, so it can be out of date after a restart.
+/// Returns `true` if the cluster has an up-to-date report of this node's role in Redis Cluster. The report also says
+/// whether the node has any keys. It becomes outdated if, for example, the node restarts without its data.
 fn has_reported(cluster: &Cluster, view: &View) -> bool {
     let own_report = view.state.former.reports.get(&view.me);
     own_report.is_some_and(|own_report| (own_report.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

@@ -66,8 +66,8 @@ struct Candidate {
 /// The state machine that decides membership of the in-sync set.
 #[derive(Debug, Default)]
 pub struct Rule {
-    /// `clock_ms` is the caller's clock at the last step. `now_ms` is the time counted since the first step. Both are
-    /// in ms.
+    /// `clock_ms` is the caller's clock at the last call to `step`. `now_ms` is the time elapsed since the first call,
+    /// excluding long pauses of the process. Both are in ms.
     clock_ms: Option<u64>,
     now_ms: u64,
     /// Samples of (time, log end offset), oldest first.
@@ -92,8 +92,9 @@ impl Rule {
         // caught up.
         let required_offset = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        // Keep a replica in `candidates` even after it has joined the in-sync set, so that client replies keep waiting
-        // for it. If the replica is later removed from the set, a delayed "add" proposal could put it back.
+        // Once a replica has been proposed for the in-sync set, keep it in `candidates` even after it joins. A delayed
+        // copy of the proposal could add the replica again after a removal. Client replies must therefore keep waiting
+        // for the replica.
         self.candidates.retain(|node, candidate| {
             replicas
                 .iter()
@@ -144,8 +145,8 @@ impl Rule {
         self.candidates.keys().copied()
     }
 
-    /// Sets the log offset that new candidates must reach to join the in-sync set. Until now, writes were acknowledged
-    /// to clients without waiting for these replicas. `answered_to` must include all of those writes.
+    /// Sets the log offset that new candidates must reach to join the in-sync set. `answered_to` must cover every write
+    /// that was acknowledged to a client without waiting for these replicas.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);

@@ -64,8 +64,8 @@ impl Watch {
         self.0.lock().messages.is_congested()
     }
 
-    /// Returns the offset that a replica has acknowledged, or `None` if it is neither in the in-sync set nor joining
-    /// it.
+    /// Returns the offset that a replica has acknowledged. Returns `Some` only for replicas that are in the in-sync set
+    /// or are joining it.
     pub fn acknowledged_by(&self, node: NodeId) -> Option<u64> {
         let inner = self.0.lock();
         Some(
@@ -156,9 +156,10 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         return;
     };
     let due = inner.evaluate_replicas(cluster, node_group);
-    // Order matters. First make client replies wait for the replicas that are joining the in-sync set. Only then read
-    // the log's end offset, which those replicas must reach. In the opposite order, a write could be acknowledged
-    // between the two steps and be missing on those replicas. The log's lock guarantees the ordering.
+    // The order of the next steps matters. First make client replies wait for the replicas that are joining the in-sync
+    // set. Then read the log's end offset, which those replicas must reach before they join. In the opposite order, a
+    // replica could join without a write that was acknowledged between the two steps. The log's lock guarantees the
+    // ordering.
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
@@ -306,7 +307,8 @@ impl Inner {
         } else {
             if !std::mem::replace(&mut self.is_on, true) {
                 let end = cluster.engine.log.last_change_offset();
-                // The replicas may still lack earlier writes, so delay every reply until they have reached `end`.
+                // The replicas may still lack earlier writes. Delay all client replies until the replicas have reached
+                // offset `end`.
                 gate.set_floor(end);
                 gate.turn_on(
                     GateSource::InSyncReplicas,

@@ -51,8 +51,8 @@ const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Controls when writes may be paused to finish a migration. The estimated time to send the remaining changes must be
-/// at most `elapsed / HANDOFF_TIME_DIVISOR`, where `elapsed` is the time spent sending changes so far.
+/// Keeps the write pause at the end of a migration short. The pause may start only when the remaining changes can be
+/// sent quickly. The limit is the time spent sending changes so far, divided by this value.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
@@ -353,8 +353,8 @@ impl<'a> ExportAttempt<'a> {
         loop {
             self.check()?;
             let more = self.send_log(&mut rest)?;
-            // Exceed the rate limit if needed to read the log twice as fast as it grows. Otherwise the migration might
-            // never catch up.
+            // The migration must read the log at least twice as fast as clients write to it, or it might never catch
+            // up. This takes priority over the rate limit.
             let done = rest.read_to - from;
             self.limit_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);
@@ -385,7 +385,8 @@ impl<'a> ExportAttempt<'a> {
         }
     }
 
-    /// Returns `true` if all data sent so far has reached every replica that could replace the target in a failover.
+    /// Returns `true` if the target's replicas have all the data sent so far. Only replicas that could be promoted in a
+    /// failover are considered.
     fn replicas_caught_up(&self, rest: &mut CatchUp<'_>, time_limit: Duration) -> Result<bool, ExportError> {
         let ms = time_limit.as_millis().to_string();
         let words: [&[u8]; 4] = [b"CLUSTER", b"SYNCSLOTS", b"REPLICAS", ms.as_bytes()];

@@ -33,7 +33,7 @@ pub enum NoPart {
 struct FilteredTransaction {
     bytes: Vec<u8>,
     commands: usize,
-    /// The database that will be selected on the receiver after this transaction, if the transaction is sent.
+    /// The database that the receiver will have selected after executing `bytes`.
     selected: Option<u32>,
 }
 

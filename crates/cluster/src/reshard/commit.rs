@@ -17,8 +17,9 @@ use crate::{Cluster, slots};
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a failed proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the target of a reshard waits for the source to clear slots that were marked MIGRATING in advance but never
-/// migrated. After this timeout, the target reports those slots as IMPORTING.
+/// How long the target waits for the source to clean up after a reshard. The source must clear the MIGRATING state of
+/// slots that were prepared in advance but never moved. After this timeout, the target reports those slots as
+/// IMPORTING.
 const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs the background task that commits deferred SETSLOT NODE commands. The task also clears slots that were marked
@@ -52,13 +53,13 @@ pub(super) fn has_work(cluster: &Cluster) -> bool {
     })
 }
 
-/// Returns `true` if this cluster state requires a Raft commit from the background task.
+/// Returns `true` if the background task must commit a Raft entry in response to this view.
 pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
     must_confirm(cluster, view) || !releasable_overdue(cluster, view).is_empty()
 }
 
-/// Returns `true` if this node has restarted with MIGRATING slots, and must commit a Raft entry before it may send ASK
-/// redirections.
+/// Returns `true` if this primary has MIGRATING slots whose state has not been confirmed since its restart. The primary
+/// must commit a Raft entry to confirm the state before it sends ASK redirections.
 fn must_confirm(cluster: &Cluster, view: &View) -> bool {
     let mut open = view.state.open_slots.iter();
     cluster.routing.reserved.is_unconfirmed()
@@ -161,8 +162,8 @@ pub(super) async fn reserve(
     next: &SlotSet,
 ) -> Result<(), PlaneError> {
     let finish = cluster.reshard.run.lock().as_mut().map(|run| {
-        // Empty `ready` during the commit. If a concurrent SETSLOT removed a slot from it, the assignment at the end of
-        // this function would undo that removal.
+        // Clear `run.ready`, so that concurrent SETSLOT commands cannot take slots from it during the commit. This
+        // function overwrites `run.ready` at the end, which would put such slots back.
         run.ready = SlotSet::new();
         run.finished.clone()
     });
@@ -245,8 +246,8 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
     Err(PlaneError::Failed(text))
 }
 
-/// Stops ignoring any MIGRATING or IMPORTING state that was set on `slot` in advance. Waits for commands that are using
-/// the slot.
+/// Removes `slot` from the slots that were prepared for migration in advance. From now on, any MIGRATING or IMPORTING
+/// state of the slot affects routing. Waits for commands that are using the slot.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
     cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;
@@ -257,7 +258,8 @@ pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
         .update(own, |reserved| reserved.remove(slot));
 }
 
-/// Returns the slots in `overdue` that are no longer migrating to this node. Their IMPORTING state can now be cleared.
+/// Returns the `overdue` slots whose MIGRATING state the source has now cleared. This node can therefore clear their
+/// IMPORTING state.
 fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
     let overdue = cluster.reshard.overdue.lock();
     overdue
@@ -267,8 +269,8 @@ fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
         .collect()
 }
 
-/// Schedules the unused IMPORTING state of `overdue` slots for removal, once the source has cleared its MIGRATING
-/// state. The slots go back into the reserved set, so that the next batch clears them. `committing` must be locked.
+/// Resumes the cleanup of `overdue` slots once the source has cleared their MIGRATING state. The slots go back into
+/// `reserved`, so that the next batch clears their IMPORTING state. `committing` must be locked.
 fn reclaim_overdue(cluster: &Cluster) {
     let (view, keyspace) = (cluster.view(), &cluster.engine.keyspace);
     for slot in releasable_overdue(cluster, &view) {

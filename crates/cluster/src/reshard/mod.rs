@@ -42,10 +42,12 @@ pub(crate) struct Resharding {
     run: Mutex<Option<ReshardRun>>,
     /// Held while this node commits SETSLOT changes, to keep them in order.
     committing: tokio::sync::Mutex<()>,
-    /// The SETSLOT NODE commands that were answered before being committed: slot -> (new owner, time of the reply).
+    /// Pending changes of owner, for which SETSLOT NODE replied OK before the Raft commit: slot -> (new owner, time of
+    /// the reply).
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
-    /// Slots that were marked IMPORTING in advance but never migrated. They cannot be cleared yet, because the source
-    /// is late in clearing its MIGRATING state. The value is this node group's epoch when the slot was marked.
+    /// Slots that were set to IMPORTING in advance but never migrated, and whose cleanup has timed out. They stay
+    /// IMPORTING until the source clears its MIGRATING state. Each value is this node group's epoch when the state was
+    /// set.
     overdue: Mutex<BTreeMap<u16, Fence>>,
     /// When a caller last asked to stop batching.
     stopped_at: Mutex<Option<Instant>>,
@@ -87,8 +89,8 @@ impl SlotMark {
     }
 }
 
-/// Handles SETSLOT MIGRATING or IMPORTING without a Raft commit, if that state was committed in advance. Returns
-/// `false` if this is not possible. The caller must then call [`commit_mark`].
+/// Fast path for SETSLOT MIGRATING or IMPORTING. It applies if the slot's new state was already committed through Raft
+/// in advance. Otherwise returns `false`, and the caller must call [`commit_mark`].
 pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     // Lock the shard, because the routing of a slot must not change while a script uses it.
     let keyspace = &cluster.engine.keyspace;
@@ -112,7 +114,8 @@ pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     true
 }
 
-/// Marks a slot as MIGRATING or IMPORTING through Raft. During a reshard, also marks the next slots in advance.
+/// Sets a slot to MIGRATING or IMPORTING through Raft. During a reshard, the same commit also prepares the next slots,
+/// so that they need no commit of their own.
 ///
 /// # Errors
 /// Fails if the cluster rejects the mark or cannot commit it.
@@ -146,8 +149,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     Ok(())
 }
 
-/// Adds `slot` to the current series of migrations, or starts a new series. Returns `true` if this call also committed
-/// the slot's MIGRATING or IMPORTING mark.
+/// Records `slot` as the next slot of the running reshard, or as the first slot of a new reshard. Returns `true` if
+/// this call also committed the slot's MIGRATING or IMPORTING state.
 async fn extend_run(
     cluster: &Cluster,
     view: &View,
@@ -168,13 +171,15 @@ async fn extend_run(
         return Ok(false);
     }
     let mut next: SlotSet = run::slots_after(view, pair, slot).take(lookahead).collect();
-    // A slot with leftover keys must not be imported before those keys are removed.
+    // Exclude slots that may still contain keys from when this node owned them. Those keys must be removed before an
+    // import.
     cluster.lost.lock().iter().for_each(|slot| next.remove(slot));
     commit::reserve(cluster, pair, slot, &next).await?;
     Ok(is_marked(&cluster.view(), pair, slot))
 }
 
-/// Accepts SETSLOT NODE without waiting for its commit. Returns `false` if the caller must commit the change.
+/// Lets SETSLOT NODE reply before the change is committed through Raft. Returns `false` if that is not possible, in
+/// which case the caller must commit the change.
 ///
 /// Only the source and the target commit the change later. Other nodes just record the expected owner.
 pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -> bool {
@@ -211,7 +216,7 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
     true
 }
 
-/// Wakes the background task if the new cluster state requires a Raft commit from it.
+/// Wakes the background task if that task must commit a Raft entry in response to the new view.
 pub(crate) fn note_view(cluster: &Cluster, view: &View) {
     if commit::must_react(cluster, view) {
         cluster.reshard.has_work.notify_one();

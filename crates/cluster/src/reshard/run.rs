@@ -10,16 +10,18 @@ use holdfast_consensus::{SLOTS, SlotSet};
 
 /// Lower bound of the idle timeout. Batching ends if no SETSLOT command arrives within that timeout.
 pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Upper bound of the time to wait for the next SETSLOT command before batching ends.
+/// Upper bound of the idle timeout. Batching ends if no SETSLOT command arrives within that timeout.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the next SETSLOT command, as a multiple of the duration of one Raft commit. If the commands are
 /// further apart than this, batching saves little time.
 const IDLE_TIMEOUT_COMMITS: u32 = 20;
 /// Number of consecutive slot migrations at which batching starts.
 const MIN_BATCHING_SLOTS: usize = 3;
-/// For each slot migrated so far, this many upcoming slots are marked as MIGRATING or IMPORTING in advance.
+/// Controls how many upcoming slots are set to MIGRATING or IMPORTING in advance. The count is the number of slots
+/// migrated so far, times this factor.
 const LOOKAHEAD_FACTOR: usize = 4;
-/// Maximum number of slots to mark in advance. A crash leaves these slots in the MIGRATING or IMPORTING state.
+/// Maximum number of upcoming slots that are set to MIGRATING or IMPORTING in advance. After a crash, these slots stay
+/// in that state.
 const MAX_LOOKAHEAD_SLOTS: usize = 64;
 /// How long the target collects SETSLOT NODE commands before it proposes them to Raft.
 const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
@@ -28,10 +30,10 @@ const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub(super) struct ReshardRun {
     pub pair: ReshardPair,
-    /// The slots whose MIGRATING or IMPORTING state was committed in advance. SETSLOT needs no Raft commit to start
-    /// migrating them.
+    /// Upcoming slots that are already committed as MIGRATING or IMPORTING. When the SETSLOT command for one of these
+    /// slots arrives, it can reply without waiting for Raft.
     pub ready: SlotSet,
-    /// The slots whose SETSLOT NODE was answered but is not committed yet.
+    /// The slots for which SETSLOT NODE has replied OK, but whose new owner is not committed through Raft yet.
     pub finished: SlotSet,
     /// The time of the last SETSLOT command.
     pub active_at: Instant,
@@ -62,7 +64,8 @@ impl ReshardRun {
         self.active_at.elapsed() >= self.idle_timeout
     }
 
-    /// Returns `true` if `slot` is the next slot that the source owns, and the idle timeout has not expired.
+    /// Returns `true` if migrating `slot` continues this series of migrations. It must be the source's next slot, and
+    /// the idle timeout must not have expired.
     pub fn continues_with(&self, view: &View, slot: u16) -> bool {
         !self.is_idle() && slots_after(view, self.pair, self.slot).next() == Some(slot)
     }
@@ -75,8 +78,8 @@ impl ReshardRun {
         self.active_at = Instant::now();
     }
 
-    /// Adapts the timeout for the next SETSLOT command to the duration of a Raft commit. Slow commits delay the next
-    /// command, because redis-cli also waits for commits on other nodes.
+    /// Scales the idle timeout to `took`, the duration of the last Raft commit. When commits are slow, redis-cli waits
+    /// longer for other nodes, so its SETSLOT commands arrive further apart.
     pub fn note_commit(&mut self, took: Duration) {
         self.active_at = Instant::now();
         self.idle_timeout = (took * IDLE_TIMEOUT_COMMITS).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
@@ -103,8 +106,8 @@ impl ReshardRun {
         true
     }
 
-    /// Restarts the timer for committing the new owner of the `finished` slots. Normally the target node commits this
-    /// change, so the source node uses a longer delay.
+    /// Postpones the Raft commit of the pending SETSLOT NODE commands. The source waits longer than the target, so that
+    /// normally only the target proposes the change.
     pub fn delay_finish(&mut self) {
         self.finish_at = Instant::now()
             + if self.pair.is_source {

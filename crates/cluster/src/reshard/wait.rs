@@ -15,10 +15,10 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval of a waiting command.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The changes that must be committed before a command runs.
+/// A handle that lets a command wait until pending SETSLOT changes are committed.
 #[derive(Debug)]
 pub struct ReshardWait {
-    /// The command waits until none of these slots is MIGRATING or IMPORTING.
+    /// The command waits as long as any of these slots is MIGRATING or IMPORTING.
     slots: SlotSet,
     stops_batching: bool,
 }
@@ -97,7 +97,8 @@ pub(super) async fn for_previous_target(cluster: &Cluster, slot: u16) {
     }
 }
 
-/// Returns the slots for which a recent SETSLOT NODE command was answered but has not been applied yet.
+/// Returns the slots with a pending change of owner: SETSLOT NODE has recently replied OK, but the cluster state does
+/// not show the change yet.
 fn expected(cluster: &Cluster) -> SlotSet {
     let view = cluster.view();
     let mut expected = cluster.reshard.expected.lock();
@@ -106,8 +107,8 @@ fn expected(cluster: &Cluster) -> SlotSet {
     expected.keys().copied().collect()
 }
 
-/// Briefly suspends the batching of SETSLOT commands. Call it repeatedly until it returns `true`: all SETSLOT NODE
-/// commands are then committed, and no slot is marked in advance.
+/// Briefly suspends the batching of SETSLOT commands. Returns `true` once all SETSLOT NODE commands are committed and
+/// all slots prepared in advance are released. Call this repeatedly until then.
 pub(crate) fn stop_batching(cluster: &Cluster) -> bool {
     *cluster.reshard.stopped_at.lock() = Some(Instant::now());
     !commit::has_work(cluster)

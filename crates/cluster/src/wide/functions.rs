@@ -31,8 +31,8 @@ const MAX_DELETED: usize = 1000;
 /// The state of syncing the libraries with the cluster.
 #[derive(Debug, Default)]
 pub struct LibrarySync {
-    /// A record of the last sync: the cluster id, the cluster state's `functions_index`, and the version of the local
-    /// library set after the sync.
+    /// The versions seen at the last library sync, used to detect changes: (cluster id, the cluster's
+    /// `functions_index`, version of the local libraries).
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
     /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
@@ -199,9 +199,8 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
         .collect()
 }
 
-/// Returns the name and code of each local library that should be proposed to the cluster. Only a primary that has
-/// finished loading its files proposes libraries. Once the cluster has committed any library change, the list is always
-/// empty.
+/// Returns the name and code of each local library to propose as one of the cluster's initial libraries. The list is
+/// empty on a replica, during loading, and after the cluster has committed its first library change.
 pub(super) fn libraries_to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();

@@ -40,8 +40,8 @@ impl ConsensusEngine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // The sender is in another cluster, which this node may have asked to join. In that case, a Raft message
-            // means that the join succeeded and only the reply was lost.
+            // The sender is in another cluster. If this node has asked to join that cluster, a Raft message from there
+            // proves that the node was admitted, even if the reply to the join request was lost.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -56,8 +56,8 @@ impl ConsensusEngine {
             }
         }
         if from == self.meta.raft_id {
-            // This node has received its own message. It was sent to another member's old address, which this node now
-            // uses.
+            // Ignore a message that this node sent to itself. This happens when the node has taken over the old address
+            // of the intended recipient.
             return Ok(());
         }
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
@@ -364,9 +364,9 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // Report "not ready" while the disk is stuck, because new data would be lost. Do the same until the first
-            // disk write has saved the restart counter (`boot`). Otherwise the node could restart with the same
-            // counter, and the leader would miss the restart.
+            // Report "not ready" in two cases. First, the disk is stuck, so new data would be lost. Second, the restart
+            // counter (`boot`) is not on disk yet. The node could then restart with the same counter, and the leader
+            // would not notice the restart.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -398,8 +398,8 @@ impl ConsensusEngine {
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
             former.extend(std::mem::take(&mut self.named));
             if self.state.nodes.is_empty() {
-                // This node has just joined and has no member list yet, so contact the peers that it has heard from. If
-                // this node was removed right after joining, it has no other way to find out.
+                // A node that has just joined has no member list yet, so also contact the peers that have sent it
+                // messages. Otherwise a node that is removed right after joining would never learn of its removal.
                 others.extend(self.learned.keys());
             }
             others.retain(|raft_id| *raft_id != self.meta.raft_id);
@@ -495,8 +495,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // The leader resends the `down` and `readable` lists until this node confirms their version (`health`). A
-            // new node may not know all the listed members yet, so it delays the confirmation until it does.
+            // Acknowledge this version of the `down` and `readable` lists only if all nodes in them are known. A new
+            // node may not know all members yet. The leader resends the lists until they are acknowledged.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

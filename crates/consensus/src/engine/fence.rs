@@ -15,8 +15,8 @@ pub(super) struct LeaseFence {
     /// Sequence number of the disk write that last increased the stored lease duration (`fence_ms`). This node replies
     /// to a leader only after that write completes.
     written: u64,
-    /// Start of the current observation period, on the `patient` clock. `longest_ms` is the longest lease duration
-    /// (`fence_ms`) that any leader has announced in this period.
+    /// `longest_ms` is the longest lease duration that any leader has announced after the time `since`. `since` is on
+    /// the `patient` clock.
     since: u64,
     longest_ms: u64,
 }
@@ -44,7 +44,8 @@ impl ConsensusEngine {
             self.persist_meta(false);
             self.fence.written = self.persist_number;
         } else if now.saturating_sub(self.fence.since) >= self.meta.fence_ms {
-            // All leases granted before `since` have expired, so the stored value only has to cover newer leases.
+            // All leases granted before `since` have expired. The stored lease duration can therefore be lowered to the
+            // longest duration announced after that time.
             let longest_ms = self.fence.longest_ms.max(announced_ms);
             if longest_ms < self.meta.fence_ms {
                 self.meta.fence_ms = longest_ms;

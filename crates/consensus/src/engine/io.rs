@@ -208,7 +208,7 @@ pub enum ConsensusEvent {
         /// The requested address.
         with: BusAddress,
     },
-    /// A node permanently refused to merge two clusters or to let this node join.
+    /// A request to join or merge clusters was refused. The refusal is permanent.
     JoinRefused {
         /// The peer's address.
         with: BusAddress,

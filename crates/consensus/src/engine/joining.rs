@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
-/// The refusal reason used when an unknown node answers at the address of a known node.
+/// Error text for when an address from `nodes.conf` answers with an unknown node ID.
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
@@ -45,11 +45,11 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
     pub(super) join_endpoints: Vec<Endpoint>,
-    /// The ID of the only node in the cluster being joined, if that cluster has just one node. If that node moves to
-    /// another cluster, the join is abandoned.
+    /// If the target cluster consists of a single node, that node's ID. The join is abandoned if that node moves to
+    /// another cluster.
     pub(super) founder: Option<NodeId>,
-    /// True once the target cluster has replied. This node can safely abandon the join only before the first reply,
-    /// because afterwards the cluster may have admitted it.
+    /// True once the target cluster has replied. From then on, this node must not abandon the join, because the cluster
+    /// may have admitted it.
     pub(super) has_answered: bool,
 }
 
@@ -127,8 +127,9 @@ impl ConsensusEngine {
         for address in going {
             self.greet(address, false, true);
         }
-        // Contact the `cluster-seeds` while this cluster has no slots, in case they are in a cluster that does. Also
-        // contact them while joining or while the leader is unreachable, because addresses may have changed.
+        // While this cluster has no slots, keep contacting the `cluster-seeds`, because they may belong to an
+        // established cluster. Also contact them while joining or while the leader is unreachable, because addresses
+        // may have changed.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -136,8 +137,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if all proposals and log entries have been applied. This node must not move to another cluster
-    /// earlier. A pending entry could add a new member, which would be left alone in the old cluster.
+    /// Returns `true` if all proposals and log entries have been applied. Only then may this node join another cluster.
+    /// Otherwise a pending entry could admit a new member to the cluster that this node is abandoning.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -197,8 +198,8 @@ impl ConsensusEngine {
             greeted.clone()
         };
         if node == self.meta.node {
-            // This node has reached itself. If the address is the first in `cluster-seeds`, this node creates the
-            // cluster.
+            // This node has connected to its own address. If that address is listed first in `cluster-seeds`, this node
+            // is responsible for creating the cluster.
             self.founder |= theirs.seed && self.config.seeds.at.first() == Some(&greeted);
             if self.meeting.remove(&greeted).is_some() {
                 self.report_join_refused(greeted, "this is the node itself");
@@ -237,13 +238,13 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two separate clusters may have formed. Prefer the sender's cluster if it has slots. Also prefer it if it
-            // has the higher cluster ID, provided that it has several nodes and a leader.
+            // Two separate clusters may have formed, so decide which one wins. The sender's cluster wins if it has
+            // slots. Without slots, it needs several nodes, a leader and the higher cluster ID.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // Leave this cluster, which has no slots, and join the sender's. This is also how nodes that lost their
-                // files get back into their original cluster.
+                // This node's cluster has no slots, so leave it and join the sender's cluster. Nodes that have lost
+                // their files also use this path to rejoin their original cluster.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
@@ -332,8 +333,8 @@ impl ConsensusEngine {
             let join_endpoints = [first, std::slice::from_ref(endpoint), others].concat();
             wanted.note_all(join_endpoints.into_iter());
         } else if wanted.founder == Some(node) {
-            // The target cluster's only node has moved to another cluster. Abandon the join, so that this node can join
-            // the other cluster instead.
+            // This node was joining a single-node cluster, whose only member has now joined another cluster. Abandon
+            // the join, so that this node can join that other cluster instead.
             (self.joining, self.meta.joining) = (None, None);
             self.persist_meta(false);
         }
@@ -456,7 +457,8 @@ impl ConsensusEngine {
             return Ok(());
         }
         if !request.cluster.is_empty() && codec::cluster_id(&request.cluster)? != self.meta.cluster {
-            // The request is for a cluster that this node has since left.
+            // The sender wants to join a cluster that this node has left. Reply with a greeting, which identifies this
+            // node's current cluster.
             let (reply_to, greeting) = (
                 codec::decode_endpoint(request.reply_to.as_ref())?,
                 self.greeting(false),
@@ -550,16 +552,16 @@ impl ConsensusEngine {
         };
         joining.unanswered = 0;
         if reply.challenge != 0 {
-            // Only the first challenge triggers an immediate request. Later challenges are answered at the next retry,
-            // to avoid a tight message loop.
+            // Answer the cluster's first challenge immediately by resending the join request. Answer later challenges
+            // at the next retry, to avoid a tight message loop.
             joining.is_due |= joining.challenge == 0;
             joining.challenge = reply.challenge;
             let peers = reply.peers.iter().map(|peer| peer.endpoint.as_ref());
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // Record that the cluster has answered, because the join can no longer be abandoned safely. The next
-                // request could succeed even if its reply never arrives.
+                // Record on disk that the cluster has answered. From now on this node must not abandon the join,
+                // because the cluster could admit it and the confirmation could be lost.
                 wanted.has_answered = true;
                 self.persist_joining();
             }
@@ -574,8 +576,8 @@ impl ConsensusEngine {
         Ok(())
     }
 
-    /// Abandons the join, so this node stays in its current cluster. Every pending CLUSTER MEET fails, whatever its
-    /// address.
+    /// Abandons the join, so this node stays in its current cluster. All pending CLUSTER MEET commands fail, including
+    /// those addressed to other nodes.
     fn abort_join(&mut self, reason: &str) {
         self.joining = None;
         let Some(wanted) = self.meta.joining.take() else {
@@ -616,7 +618,8 @@ impl ConsensusEngine {
             super::Log::new(Default::default(), Default::default()),
             ClusterState::empty(cluster),
         );
-        // Keep the old view, without a lease, until the new cluster's state arrives.
+        // Do not publish a new view until the new cluster's state arrives. The old view stays visible, but this node
+        // has no lease to serve it.
         self.view_stale = false;
     }
 

@@ -37,7 +37,8 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The epoch in which the node has served as primary, or 0 if it has not received a lease since it last started.
+    /// The config epoch in which the node has held a primary's lease. It is 0 if the node has had no lease since it
+    /// last started.
     admitted: u64,
     kept: bool,
     loaded: bool,
@@ -46,14 +47,14 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Returns `true` if the node can send but not receive: its latest status says that it has heard nothing from this
-    /// leader for a full lease period.
+    /// Returns `true` if the link to the node works in only one direction. The node's status messages still arrive, but
+    /// they show that it has received nothing from this leader for a full lease period.
     fn cannot_receive(&self, timing: &Timing) -> bool {
         self.last_contact.saturating_sub(self.reached) >= timing.lease_ms
     }
 
-    /// Returns `true` if this primary's data is authoritative for the node group. This requires that the primary has
-    /// not restarted since its promotion, or has held a lease since restarting.
+    /// Returns `true` if this primary's data is authoritative for the node group. That is the case if the primary has
+    /// run continuously since its promotion. After a restart, it is the case once the primary has been granted a lease.
     fn has_data_of(&self, node_group: &NodeGroup) -> bool {
         self.admitted == node_group.epoch
             || (node_group.incarnation != 0 && node_group.incarnation == self.boot)
@@ -84,8 +85,8 @@ pub(crate) struct Leadership {
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// The highest log index up to which slot transfers were announced as complete. A transfer is complete once the
-    /// previous owner has stopped serving the slots.
+    /// Raft log index of the last announcement to new slot owners. For all transfers up to this index, the leader has
+    /// announced that the previous owner has stopped serving the slots.
     announced_safe_index: u64,
 }
 
@@ -104,8 +105,8 @@ impl Leadership {
             evidence: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
-            // `health` is the version of the `down` and `readable` lists. Put the term in its upper bits, so that a
-            // member cannot mistake an earlier leader's lists for the current ones.
+            // `health` is the version number of the lists `down` (dead nodes) and `readable` (replicas with data). Its
+            // upper bits hold the Raft term, so that two leaders never use the same version number.
             health: (term << 32) + 1,
             down: Vec::new(),
             readable: Vec::new(),
@@ -146,8 +147,8 @@ impl Leadership {
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // The node may be back after a restart or a long silence. If so, reset `reached` to give it time to hear from
-        // this leader before it counts as unreachable.
+        // A node that has just restarted or reconnected has had no chance to hear from this leader. Reset its `reached`
+        // time, so that it is not immediately considered unreachable.
         let is_back =
             status.boot > evidence.boot || now.saturating_sub(evidence.last_contact) >= timing.lease_ms;
         *evidence = Evidence {
@@ -172,8 +173,8 @@ impl Leadership {
         true
     }
 
-    /// Decides whether the primary that sent this status gets a lease. If so, records the lease and returns `true`. The
-    /// caller must have checked that the leader's own lease is valid.
+    /// Handles a status message from a primary. Grants a lease and returns `true` if the primary may serve. The caller
+    /// must have checked that the leader's own lease is valid.
     pub(crate) fn grant(
         &mut self,
         node: &Node,
@@ -191,7 +192,8 @@ impl Leadership {
         };
         let fits =
             node_group.primary == node.id && node_group.epoch == status.node_group_epoch && status.ready;
-        // The node must know about all the slots it has lost, or it would keep serving them.
+        // Grant a lease only if the node has applied every entry that took slots from it. Otherwise it would keep
+        // serving those slots.
         let knows = status.applied >= required_index;
         if !fits || !knows || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
             return false;
@@ -307,9 +309,10 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the nodes that must be told to start serving their new slots, each with its restart counter. Only
-    /// transfers up to the log index `safe_index` are included, because their previous owners have stopped serving.
-    /// Each transfer is returned only once.
+    /// Returns the new slot owners that can now be told to start serving, each with its restart counter.
+    ///
+    /// Only transfers up to the log index `safe_index` count, because their previous owners have stopped serving. Each
+    /// transfer is returned only once.
     pub(crate) fn new_owners_up_to<'a>(
         &mut self,
         safe_index: u64,

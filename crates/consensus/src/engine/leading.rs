@@ -339,7 +339,7 @@ impl ConsensusEngine {
                         && leadership.has_data_in(node_group, origin, incarnation_of(number))
                 });
                 if !knows {
-                    // Keep the emptied entry so that the proposal still gets an answer.
+                    // Turn the entry into a no-op instead of dropping it, so that the proposer still gets a result.
                     add.clear();
                     remove.clear();
                 }
@@ -387,8 +387,8 @@ impl ConsensusEngine {
                 continue;
             }
             if change.changes.is_empty() || !valid {
-                // The entry is invalid or changes no members. Append it anyway, because a proposal gets its answer only
-                // when it is applied.
+                // The entry is invalid or does not change the membership. Append it as a normal entry, because the
+                // proposer gets a result only when the entry is applied.
                 let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
             } else {
                 self.propose_change(&proposal, change);

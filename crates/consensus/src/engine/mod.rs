@@ -95,13 +95,13 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// The votes that this node has received, by voter. Each vote has its term and the remaining lifetime of the
-    /// previous leader's leases, in ms.
+    /// Lease information received with each election vote: voter -> (term, time in ms until the previous leader's
+    /// leases expire).
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The member that another node has reported to be the leader.
     hint: Option<RaftId>,
     relays: Relays,
-    /// The index up to which the leader has applied the log, as last reported by the leader.
+    /// The leader's applied log index, as last reported to this node.
     agreed: u64,
     leadership: Option<Leadership>,
     serving: Serving,
@@ -114,7 +114,8 @@ pub struct ConsensusEngine {
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that believe another node is still at this node's address, and have sent that node's messages here.
+    /// Members that have sent this node a message meant for another node. They have an outdated address for that other
+    /// node.
     mistaken: BTreeSet<RaftId>,
     /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,

@@ -157,7 +157,7 @@ impl Proposals {
         }
     }
 
-    /// Returns `true` if queued proposals can be sent because earlier ones were answered.
+    /// Returns `true` if a proposal is waiting to be sent and the limit on proposals in flight now allows it.
     pub(super) fn can_send_more(&self) -> bool {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut window = self.pending.range(first..first + MAX_IN_FLIGHT);

@@ -153,7 +153,8 @@ impl ConsensusEngine {
         }
         if let Some(ready) = done {
             self.raft.on_persist_ready(ready);
-            // A snapshot is applied on arrival, but Raft can count it as applied only once it is on disk.
+            // This node installs a snapshot as soon as it arrives. However, Raft's applied index may advance only after
+            // the snapshot is on disk.
             let raft = &self.raft.raft.raft_log;
             if let Some(index) = self.installed
                 && index <= raft.persisted

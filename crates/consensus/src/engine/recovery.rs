@@ -22,7 +22,8 @@ use crate::state::{ClusterEntry, ClusterState};
 /// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     let (meta, log, mut state) = replayed(&restored)?;
-    // Use an index past the end of the old log, so that returning nodes are behind and are sent a snapshot.
+    // Use an index past the end of the old log. Any node that comes back then appears to be behind, so Raft sends it a
+    // snapshot.
     let index = state.index + 1;
     state
         .apply(

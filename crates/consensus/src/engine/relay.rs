@@ -62,9 +62,10 @@ impl Relays {
 }
 
 impl ConsensusEngine {
-    /// Sends a message to a member. A reply to a relayed message goes back through the same relay. Any other message is
-    /// sent directly, and also through a relay if the member has recently used one. Drops the message if the address is
-    /// unknown.
+    /// Sends a message to a member, or drops it if the address is unknown.
+    ///
+    /// A reply to a relayed message goes back through the same relay. Other messages are sent directly. If the member
+    /// has recently used a relay, a second copy goes through that relay.
     pub(super) fn send(&mut self, to: RaftId, payload: Payload) {
         let answers = self.relays.handled.filter(|(sender, _)| *sender == to);
         let route = self.relays.routes.get(&to).map(|(via, _)| *via);

@@ -35,7 +35,8 @@ pub(crate) struct Serving {
     gains: Vec<(u64, SlotSet)>,
     /// Unconfirmed slot transfers. As far as this node knows, the previous owners may still be serving these slots.
     pub losses: VecDeque<Loss>,
-    /// The log index at which each node last lost slots. For a node that is not listed, `base` is assumed.
+    /// For each node, the index of the last Raft entry that took slots away from it. Defaults to `base` for nodes that
+    /// are not in the map.
     lost_at: BTreeMap<NodeId, u64>,
     base: u64,
 }
@@ -128,8 +129,8 @@ impl Serving {
         held
     }
 
-    /// Blocks newly gained slots from being served, unless the leader has already confirmed that their previous owner
-    /// has stopped serving them.
+    /// Records newly gained slots. Returns `true` if this node must not serve them yet. It must wait until the leader
+    /// confirms that the previous owner has stopped serving them.
     fn gained(&mut self, index: u64, slots: SlotSet) -> bool {
         let held = index > self.safe_index;
         if held {
@@ -166,8 +167,8 @@ impl Serving {
         }
     }
 
-    /// Returns the log index that `node` must apply before it may serve. At that index, the node knows about all the
-    /// slots it has lost.
+    /// Returns the Raft log index that `node` must apply before it may serve. With an older state, the node could serve
+    /// slots that it no longer owns.
     pub(crate) fn required_index(&self, node: NodeId) -> u64 {
         self.lost_at.get(&node).copied().unwrap_or(0).max(self.base)
     }

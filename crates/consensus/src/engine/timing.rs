@@ -28,19 +28,18 @@ pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 pub struct Timing {
     /// Interval at which the engine must be ticked.
     pub tick_ms: u64,
-    /// Length of a primary's lease. The leader grants a lease in reply to a status message, and the lease counts from
-    /// the time the primary sent that message.
+    /// Length of a primary's lease. The primary requests a lease by sending a status message to the leader. The lease
+    /// starts when that message is sent.
     pub lease_ms: u64,
-    /// How long the leader may keep granting leases without hearing from a majority again. The time counts from when it
-    /// sent the last message that a majority acknowledged.
+    /// How long the leader may grant leases after a majority has acknowledged one of its messages. The period starts
+    /// when that message was sent.
     pub leader_lease_ms: u64,
     /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
     ///
     /// - 10%, because the lease holder's clock may run slower.
     /// - One tick, because a forward jump of the leader's clock can shorten the wait by one tick.
     pub lease_over_ms: u64,
-    /// How long the leases granted by a leader can remain valid, counted from that leader's last message to a majority
-    /// of voters.
+    /// How long a leader's leases can remain valid after its last message to a majority of voters.
     pub fence_ms: u64,
     /// Timeout after which a silent voter is replaced.
     pub replace_voter_ms: u64,
@@ -73,13 +72,16 @@ impl Timing {
     }
 }
 
-/// Two millisecond clocks that guard against jumps of the system's monotonic clock. `eager` may run fast but never
-/// slow, so a lease never expires late. `patient` may run slow but never fast, so a wait never ends early.
+/// Two millisecond clocks that guard against jumps of the system's monotonic clock.
+///
+/// `eager` is used for lease expiry. It never runs slow, so a lease never expires late.
+///
+/// `patient` is used for waiting periods. It never runs fast, so a wait never ends early.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ConsensusClock {
     raw: u64,
-    /// A clock that never runs slower than real time. This node uses it to expire its own permissions, such as leases.
-    /// The clock advances on every tick, even if the caller's clock stalls or jumps back.
+    /// The clock used to expire this node's own leases. It never runs slower than real time: it advances on every tick,
+    /// even if the system clock stalls or jumps back.
     pub eager: u64,
     /// A clock that never runs faster than real time, used for waiting periods. Its advance per tick is capped, so a
     /// forward jump of the caller's clock has little effect.

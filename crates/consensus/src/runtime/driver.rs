@@ -165,8 +165,8 @@ impl Driver {
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // If the lease gets shorter, update it before publishing the new view. If it gets longer, update it
-            // afterwards. This keeps other threads from using a lease with the wrong view.
+            // Other threads must never combine a lease with the wrong view. So a shorter lease is stored before the new
+            // view is published, and a longer lease is stored afterwards.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {

@@ -22,8 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Interval at which a persistent write error is logged again, in retries.
 const RETRIES_PER_LOG_LINE: u32 = 60;
 
-/// Starts the log writer thread, which exits when the returned sender is dropped. The thread reports completed writes
-/// by sending their sequence numbers to `written`. It sends at most one number per write request.
+/// Starts the log writer thread, which exits when the returned sender is dropped. After completing a write, the thread
+/// sends the write's sequence number to the channel `written`. No write is reported twice.
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,

@@ -83,8 +83,8 @@ pub enum ClusterEntry {
         slots: SlotSet,
     },
     /// Reassigns slots regardless of their current owner, without moving keys (CLUSTER DELSLOTS and ADDSLOTS in one
-    /// transaction). If a node group other than the new owner still has keys in a slot, that group is marked as
-    /// importing the slot.
+    /// transaction). Another node group may still have keys in such a slot. The slot is then set to IMPORTING on that
+    /// group.
     TakeSlots {
         /// A primary.
         node: NodeId,
@@ -178,8 +178,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// The replica's restart counter when the leader checked its data, or 0 if unknown. It is used to detect a
-        /// later restart of the replica. The leader sets this field when it appends the entry.
+        /// How many times the replica had started when the leader checked its data, or 0 if unknown. A higher count
+        /// later shows that the replica has restarted. The leader sets this field when it appends the entry.
         incarnation: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).

@@ -51,8 +51,7 @@ pub struct OpenSlot {
     pub importing: Option<NodeGroupId>,
 }
 
-/// The source and target node groups of a key-by-key migration, from the perspective of the node that proposes a
-/// change.
+/// The two node groups in a key-by-key migration: the proposer's own group and its partner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReshardPair {
     /// The proposer's node group.
@@ -89,11 +88,11 @@ impl ReshardPair {
 pub struct ReshardBatch {
     /// The source and target node groups. If `pair.partner` has failed over, only the `release` field is applied.
     pub pair: ReshardPair,
-    /// Slots to mark as MIGRATING (if the source proposes the batch) or IMPORTING (if the target does). A slot must be
-    /// IMPORTING before it can become MIGRATING.
+    /// Slots to prepare for migration. A batch from the target sets them to IMPORTING, and a batch from the source sets
+    /// them to MIGRATING. For each slot, the target must go first.
     pub reserve: SlotSet,
-    /// Slots whose MIGRATING state (for the source) or IMPORTING state (for the target) is cleared. The target can
-    /// clear a slot only after the source has done so.
+    /// Slots whose migration state is to be cleared. The source clears MIGRATING, and the target clears IMPORTING. For
+    /// each slot, the source must go first.
     pub release: SlotSet,
     /// Slots to transfer to the target. Each must be MIGRATING on the source and IMPORTING on the target.
     pub finish: SlotSet,

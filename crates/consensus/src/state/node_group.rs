@@ -20,9 +20,8 @@ pub struct NodeGroup {
     pub replicas: BTreeSet<NodeId>,
     /// The replicas that have every acknowledged write and so may be promoted.
     pub in_sync: BTreeSet<NodeId>,
-    /// The config epoch, which is unique among node groups. Whenever its primary changes, the group gets a new epoch
-    /// from the cluster's counter. The new epoch invalidates any lease, in-sync update or slot change that carries the
-    /// old epoch.
+    /// The config epoch, which is unique among node groups. The group gets a new epoch whenever its primary changes.
+    /// Leases and proposals that carry the old epoch are then invalid.
     pub epoch: u64,
     /// The primary's restart counter at the time of its promotion, or 0 if unknown. If the counter is higher now, the
     /// primary has restarted and may have lost its data.
@@ -30,7 +29,7 @@ pub struct NodeGroup {
 }
 
 impl NodeGroup {
-    /// Returns the fence for the node group's current epoch.
+    /// Returns a fencing token that holds the node group's current epoch.
     pub fn fence(&self) -> super::Fence {
         super::Fence {
             node_group: self.id,

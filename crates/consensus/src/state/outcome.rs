@@ -90,7 +90,8 @@ pub enum Rejected {
     /// Slots are already assigned, so an initial layout is not possible.
     #[error("The cluster has slots already")]
     LaidOut,
-    /// A new slot layout is not allowed, because the layout of the nodes' former Redis Cluster is being restored.
+    /// The initial slot assignment is refused, because a conversion from Redis Cluster is restoring the previous
+    /// assignment.
     #[error("The nodes had slots in a Redis Cluster, and are waiting for its other nodes")]
     HadSlots,
     /// The slot already has an owner.
@@ -142,7 +143,8 @@ pub enum Rejected {
     /// The proposal was already applied.
     #[error("The proposal was applied before")]
     Duplicate,
-    /// An order-sensitive entry arrived out of order: a newer proposal from the same node was already applied.
+    /// The entry arrived too late: a newer proposal from the same node was already applied. Only entries whose order
+    /// matters are rejected for this reason.
     #[error("A later proposal of the same node was applied first")]
     Overtaken,
 }

@@ -81,7 +81,7 @@ pub struct Commands {
     keys: u64,
     /// The collection currently being written element by element.
     open: Option<OpenCollection>,
-    /// Arguments of the next command for the collection that is being written.
+    /// Arguments collected for the next command. A large collection is written as several commands.
     words: Vec<Vec<u8>>,
     /// Field expiry times of the hash that is being written.
     times: Vec<(Vec<u8>, i64)>,

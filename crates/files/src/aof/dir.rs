@@ -439,15 +439,15 @@ impl AofDir {
         self.begun
     }
 
-    /// After a disk error, creates a *successor*: a new file that replaces the damaged end of the last incremental
-    /// file. A restart ignores it until [`AofDir::finish_successor`] is called. This call can be retried.
+    /// Creates a new file to replace the damaged end of the last incremental file after a disk error. The new file
+    /// becomes part of the AOF only when [`AofDir::finish_successor`] is called. `begin_successor` can be retried.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
     }
 
-    /// Adds the file from `begin_successor`, which must be synced, to the manifest. The damaged incremental file before
-    /// it is truncated to `good` bytes, or removed if `good` is 0.
+    /// Completes the recovery from a disk error by adding the replacement file from `begin_successor` to the manifest.
+    /// That file must already be synced. The damaged file is truncated to `good` bytes, or removed if `good` is 0.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
         let part = self.unused_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));

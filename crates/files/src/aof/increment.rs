@@ -65,8 +65,8 @@ const LAST_LINE: &str = "#ROOM:";
 
 /// State for checking that padding appears only at the end of a file.
 ///
-/// Padding in the middle means that commands are missing. This can happen in a copy of a file that was still being
-/// written: the copy has the padding instead of the commands that later overwrote it.
+/// Padding in the middle means that commands are missing. This can happen if the file is copied while the server is
+/// overwriting the padding with commands.
 #[derive(Debug, Default)]
 pub(super) struct LineTracker {
     /// True if the file was written by Holdfast.
@@ -266,7 +266,7 @@ impl Increment {
                 self.can_preallocate = false;
                 Ok(false)
             }
-            // There is no space to preallocate, but the disk may still have enough space to append the commands.
+            // The disk is too full for preallocation. Fall back to a normal append, which needs less space.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
                 // Inflate the average write size, which disables preallocation for the next few hundred writes.
                 self.average_write_bytes = u64::MAX / SMOOTHING_DIVISOR;
@@ -312,9 +312,9 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Handles a write that ends at offset `at` and overwrites all of a padding line except its line ending. Returns the
-/// number of leftover bytes: 2 for CRLF, 1 for LF, and 0 in all other cases. The leftover bytes have no leading `#`, so
-/// they are not a valid annotation line.
+/// Checks whether a write that ends at offset `at` leaves only the line ending of a padding line. Such a remainder is
+/// not a valid annotation, because it has no leading `#`. Returns its length: 2 for CRLF, 1 for LF, and 0 in all other
+/// cases.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,

@@ -30,7 +30,8 @@ use crate::fs::{Fs, SyncFile, WriteFile, replace};
 pub struct EncryptedFs {
     inner: Arc<dyn Fs>,
     keys: RwLock<Option<Arc<KeyRing>>>,
-    /// The keys that this instance used to encrypt files, by path. An entry is kept as long as its file exists.
+    /// The encryption key of each file that was written through this `EncryptedFs`, by path. An entry is kept as long
+    /// as its file exists.
     written: Mutex<HashMap<PathBuf, KeyRing>>,
 }
 

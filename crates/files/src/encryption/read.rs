@@ -13,7 +13,7 @@ use super::{
 /// The accepted ways for a file to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedEnd {
-    /// The file must end with a block marked as last. Anything else counts as truncation.
+    /// The file must end with a block that has the last-block flag. Otherwise the file counts as truncated.
     Marked,
     /// The file may end after any complete block. This is normal for a log that is still being written or was
     /// interrupted by a crash.

@@ -152,7 +152,8 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
     Ok(loaded.is_some())
 }
 
-/// The caller's lock on all shards, and a buffer for effects that the caller processes after unlocking.
+/// The caller's lock on all shards, plus a buffer that collects the side effects of commands. The caller processes the
+/// side effects after unlocking.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
 /// Loads the base and incremental files of an AOF directory. Returns the replication position if the last line records

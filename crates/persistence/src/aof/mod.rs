@@ -58,7 +58,7 @@ const MAX_UNSYNCED_BYTES: u64 = 64 << 20;
 pub enum AofState {
     /// The file is not being written.
     Off,
-    /// Incremental files are being written, but their base does not exist yet.
+    /// The AOF is starting. Incremental files are being written, but the base file does not exist yet.
     Beginning,
     /// The base file exists, so a restart can load all synced data.
     On,
@@ -333,7 +333,7 @@ impl Aof {
                 .engine
                 .gate
                 .turn_on(gate::GateSource::AppendOnlyFile, self.open_to(persistence));
-            // Report the AOF offset again, because any progress reported just before `turn_on` was ignored.
+            // Report the AOF offset to the reply gate again, because the gate ignored updates while it was turned off.
             persistence
                 .engine
                 .gate
@@ -344,8 +344,8 @@ impl Aof {
         self.wake();
     }
 
-    /// Returns the log offset up to which replies may be sent. Data up to this offset survives a power loss with
-    /// `appendfsync always`, and a process crash with the other policies.
+    /// Returns the log offset up to which writes may be acknowledged to clients. With `appendfsync always`, these
+    /// writes survive a power loss. With the other policies, they survive a process crash.
     fn open_to(&self, persistence: &Persistence) -> u64 {
         let reached = match persistence.engine.config.appendfsync() {
             Appendfsync::Always => &self.safe,
@@ -475,7 +475,8 @@ impl Aof {
         self.wake();
         let refused = {
             let mut asked = self.rotation.lock();
-            // If the writer stops after this check, it refuses the request as it exits.
+            // This check can race with the writer stopping. That is safe, because the writer fails any pending request
+            // when it exits.
             (self.state() == AofState::Off).then(|| asked.take()).flatten()
         };
         self.refuse(refused, TURNED_OFF);
@@ -496,8 +497,10 @@ impl Aof {
     }
 
     /// Records that the log has been written up to `offset`. Releases the waiting replies unless `appendfsync` is
-    /// `always`. The setting must be read after the write. With an older value, a command that ran just after a switch
-    /// to `always` could be answered without an fsync.
+    /// `always`.
+    ///
+    /// `appendfsync` must be read after the write, because a client may have just set it to `always`. With the old
+    /// value, that client's next write would be acknowledged without an fsync.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -536,7 +539,7 @@ impl Aof {
     }
 
     /// Records that the AOF has no valid base file, so a restart could not load the data. If the AOF was working
-    /// before, clients still expect durability, so writes are refused until a new base exists.
+    /// before, clients still expect durability. In that case, the server refuses writes until a new base file exists.
     fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
         if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.report_error(persistence, Some(error));

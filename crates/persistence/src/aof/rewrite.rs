@@ -200,8 +200,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
-    // Tuple order matters: `claim` (the right to take a snapshot) must be dropped before the channel `cut`. If the
-    // rewrite fails, dropping the channel wakes the caller. By then, it must be possible to start another snapshot.
+    // Tuple order matters: `claim` must be dropped before the channel `cut`. If the rewrite fails, dropping the channel
+    // wakes the caller. The caller may start another snapshot at once, which requires that `claim` is already released.
     crash::spawn_job(
         "aofrewrite",
         (Arc::clone(persistence), claim, cut),

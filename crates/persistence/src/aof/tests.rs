@@ -53,8 +53,8 @@ fn rotation_after_stop_is_refused() {
     );
 }
 
-/// A PING to replicas is logged without locking a shard. It can therefore be logged after a rewrite has fixed its
-/// snapshot offset, but before the rewrite requests a new incremental file.
+/// A rewrite first fixes its snapshot offset and then requests a new incremental file. A PING to replicas can be logged
+/// between these two steps, because it needs no shard lock.
 #[test]
 fn control_command_at_rotation_adds_no_write_to_the_old_increment() {
     let disk = MemoryFs::new();

@@ -115,7 +115,7 @@ pub struct Writer {
     pub(super) retry_state: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// How many times workers had tried to fsync directly, as of the last call to [`Self::workers_are_syncing`].
+    /// The count of fsync attempts by workers, as last seen by [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The written offset when the thread last slept.
     offset_at_last_sleep: u64,
@@ -274,9 +274,9 @@ impl Writer {
         // file.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // The old file must end exactly at `rotation.at`, so read the log again up to that offset. If the writer is
-            // already past that offset, nothing is read. That is harmless, because the extra bytes can only be commands
-            // such as PING, which the AOF does not store.
+            // The old file must end at offset `rotation.at`, so read the log only up to there. The writer may already
+            // be past that offset, in which case the read returns nothing. The old file is still correct, because the
+            // writer can only have passed commands that the AOF omits, such as PING.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);

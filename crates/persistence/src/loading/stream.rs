@@ -207,7 +207,7 @@ struct Shared<'a> {
     failure: Mutex<Option<LoadFailure>>,
 }
 
-/// Reads the whole file. `alone` is set if there are no decoder threads.
+/// Reads the whole file. If `alone` is true, there are no decoder threads, so this thread also decodes the values.
 fn read_all<R: Read>(
     mut file: FileReader<R>,
     shared: &Shared<'_>,

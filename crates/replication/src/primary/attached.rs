@@ -165,9 +165,10 @@ impl AttachedReplica {
         self.has_snapshot.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the time since the full sync last made progress, in ms. Progress means that the socket accepted data.
-    /// Once the whole snapshot is sent, the replica's keepalives count as progress too. They do not count earlier,
-    /// because a replica could send them even though it has stopped reading.
+    /// Returns the time since the full sync last made progress, in ms.
+    ///
+    /// While the snapshot is being sent, only a successful socket write counts as progress. Keepalives are ignored,
+    /// because a replica can send them without reading any data. After the snapshot is sent, keepalives count too.
     pub(super) fn stuck_ms(&self, steady_ms: i64) -> i64 {
         let stuck_ms = (steady_ms - self.last_send_ms.load(Ordering::Relaxed)).max(0);
         match self.has_snapshot.load(Ordering::Relaxed) {

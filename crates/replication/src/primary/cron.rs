@@ -170,8 +170,8 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 /// than a quarter of their memory budget.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. It determines how often the throttle is updated. At this rate, clients
-/// must fill at most a quarter of `repl-full-sync-buffer` between two updates.
+/// Assumed peak write rate, in bytes per ms. The throttle's update interval is derived from it. The interval is short
+/// enough that writes at this rate fill at most a quarter of `repl-full-sync-buffer`.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -234,8 +234,9 @@ fn pace(replication: &Arc<Replication>) {
         if sample.is_full() {
             drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Disconnect stalled replicas whenever writers are blocked, whatever the cause. A stalled replica also stalls
-        // the snapshot scan. The old values kept for the snapshot then reach their memory limit, which blocks writers.
+        // Disconnect stalled replicas whenever client writes are blocked, because a replica can be the indirect cause.
+        // A stalled replica stops the snapshot scan. The snapshot then accumulates old values of changed keys until it
+        // reaches its memory limit and blocks writes.
         if replication.engine.throttle.stops() {
             drop_stalled(replication, &replicas);
         }

@@ -325,8 +325,8 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
-                    // The replica may have been killed because the replication id changed. Do not send the chunk,
-                    // because the replica would store new data under the old id.
+                    // Send nothing on a killed connection. It may have been killed because the replication id changed,
+                    // and the replica would then store new data under the old id.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {

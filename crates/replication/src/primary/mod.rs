@@ -156,9 +156,11 @@ impl Primary {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Hold the lock until the backlog is dropped, to avoid a race with REPLICAOF or a new replica. Both update the
-        // state checked below before they enable the backlog. So either this function sees the update, or the backlog
-        // is enabled again afterwards. The lock also protects `alone_since_ms` when a replica disconnects.
+        // Hold the lock until the backlog is dropped. This avoids a race with REPLICAOF or a new replica, both of which
+        // need the backlog. They first change the role or the replica list, and then enable the backlog. If the check
+        // below misses their change, they re-enable the backlog afterwards.
+        //
+        // The lock also protects `alone_since_ms` when a replica disconnects.
         let replicas = self.replicas.write();
         if !replicas.is_empty() || replication.engine.role.is_replica() {
             return false;
@@ -186,9 +188,8 @@ impl Primary {
         let name = replica.name();
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
-        // Set the REPLICA flag before choosing between a full and a partial sync. If this server's role changes
-        // meanwhile, the choice is invalid and the client must be disconnected. A role change finds the clients to
-        // disconnect by this flag.
+        // Set the REPLICA flag before choosing between a full and a partial sync. A concurrent role change would
+        // invalidate that choice, so it must disconnect this client. It disconnects only clients that have the flag.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);

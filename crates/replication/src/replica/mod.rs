@@ -162,8 +162,8 @@ impl PrimaryLink {
         self.needs_full_sync.load(Ordering::Acquire)
     }
 
-    /// Records that a sentinel monitors this replica. Does nothing while the link is down, because the local data may
-    /// still be from a different primary.
+    /// Records that a sentinel monitors this replica. The call is ignored while the link to the primary is down,
+    /// because the replica may still hold a previous primary's data.
     pub fn note_sentinel(&self) {
         self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }

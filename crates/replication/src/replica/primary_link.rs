@@ -41,8 +41,8 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // Set to the replication id if this replica fails to apply the stream correctly. The data may then differ from the
-    // primary's, so the replica requests a full sync as long as it has that id.
+    // The replication id under which this replica failed to apply the stream, if any. After such a failure, the data
+    // may differ from the primary's. The replica therefore requests a full sync until its id changes.
     let mut diverged_id = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {

@@ -33,7 +33,7 @@ const MAX_ARGUMENTS: i64 = i32::MAX as i64;
 pub enum StreamItem {
     /// A command, with its length in bytes.
     Command(usize),
-    /// Filler that contains no command, with its length in bytes.
+    /// Bytes that are not a command, such as a keepalive newline. Holds their length.
     Nothing(usize),
 }
 

@@ -67,9 +67,9 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // The former primary had no slots, but this node normally stays its replica. The exception is a
-                        // replica with keys whose primary is empty, because a sync would wipe the only copy of those
-                        // keys.
+                        // Keep this node as a replica of its former primary, even though that primary had no slots.
+                        // Make an exception if the replica has keys and the primary is empty, because a sync would
+                        // delete the only copy of those keys.
                         let known = reports.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)

@@ -152,7 +152,8 @@ impl super::Window {
         true
     }
 
-    /// Returns `true` if the number was recorded or is older than the window.
+    /// Returns `true` if this proposal number counts as already applied. Numbers that are too old for the window always
+    /// count as applied.
     pub(crate) fn has(&self, number: u64) -> bool {
         match self.last.checked_sub(number) {
             Some(behind) => behind >= 64 || self.bits >> behind & 1 == 1,

@@ -92,8 +92,8 @@ impl ClusterState {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // The leader sets `incarnation` to 0 if it cannot confirm that the replica's data is complete. The replica may
-            // then have restarted without data.
+            // A restart counter (`incarnation`) of 0 means that the leader could not confirm that the replica has all
+            // the data. For example, the replica may have restarted empty.
             FailoverKind::Automatic | FailoverKind::Manual
                 if incarnation == 0 || !node_group.in_sync.contains(&to) =>
             {
