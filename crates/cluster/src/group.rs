@@ -2,9 +2,10 @@
 //! data.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use holdfast_config::Param;
@@ -22,6 +23,7 @@ use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerSt
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
+use rustls::{ClientConfig, ServerConfig};
 
 use super::convert::Conversion;
 use crate::seeds::seeds;
@@ -54,7 +56,7 @@ impl RaftControlPlane {
     ) -> Result<Self, String> {
         let config = &engine.config;
         let mut rng = rand::rng();
-        let security = security(engine)?;
+        let security = security(engine);
         let endpoint = endpoint::own(config);
         let seeds = match conversion {
             Some(conversion) => conversion.seeds(config, &BTreeSet::new())?,
@@ -130,7 +132,7 @@ fn start_error(error: &RuntimeStartError, path: &Path) -> String {
         RuntimeStartError::Store(StoreError::Database(_)) => {
             format!("The cluster configuration file {path}: {error}")
         }
-        RuntimeStartError::Io(_) | RuntimeStartError::Tls(_) => error.to_string(),
+        RuntimeStartError::Io(_) => error.to_string(),
     }
 }
 
@@ -145,22 +147,28 @@ fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
 }
 
 /// Returns the authentication settings for the cluster bus.
-fn security(engine: &Engine) -> Result<Security, String> {
+fn security(engine: &Arc<Engine>) -> Security {
     let config = &engine.config;
     let secret = config.text(Param::ClusterBusSecret);
     let secret = (!secret.is_empty()).then(|| secret.to_vec());
     if !config.flag(Param::TlsCluster) {
-        return Ok(secret.map_or(Security::Open, Security::Secret));
+        return secret.map_or(Security::Open, Security::Secret);
     }
-    let pems = tls::pems(config).map_err(|error| format!("tls-cluster: {error}"))?;
-    let client = engine.tls.current().client;
-    let tls = runtime::BusTls {
-        authority: pems.authorities,
-        certificate: pems.certificate,
-        key: pems.key,
-        client: client.ok_or("tls-cluster: TLS is not configured")?,
-    };
-    Ok(Security::Mutual(tls, secret))
+    Security::Mutual(Arc::new(CurrentCertificates(Arc::downgrade(engine))), secret)
+}
+
+/// Gives the bus the most recently loaded certificates.
+struct CurrentCertificates(Weak<Engine>);
+
+impl runtime::BusTls for CurrentCertificates {
+    fn configs(&self) -> io::Result<(Arc<ServerConfig>, Arc<ClientConfig>)> {
+        let configs = self.0.upgrade().and_then(|engine| engine.tls.current().bus);
+        configs.ok_or_else(|| io::Error::other("TLS is not configured"))
+    }
+
+    fn explain(&self, error: &io::Error) -> String {
+        tls::explain(error)
+    }
 }
 
 impl RaftControlPlane {

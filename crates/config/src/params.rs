@@ -287,7 +287,7 @@ table! {
     CommandlogRequestLargerThan => Directive::new("commandlog-request-larger-than", int(-1, LONG_MAX), "1048576",
         "Request size threshold for COMMANDLOG, in bytes; -1 logs nothing, 0 logs every command.");
     CrashLogEnabled => Directive::new("crash-log-enabled", Bool, "yes", "Log a report when the server crashes.")
-        .ignored("a crash is always logged");
+        .ignored("crash reports cannot be disabled");
     CrashMemcheckEnabled => Directive::new("crash-memcheck-enabled", Bool, "yes",
         "Test memory after a crash.").ignored("memory is not tested after a crash");
     Daemonize => Directive::new("daemonize", Bool, "no", "Run in the background and write `pidfile`.").fixed();
@@ -621,8 +621,7 @@ table! {
         "Log a TLS client in as the ACL user that this field of its certificate names. If no enabled user \
          matches, the client starts as the default user.");
     TlsAutoReloadInterval => Directive::new("tls-auto-reload-interval", NON_NEGATIVE_INT, "0",
-        "Seconds between checks for changed certificate and key files; 0 disables the checks. The cluster bus \
-         keeps its certificates until a restart.");
+        "Seconds between checks for changed certificate and key files; 0 disables the checks.");
     TlsCaCertDir => Directive::new("tls-ca-cert-dir", Text, "",
         "Directory of trusted CA certificates.").reread();
     TlsCaCertFile => Directive::new("tls-ca-cert-file", Text, "", "File of trusted CA certificates.").reread();

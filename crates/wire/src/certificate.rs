@@ -8,6 +8,8 @@ use pkcs8::der::{self, Reader, SliceReader};
 use rustls::ServerConnection;
 use webpki::EndEntityCert;
 
+use crate::x509_v1::V1Certificate;
+
 /// The attribute type of a common name (RFC 5280, appendix A.1).
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
@@ -15,6 +17,11 @@ const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 /// is verified.
 pub fn user_names(connection: &ServerConnection, field: TlsUserField) -> Vec<Vec<u8>> {
     let leaf = connection.peer_certificates().and_then(<[_]>::first);
+    if field == TlsUserField::CommonName
+        && let Some(certificate) = leaf.and_then(|leaf| V1Certificate::parse(leaf))
+    {
+        return Vec::from_iter(common_name(certificate.subject).ok().flatten());
+    }
     let Some(Ok(certificate)) = leaf.map(EndEntityCert::try_from) else {
         return Vec::new();
     };

@@ -9,3 +9,4 @@ pub mod certificate;
 pub mod outbound;
 pub mod stream;
 pub mod tls;
+mod x509_v1;

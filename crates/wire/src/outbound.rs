@@ -10,7 +10,7 @@ use holdfast_config::{Config, Param};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::tls::Tls;
+use crate::tls::{Tls, explain};
 
 type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
@@ -144,7 +144,9 @@ fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::
     let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;
     tcp.set_read_timeout(Some(within))?;
     while session.is_handshaking() {
-        session.complete_io(&mut tcp)?;
+        session
+            .complete_io(&mut tcp)
+            .map_err(|error| io::Error::new(error.kind(), explain(&error)))?;
     }
     Ok(StreamOwned::new(session, tcp))
 }

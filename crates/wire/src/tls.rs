@@ -7,7 +7,9 @@
 //!
 //! Must not know: sockets, sessions.
 
+mod explain;
 mod reload;
+mod verify;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,17 +17,31 @@ use std::sync::Arc;
 
 use holdfast_config::{Config, Param, TlsAuthClients};
 use parking_lot::Mutex;
-use pkcs8::LineEnding;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use pkcs8::pkcs5;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-    SupportedProtocolVersion,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage, ServerSessionMemoryCache};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use webpki::EndEntityCert;
+
+use crate::x509_v1::V1Certificate;
+pub use explain::explain;
+use verify::PeerVerifier;
+
+/// The directives for the certificate, key and key password of incoming connections.
+const SERVER_FILES: [Param; 3] = [Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass];
+/// The directives that override [`SERVER_FILES`] for outgoing connections.
+const CLIENT_FILES: [Param; 3] = [
+    Param::TlsClientCertFile,
+    Param::TlsClientKeyFile,
+    Param::TlsClientKeyFilePass,
+];
+
+const UNSUPPORTED_ENCRYPTION: &str = "the key is encrypted with an unsupported method. Convert it with \
+    'openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD.key -out NEW.key'";
 
 /// Size of the TLS session cache when `tls-session-cache-size` is 0. This large value approximates Redis, where 0 means
 /// no limit.
@@ -43,12 +59,9 @@ pub enum TlsError {
     /// A file cannot be read or has no usable content.
     #[error("{0}: {1}")]
     File(PathBuf, String),
-    /// The certificate and key do not match, or their type is unsupported.
-    #[error("{0}: the certificate and key do not match, or their type is unsupported: {1}")]
-    Certificate(PathBuf, rustls::Error),
     /// rustls rejects the combination of settings.
     #[error("{0}")]
-    Library(String),
+    Library(#[from] rustls::Error),
 }
 
 /// The rustls configurations for new connections.
@@ -58,6 +71,8 @@ pub struct TlsConfigs {
     pub server: Option<Arc<ServerConfig>>,
     /// Configuration for outgoing connections (`tls-replication`, `tls-cluster`).
     pub client: Option<Arc<ClientConfig>>,
+    /// Configurations for the cluster bus. The bus always requires a certificate, regardless of `tls-auth-clients`.
+    pub bus: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
 }
 
 /// The configurations in use.
@@ -104,7 +119,10 @@ impl Tls {
         } else {
             make(config, outgoing)?
         };
-        *self.made.lock() = made;
+        let mut current = self.made.lock();
+        // A running bus keeps using TLS, even if CONFIG SET disables `tls-cluster`.
+        let bus = made.bus.or(current.bus.take());
+        *current = TlsConfigs { bus, ..made };
         Ok(())
     }
 }
@@ -134,127 +152,99 @@ pub fn is_tls_param(param: Param) -> bool {
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let versions = versions(&text(config, Param::TlsProtocols))?;
-    let auth = config.int(Param::TlsAuthClients);
-    let roots = roots(config)?;
-    if roots.is_none() && (outgoing || auth != TlsAuthClients::No as i64) {
+    let auth = TlsAuthClients::from_code(config.int(Param::TlsAuthClients));
+    let verifier = Arc::new(verifier(config, &provider)?);
+    if verifier.is_empty() && (outgoing || auth != TlsAuthClients::No) {
         return Err(TlsError::Missing(
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or \
              tls-auth-clients are enabled!",
         ));
     }
-    let own = CertifiedPair::read(
-        config,
-        (Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass),
-    )?;
-    let Some(own) = own else {
-        return Err(TlsError::Missing("No tls-cert-file configured!"));
+    let own = identity(config, &provider, SERVER_FILES)?
+        .ok_or(TlsError::Missing("No tls-cert-file configured!"))?;
+    let builder =
+        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
+    let incoming = |verifier: Arc<dyn ClientCertVerifier>, cached_sessions| {
+        let builder = builder.clone().with_client_cert_verifier(verifier);
+        with_session_cache(builder.with_cert_resolver(own.clone()), cached_sessions)
     };
-    let server = incoming(config, &provider, &versions, roots.as_ref(), &own)?;
-    let client = match (outgoing, roots) {
-        (true, Some(roots)) => {
-            let other = CertifiedPair::read(
-                config,
-                (
-                    Param::TlsClientCertFile,
-                    Param::TlsClientKeyFile,
-                    Param::TlsClientKeyFilePass,
-                ),
-            )?;
-            Some(Arc::new(connector(
-                &provider,
-                &versions,
-                &roots,
-                other.unwrap_or(own),
-            )?))
-        }
-        (true, None) | (false, _) => None,
+    let client_verifier: Arc<dyn ClientCertVerifier> = match auth {
+        TlsAuthClients::No => Arc::new(NoClientAuth),
+        TlsAuthClients::Optional => Arc::new(verifier.optional()),
+        TlsAuthClients::Yes => verifier.clone(),
     };
-    Ok(TlsConfigs {
-        server: Some(Arc::new(server)),
-        client,
-    })
-}
-
-fn incoming(
-    config: &Config,
-    provider: &Arc<CryptoProvider>,
-    versions: &[&'static SupportedProtocolVersion],
-    roots: Option<&Arc<RootCertStore>>,
-    own: &CertifiedPair,
-) -> Result<ServerConfig, TlsError> {
-    let library = |e: &dyn std::fmt::Display| TlsError::Library(e.to_string());
-    let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(versions)
-        .map_err(|e| library(&e))?;
-    let auth = config.int(Param::TlsAuthClients);
-    let builder = match roots {
-        Some(roots) if auth != TlsAuthClients::No as i64 => {
-            let mut verifier =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-            if auth == TlsAuthClients::Optional as i64 {
-                verifier = verifier.allow_unauthenticated();
-            }
-            builder.with_client_cert_verifier(verifier.build().map_err(|e| library(&e))?)
-        }
-        Some(_) | None => builder.with_no_client_auth(),
-    };
-    let mut made = builder
-        .with_single_cert(own.chain.clone(), own.key.clone_key())
-        .map_err(|e| TlsError::Certificate(own.path.clone(), e))?;
-    if config.flag(Param::TlsSessionCaching) {
-        let size = match config.int(Param::TlsSessionCacheSize) as usize {
-            0 => UNLIMITED_CACHE_SESSIONS,
-            size => size,
-        };
-        made.session_storage = ServerSessionMemoryCache::new(size);
-    } else {
-        made.session_storage = Arc::new(NoServerSessionStorage {});
-        made.send_tls13_tickets = 0;
+    let cached_sessions = config.int(Param::TlsSessionCacheSize) as usize;
+    let server = Some(incoming(
+        client_verifier,
+        config.flag(Param::TlsSessionCaching).then_some(cached_sessions),
+    ));
+    if !outgoing {
+        return Ok(TlsConfigs {
+            server,
+            ..TlsConfigs::default()
+        });
     }
-    Ok(made)
-}
-
-fn connector(
-    provider: &Arc<CryptoProvider>,
-    versions: &[&'static SupportedProtocolVersion],
-    roots: &Arc<RootCertStore>,
-    pair: CertifiedPair,
-) -> Result<ClientConfig, TlsError> {
-    let library = |e: &dyn std::fmt::Display| TlsError::Library(e.to_string());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider))
-        .build()
-        .map_err(|e| library(&e))?;
-    ClientConfig::builder_with_provider(Arc::clone(provider))
-        .with_protocol_versions(versions)
-        .map_err(|e| library(&e))?
+    // The bus resumes no sessions, so it verifies the certificate of every connection.
+    let bus = config
+        .flag(Param::TlsCluster)
+        .then(|| incoming(verifier.clone(), None));
+    let own = identity(config, &provider, CLIENT_FILES)?.unwrap_or(own);
+    let client = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
-        .with_client_auth_cert(pair.chain, pair.key)
-        .map_err(|e| TlsError::Certificate(pair.path, e))
+        .with_custom_certificate_verifier(verifier)
+        .with_client_cert_resolver(own);
+    let client = Some(Arc::new(client));
+    let bus = bus.zip(client.clone());
+    Ok(TlsConfigs { server, client, bus })
 }
 
-/// A certificate and its private key.
-struct CertifiedPair {
-    path: PathBuf,
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-}
-
-impl CertifiedPair {
-    /// Reads a certificate and its key. Returns `None` if no certificate is configured.
-    fn read(config: &Config, (cert, key, pass): (Param, Param, Param)) -> Result<Option<Self>, TlsError> {
-        let path = PathBuf::from(text(config, cert));
-        if path.as_os_str().is_empty() {
-            return Ok(None);
-        }
-        let key_path = text(config, key);
-        if key_path.is_empty() {
-            return Err(TlsError::Missing("No tls-key-file configured!"));
-        }
-        let chain = certificates(&path)?;
-        let key = private_key(Path::new(&key_path), &text(config, pass))?;
-        Ok(Some(Self { path, chain, key }))
+/// Sets the size of the session cache. `None` disables session resumption.
+fn with_session_cache(mut server: ServerConfig, size: Option<usize>) -> Arc<ServerConfig> {
+    if let Some(size) = size {
+        let size = if size == 0 { UNLIMITED_CACHE_SESSIONS } else { size };
+        server.session_storage = ServerSessionMemoryCache::new(size);
+    } else {
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
     }
+    Arc::new(server)
+}
+
+/// Reads a certificate and its key. Returns `None` if no certificate is configured.
+fn identity(
+    config: &Config,
+    provider: &CryptoProvider,
+    directives: [Param; 3],
+) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
+    let [path, key_path, password] = directives.map(|param| text(config, param));
+    if path.is_empty() {
+        return Ok(None);
+    }
+    if key_path.is_empty() {
+        return Err(TlsError::Missing("No tls-key-file configured!"));
+    }
+    let wrong = |path: &str, cause: &str| TlsError::File(path.into(), cause.to_owned());
+    let chain = certificates(Path::new(&path))?;
+    let key = private_key(Path::new(&key_path), &password)?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_| {
+        wrong(
+            &key_path,
+            "unsupported key. Use RSA with 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
+        )
+    })?;
+    let public_key = match V1Certificate::parse(&chain[0]) {
+        Some(certificate) => certificate.public_key,
+        None => EndEntityCert::try_from(&chain[0])
+            .map_err(|error| wrong(&path, &format!("invalid certificate: {error}")))?
+            .subject_public_key_info(),
+    };
+    if key.public_key().is_some_and(|own| own != public_key) {
+        let cause =
+            format!("the first certificate in this file does not belong to the private key in {key_path}");
+        return Err(wrong(&path, &cause));
+    }
+    Ok(Some(Arc::new(CertifiedKey::new(chain, key).into())))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
@@ -269,59 +259,28 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     Ok(found)
 }
 
+/// Reads a private key, and decrypts it if needed.
 fn private_key(path: &Path, password: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = key_pem(path, password)?;
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|e| TlsError::File(path.to_owned(), e.to_string()))
-}
-
-/// Returns a private key as PEM, decrypting it if needed.
-fn key_pem(path: &Path, password: &str) -> Result<Vec<u8>, TlsError> {
     let wrong = |e: &dyn std::fmt::Display| TlsError::File(path.to_owned(), e.to_string());
     let pem = fs::read_to_string(path).map_err(|e| wrong(&e))?;
+    if pem.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(wrong(&UNSUPPORTED_ENCRYPTION));
+    }
     if !pem.contains("-----BEGIN ENCRYPTED PRIVATE KEY-----") {
-        return Ok(pem.into_bytes());
+        return PrivateKeyDer::from_pem_slice(pem.as_bytes())
+            .map_err(|e| wrong(&format!("expected a private key in PEM format: {e}")));
     }
-    let (_, sealed) = pkcs8::SecretDocument::from_pem(pem.trim()).map_err(|e| wrong(&e))?;
-    let opened = pkcs8::EncryptedPrivateKeyInfo::try_from(sealed.as_bytes())
-        .and_then(|sealed| sealed.decrypt(password))
-        .map_err(|_| {
-            wrong(&"the key is encrypted, and the password in tls-key-file-pass does not decrypt it")
+    let (_, encrypted) = pkcs8::SecretDocument::from_pem(pem.trim()).map_err(|e| wrong(&e))?;
+    let decrypted = pkcs8::EncryptedPrivateKeyInfo::try_from(encrypted.as_bytes())
+        .map_err(|_| wrong(&UNSUPPORTED_ENCRYPTION))?
+        .decrypt(password)
+        .map_err(|error| match error {
+            pkcs8::Error::EncryptedPrivateKey(
+                pkcs5::Error::NoPbes1CryptSupport | pkcs5::Error::UnsupportedAlgorithm { .. },
+            ) => wrong(&UNSUPPORTED_ENCRYPTION),
+            _ => wrong(&"the key is encrypted, and the password in tls-key-file-pass does not decrypt it"),
         })?;
-    let pem = opened
-        .to_pem("PRIVATE KEY", LineEnding::LF)
-        .map_err(|e| wrong(&e))?;
-    Ok(pem.as_bytes().to_vec())
-}
-
-/// The certificates and key as PEM, the only format that the cluster bus listener accepts.
-#[derive(Debug)]
-pub struct Pems {
-    /// Certificates of all trusted authorities.
-    pub authorities: Vec<u8>,
-    /// This server's certificate and its chain.
-    pub certificate: Vec<u8>,
-    /// The decrypted private key.
-    pub key: Vec<u8>,
-}
-
-/// Reads the configured CA, certificate and key files as PEM.
-///
-/// # Errors
-/// See [`TlsError`].
-pub fn pems(config: &Config) -> Result<Pems, TlsError> {
-    let read = |path: &Path| fs::read(path).map_err(|e| TlsError::File(path.to_owned(), e.to_string()));
-    let certificate = text(config, Param::TlsCertFile);
-    let key = text(config, Param::TlsKeyFile);
-    let mut authorities = Vec::new();
-    for path in ca_files(config)? {
-        authorities.extend(read(&path)?);
-        authorities.push(b'\n');
-    }
-    Ok(Pems {
-        authorities,
-        certificate: read(Path::new(&certificate))?,
-        key: key_pem(Path::new(&key), &text(config, Param::TlsKeyFilePass))?,
-    })
+    Ok(PrivateKeyDer::Pkcs8(decrypted.as_bytes().to_vec().into()))
 }
 
 /// Returns the paths of the CA file and of all certificate files in the CA directory.
@@ -347,25 +306,24 @@ fn ca_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
     Ok(files)
 }
 
-/// Loads the trusted CAs from the CA file and directory. Returns `None` if neither is configured.
-fn roots(config: &Config) -> Result<Option<Arc<RootCertStore>>, TlsError> {
+/// Loads the trusted CAs from the CA file and directory.
+fn verifier(config: &Config, provider: &CryptoProvider) -> Result<PeerVerifier, TlsError> {
     let file = PathBuf::from(text(config, Param::TlsCaCertFile));
-    if file.as_os_str().is_empty() && text(config, Param::TlsCaCertDir).is_empty() {
-        return Ok(None);
-    }
-    let mut roots = RootCertStore::empty();
+    let mut verifier = PeerVerifier::new(provider.signature_verification_algorithms);
     for path in ca_files(config)? {
         for certificate in certificates(&path)? {
-            match roots.add(certificate) {
+            match verifier.trust(certificate) {
                 Ok(()) => {}
-                Err(error) if path == file => return Err(TlsError::Certificate(path, error)),
+                Err(error) if path == file => {
+                    return Err(TlsError::File(path, format!("invalid CA certificate: {error}")));
+                }
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "not a CA certificate");
                 }
             }
         }
     }
-    Ok(Some(Arc::new(roots)))
+    Ok(verifier)
 }
 
 fn versions(protocols: &str) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
@@ -387,52 +345,4 @@ fn versions(protocols: &str) -> Result<Vec<&'static SupportedProtocolVersion>, T
 
 fn text(config: &Config, param: Param) -> String {
     String::from_utf8_lossy(&config.text(param)).into_owned()
-}
-
-/// A verifier that checks a certificate's issuer but not the host name in the certificate.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match self
-            .0
-            .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-        {
-            // Ignore a name mismatch. The verifier checks the name last, so all other checks have passed.
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            other => other,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }

@@ -8,8 +8,12 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::server::Connected;
 
+use super::auth::{BusTls, HANDSHAKE_TIMEOUT};
 use super::handle::DriverShared;
 use super::peers::Peers;
 use super::preauth::{Guarded, PreauthPool};
@@ -74,6 +78,45 @@ pub(super) fn guard(
         }
     });
     ReceiverStream::new(accepted)
+}
+
+/// Performs the TLS handshakes concurrently, and yields the connections that complete them.
+pub(super) fn secure(
+    connections: ReceiverStream<std::io::Result<Guarded>>,
+    tls: Arc<dyn BusTls>,
+    shared: Arc<DriverShared>,
+) -> ReceiverStream<std::io::Result<TlsStream<Guarded>>> {
+    let (sender, secured) = mpsc::channel(16);
+    let mut connections = connections.into_inner();
+    tokio::spawn(async move {
+        while let Some(Ok(stream)) = connections.recv().await {
+            let Some(from) = stream.connect_info().from else {
+                continue;
+            };
+            let (sender, tls, shared) = (sender.clone(), Arc::clone(&tls), Arc::clone(&shared));
+            tokio::spawn(async move {
+                let ip = from.ip().to_canonical();
+                match handshake(stream, &*tls).await {
+                    Ok(stream) => drop(sender.send(Ok(stream)).await),
+                    Err(error) if shared.notices.due(&format!("handshake {ip}")) => {
+                        tracing::warn!(
+                            "Cluster bus: TLS handshake with {ip} failed: {}",
+                            tls.explain(&error)
+                        );
+                    }
+                    Err(_) => {}
+                }
+            });
+        }
+    });
+    ReceiverStream::new(secured)
+}
+
+async fn handshake(stream: Guarded, tls: &dyn BusTls) -> std::io::Result<TlsStream<Guarded>> {
+    let mut config = Arc::unwrap_or_clone(tls.configs()?.0);
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let accept = TlsAcceptor::from(Arc::new(config)).accept(stream);
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, accept).await?
 }
 
 async fn has_valid_preface(stream: &TcpStream, by_tls: bool) -> std::io::Result<bool> {

@@ -11,30 +11,26 @@
 //! Must not know: the content of messages.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hmac::{Hmac, Mac};
 use parking_lot::Mutex;
 use sha2::Sha256;
-use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Certificate, Identity, ServerTlsConfig};
 
-use super::RuntimeStartError;
-use super::connect::Connector;
+/// The source of the bus's TLS settings. It is asked for every new connection, so certificates can change at run time.
+pub trait BusTls: Send + Sync {
+    /// Returns the configurations for inbound and outbound connections. Both must verify the peer's certificate.
+    ///
+    /// # Errors
+    /// Returns an error if no configuration is available. The connection is then closed.
+    fn configs(&self) -> io::Result<(Arc<ServerConfig>, Arc<ClientConfig>)>;
 
-/// TLS certificates for the bus, in PEM format.
-#[derive(Clone)]
-pub struct BusTls {
-    /// The authority that signed all nodes' certificates.
-    pub authority: Vec<u8>,
-    /// This node's certificate.
-    pub certificate: Vec<u8>,
-    /// This node's private key.
-    pub key: Vec<u8>,
-    /// TLS configuration for outbound connections, including which certificates to trust.
-    pub client: Arc<ClientConfig>,
+    /// Describes a failed handshake for the log.
+    fn explain(&self, error: &io::Error) -> String;
 }
 
 /// The authentication required on the bus.
@@ -45,7 +41,7 @@ pub enum Security {
     /// Peers must know the shared secret.
     Secret(Vec<u8>),
     /// Peers must present a certificate from the CA, and must also know the secret if one is set.
-    Mutual(BusTls, Option<Vec<u8>>),
+    Mutual(Arc<dyn BusTls>, Option<Vec<u8>>),
 }
 
 impl Security {
@@ -62,28 +58,11 @@ impl Security {
         }
     }
 
-    pub(super) fn tls(&self) -> Result<Option<(ServerTlsConfig, Connector)>, RuntimeStartError> {
-        let Security::Mutual(tls, _) = self else {
-            return Ok(None);
-        };
-        for (what, pem) in [
-            ("authority", &tls.authority),
-            ("certificate", &tls.certificate),
-            ("key", &tls.key),
-        ] {
-            // Other text may precede the PEM header.
-            let begin = b"-----BEGIN";
-            if !pem.windows(begin.len()).any(|part| part == begin) {
-                return Err(RuntimeStartError::Tls(format!("the {what} is not valid PEM")));
-            }
+    pub(super) fn tls(&self) -> Option<Arc<dyn BusTls>> {
+        match self {
+            Security::Open | Security::Secret(_) => None,
+            Security::Mutual(tls, _) => Some(Arc::clone(tls)),
         }
-        let identity = Identity::from_pem(&tls.certificate, &tls.key);
-        let authority = Certificate::from_pem(&tls.authority);
-        let server = ServerTlsConfig::new()
-            .identity(identity)
-            .client_ca_root(authority)
-            .timeout(HANDSHAKE_TIMEOUT);
-        Ok(Some((server, Connector::new(&tls.client))))
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Channel, Server, ServerTlsConfig, Uri};
+use tonic::transport::{Channel, Server, Uri};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::accept;
@@ -50,7 +50,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Parts {
     pub listeners: Vec<TcpListener>,
     pub security: Security,
-    pub tls: Option<(ServerTlsConfig, Connector)>,
+    pub tls: Option<Connector>,
     pub inputs: mpsc::Sender<DriverCommand>,
     /// Queue for pub/sub messages received from other nodes.
     pub published: mpsc::Sender<Publish>,
@@ -402,10 +402,6 @@ fn fill_address(envelope: &mut Envelope, ip: &str) {
 /// Starts listening. Must be called inside a tokio runtime.
 pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<BusSender> {
     let guard = Arc::new(Guard::new(parts.security.clone()));
-    let (server_tls, client_tls) = match parts.tls {
-        Some((server, client)) => (Some(server), Some(client)),
-        None => (None, None),
-    };
     for listener in parts.listeners {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let receiver = Receiver {
@@ -419,17 +415,23 @@ pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_INTERVAL));
-        if let Some(tls) = &server_tls {
-            server = server.tls_config(tls.clone()).map_err(std::io::Error::other)?;
-        }
-        let guarded = accept::guard(listener, server_tls.is_some(), Arc::clone(&shared));
-        let serve = server.add_service(service).serve_with_incoming(guarded);
+        let router = server.add_service(service);
+        let (tls, shared) = (parts.security.tls(), Arc::clone(&shared));
+        let guarded = accept::guard(listener, tls.is_some(), Arc::clone(&shared));
         tokio::spawn(async move {
-            if let Err(error) = serve.await {
+            let served = match tls {
+                Some(tls) => {
+                    router
+                        .serve_with_incoming(accept::secure(guarded, tls, shared))
+                        .await
+                }
+                None => router.serve_with_incoming(guarded).await,
+            };
+            if let Err(error) = served {
                 tracing::error!("the cluster bus: {error}");
             }
         });
     }
     let peers = Arc::clone(&shared.peers);
-    Ok(BusSender::new(parts.security, client_tls, shared, peers))
+    Ok(BusSender::new(parts.security, parts.tls, shared, peers))
 }

@@ -14,33 +14,27 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::codegen::Service;
 use tonic::transport::Uri;
 
-use super::auth::HANDSHAKE_TIMEOUT;
+use super::auth::{BusTls, HANDSHAKE_TIMEOUT};
 use super::bus::CONNECT_TIMEOUT;
 
 /// Connector for outbound TLS connections.
 #[derive(Clone)]
 pub(super) struct Connector {
     tcp: HttpConnector,
-    tls: TlsConnector,
+    tls: Arc<dyn BusTls>,
 }
 
 impl Connector {
-    /// Creates a connector. `config` determines which certificates are trusted.
-    pub(super) fn new(config: &ClientConfig) -> Self {
-        let mut config = config.clone();
-        config.alpn_protocols = vec![b"h2".to_vec()];
+    /// Creates a connector. `tls` determines which certificates are trusted.
+    pub(super) fn new(tls: Arc<dyn BusTls>) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
-        Self {
-            tcp,
-            tls: TlsConnector::from(Arc::new(config)),
-        }
+        Self { tcp, tls }
     }
 }
 
@@ -59,10 +53,14 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tcp.await.map_err(io::Error::other)?.into_inner();
+            let mut config = Arc::unwrap_or_clone(tls.configs()?.1);
+            config.alpn_protocols = vec![b"h2".to_vec()];
+            let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
             let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timeout");
-            let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.connect(name, stream))
+            let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
                 .await
-                .map_err(late)??;
+                .map_err(late)?
+                .map_err(|error| io::Error::new(error.kind(), tls.explain(&error)))?;
             Ok(TokioIo::new(stream))
         })
     }

@@ -85,9 +85,6 @@ pub enum RuntimeStartError {
     /// The bus cannot listen, or a thread cannot be spawned.
     #[error("the cluster bus: {0}")]
     Io(#[from] std::io::Error),
-    /// A certificate or key is invalid.
-    #[error("the cluster bus: {0}")]
-    Tls(String),
 }
 
 /// How long to wait for another process to release the log file. A previous server process may still be exiting, even
@@ -139,9 +136,8 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         boundless: options.security.is_open(),
     });
     let (writer, log_thread) = writer::start(Box::new(store), written, Arc::clone(&shared))?;
-    let tls = options.security.tls()?;
-    let client_tls = tls.as_ref().map(|(_, client)| client.clone());
-    let publisher = publish::start(options.security.clone(), client_tls, Arc::clone(&shared))?;
+    let tls = options.security.tls().map(connect::Connector::new);
+    let publisher = publish::start(options.security.clone(), tls.clone(), Arc::clone(&shared))?;
     let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();
     let driver = driver::Driver {

@@ -33,13 +33,18 @@ pub enum Accepted {
 async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
     let opened = match accepted {
         // Box the handshake, because its large future would otherwise increase the size of every connection's task.
-        Accepted::Tls(stream, peer) => Box::pin(perform_handshake(&server, stream, peer)).await.inspect_err(|error| {
-            tracing::warn!(
-                "Error accepting a client connection: TLS handshake failed: {error} (addr={peer}). Check that the client uses TLS."
-            );
-        }),
-        Accepted::Tcp(..) | Accepted::Unix(_) => open(&server, accepted).inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
-    }.map(Box::new);
+        Accepted::Tls(stream, peer) => Box::pin(perform_handshake(&server, stream, peer))
+            .await
+            .inspect_err(|error| {
+                let cause = holdfast_wire::tls::explain(error);
+                tracing::warn!(
+                    "Error accepting a client connection: TLS handshake failed: {cause} (addr={peer})"
+                );
+            }),
+        Accepted::Tcp(..) | Accepted::Unix(_) => open(&server, accepted)
+            .inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
+    }
+    .map(Box::new);
     if let Ok(mut connection) = opened {
         connection::serve(&mut connection, lane).await;
     }

@@ -28,14 +28,6 @@ impl TlsFiles {
         let fingerprint = fingerprint(config);
         load()?;
         self.fingerprint = fingerprint;
-        if config.flag(Param::TlsCluster)
-            && config.flag(Param::ClusterEnabled)
-            && config.int(Param::TlsAutoReloadInterval) > 0
-        {
-            tracing::warn!(
-                "tls-auto-reload-interval has no effect on the cluster bus, which needs a restart"
-            );
-        }
         Ok(())
     }
 
