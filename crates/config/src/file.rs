@@ -341,7 +341,10 @@ fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
         return Ok(name);
     }
     if name.eq_ignore_ascii_case(b"sentinel") {
-        return Err(Fault::line("sentinel directive while not in sentinel mode"));
+        return Err(Fault::line(
+            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: run redis-sentinel or \
+             valkey-sentinel, which can monitor Holdfast (see docs/sentinel.md)",
+        ));
     }
     Err(Fault::line(BAD_DIRECTIVE))
 }

@@ -93,7 +93,8 @@ fn invalid_lines_get_redis_error_messages() {
             "sentinel foo",
             1,
             "sentinel foo",
-            "sentinel directive while not in sentinel mode",
+            "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: run redis-sentinel or \
+             valkey-sentinel, which can monitor Holdfast (see docs/sentinel.md)",
         ),
         (
             "unixsocketperm 888",

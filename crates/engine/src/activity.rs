@@ -94,6 +94,12 @@ impl Activity {
         self.rows[row].client.load(Relaxed)
     }
 
+    /// Describes the work of every thread that is not idle.
+    pub fn describe_busy(&self, clients: &Clients) -> Vec<String> {
+        let busy = (0..self.rows.len()).filter(|row| self.batch(*row) != 0);
+        busy.map(|row| self.describe(clients, row)).collect()
+    }
+
     /// Describes the command that a thread is running, and its client.
     pub fn describe(&self, clients: &Clients, row: usize) -> String {
         let progress = &self.rows[row];

@@ -13,6 +13,7 @@ pub mod loading;
 pub mod saving;
 pub mod snapshots;
 pub mod testing;
+pub mod writable;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

@@ -196,7 +196,7 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
             Ok(())
         }
         Err(SaveError::Io(error)) => {
-            tracing::warn!("Write error saving DB on disk: {error}");
+            tracing::warn!("Write error saving DB on disk: {error} (file {})", path.display());
             Err(NotSaved::Failed(error.to_string()))
         }
         Err(SaveError::Cancelled) => Err(NotSaved::Stopped),
@@ -227,7 +227,7 @@ pub fn save_locked(persistence: &Persistence, locked: &mut Locked<'_>) -> Result
             Ok(())
         }
         Err(error) => {
-            tracing::warn!("Write error saving DB on disk: {error}");
+            tracing::warn!("Write error saving DB on disk: {error} (file {})", path.display());
             Err(error.to_string())
         }
     }

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bug_report;
 pub mod logging;
 pub mod oom_score;
 pub mod supervisor;

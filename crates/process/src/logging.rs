@@ -1,18 +1,18 @@
 //! Writes `tracing` events to the log file or standard output, and optionally to syslog.
 
 mod line;
+mod output;
 mod syslog;
 
 use std::fmt::Write as _;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_config::{Config, LogFormat, LogLevel, LogTimestampFormat, Param};
 use holdfast_storage::user_data;
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
@@ -20,7 +20,9 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tz::TimeZone;
 
+use crate::supervisor::Supervisor;
 use line::LogLine;
+use output::LogOutput;
 use syslog::Syslog;
 
 static LEVEL: AtomicI64 = AtomicI64::new(LogLevel::Notice as i64);
@@ -34,12 +36,9 @@ static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 /// Returns an error if the log file cannot be opened.
 pub fn start(config: &Config) -> io::Result<()> {
     configure(config);
-    let file = config.logfile();
-    if let Some(path) = &file {
-        open(path)?;
-    }
+    let is_daemon = config.flag(Param::Daemonize) && Supervisor::detect(config) == Supervisor::None;
     let layer = LineLayer {
-        file,
+        output: Mutex::new(LogOutput::new(config.logfile(), is_daemon)?),
         syslog: Syslog::configured(config),
         zone: local_zone(),
     };
@@ -64,14 +63,17 @@ pub fn set_log_role(is_replica: bool) {
     IS_REPLICA.store(is_replica, Relaxed);
 }
 
+/// Logs the local time with its UTC offset, because the default timestamp format omits the offset.
+pub fn log_time_zone() {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = line::timestamp(now, &local_zone(), LogTimestampFormat::Iso8601);
+    tracing::info!("The local time is {time}");
+}
+
 /// Returns the time zone from `TZ` or `/etc/localtime`. Falls back to UTC, as the C library does.
 fn local_zone() -> TimeZone {
     let zone = std::env::var("TZ").map_or_else(|_| TimeZone::local(), |name| TimeZone::from_posix_tz(&name));
     zone.unwrap_or_else(|_| TimeZone::utc())
-}
-
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path)
 }
 
 fn level_of(metadata: &Metadata<'_>) -> LogLevel {
@@ -84,8 +86,7 @@ fn level_of(metadata: &Metadata<'_>) -> LogLevel {
 }
 
 struct LineLayer {
-    /// The log file, or `None` for standard output. The file is reopened for each line to support log rotation.
-    file: Option<PathBuf>,
+    output: Mutex<LogOutput>,
     syslog: Option<Syslog>,
     zone: TimeZone,
 }
@@ -110,12 +111,15 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             level: level_of(event.metadata()),
             message: text.message + &text.fields,
         };
-        let formatted = line.format(LogFormat::from_code(FORMAT.load(Relaxed))) + "\n";
-        // Ignore write errors, because they could only be reported to this same log.
-        let _lost = match &self.file {
-            Some(path) => open(path).and_then(|mut file| file.write_all(formatted.as_bytes())),
-            None => io::stdout().lock().write_all(formatted.as_bytes()),
-        };
+        let format = |line: &LogLine| line.format(LogFormat::from_code(FORMAT.load(Relaxed))) + "\n";
+        self.output.lock().write(&format(&line), |message| {
+            format(&LogLine {
+                timestamp: line.timestamp.clone(),
+                level: LogLevel::Warning,
+                message,
+                ..line
+            })
+        });
         if let Some(syslog) = &self.syslog {
             let _lost = syslog.send(line.level, &line.message);
         }

@@ -143,11 +143,14 @@ pub fn run(server: &Arc<Server>, row: usize) {
             for (name, every, job) in JOBS {
                 let every = if *every == 0 { hz } else { *every };
                 if tick.is_multiple_of(every) {
-                    tracing::trace!(name, "periodic job");
                     // Read the clocks again, because the preceding jobs may have taken a long time.
                     worker.read_clocks();
                     crash::point(PanicPhase::Cron);
+                    let began = Instant::now();
                     job(&mut cron, &mut worker);
+                    if began.elapsed().as_secs() > 0 {
+                        tracing::debug!("The periodic job {name} took {:.1?}", began.elapsed());
+                    }
                 }
             }
             worker.end_batch();

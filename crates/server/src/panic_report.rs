@@ -1,11 +1,11 @@
 //! The panic hook: writes a report to the log, and aborts the process if it cannot continue safely.
 
-use std::backtrace::Backtrace;
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine::crash;
-use holdfast_storage::user_data;
+use holdfast_process::bug_report;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::server::Server;
 use crate::watchdog;
@@ -17,9 +17,19 @@ pub fn install() {
     std::panic::set_hook(Box::new(report));
 }
 
-/// Registers the server with the panic hook.
-pub fn watch(server: &Arc<Server>) {
+/// Registers the server with the panic hook, and starts the thread that reports SIGABRT. systemd's watchdog sends that
+/// signal to a stuck server, so the report must not depend on another thread.
+pub fn watch(server: &Arc<Server>) -> std::io::Result<()> {
     let _first = SERVER.set(Arc::downgrade(server));
+    let runtime = holdfast_threads::runtime().enable_io().build()?;
+    let mut aborts = runtime.block_on(async { signal(SignalKind::from_raw(nix::libc::SIGABRT)) })?;
+    let server = Arc::clone(server);
+    let thread = holdfast_threads::spawn("abort-report", move || {
+        if runtime.block_on(aborts.recv()).is_some() {
+            bug_report::on_abort_signal(|| server.engine.activity.describe_busy(&server.engine.clients));
+        }
+    });
+    thread.map(drop)
 }
 
 /// A guard that aborts the server if an essential task panics. The task must hold the guard for as long as it runs.
@@ -36,25 +46,12 @@ impl Drop for AbortOnPanic {
 }
 
 fn report(panic: &PanicHookInfo<'_>) {
-    let payload = panic.payload();
-    let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
-        (Some(text), _) => (*text).to_owned(),
-        // Redact a panic message that was formatted at run time, because it may contain keys or values.
-        (_, Some(text)) => user_data::redact(text.as_str()),
-        (None, None) => "no message".to_owned(),
-    };
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or("without a name");
-    let place = panic.location().map(ToString::to_string).unwrap_or_default();
     let server = SERVER.get().and_then(Weak::upgrade);
     let command = match (&server, crash::row()) {
         (Some(server), Some(row)) => server.engine.activity.describe(&server.engine.clients, row),
         _ => "no command".to_owned(),
     };
-    let backtrace = Backtrace::force_capture();
-    tracing::error!(
-        "=== HOLDFAST BUG REPORT START ===\nBacktrace:\n{backtrace}\nPanic: {message}\nPlace: {place}\nThread: {name}\nIt ran: {command}\n=== HOLDFAST BUG REPORT END ==="
-    );
+    bug_report::log_panic(panic, &command);
     // A worker's runtime catches panics in its tasks and drops the connection.
     let is_task = holdfast_threads::event_loop::in_task();
     if crash::has_unlogged_change() {
@@ -76,5 +73,5 @@ fn end() -> ! {
     if let Some(server) = SERVER.get().and_then(Weak::upgrade) {
         watchdog::sync_log(&server);
     }
-    std::process::abort()
+    bug_report::abort()
 }

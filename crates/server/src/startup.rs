@@ -75,12 +75,13 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
 
 /// Runs the server once logging is set up. The caller logs any error.
 fn serve(config: Config) -> anyhow::Result<()> {
+    holdfast_persistence::writable::check(&config).map_err(anyhow::Error::msg)?;
     raise_file_limit(&config);
     Registry::get().rename(config.lines(Param::RenameCommand))?;
     let pidfile = pidfile(&config);
     let threads = config.int(Param::IoThreads).max(1) as usize;
     let (server, garbage) = Server::new(config, threads, DiskOptions::default());
-    panic_report::watch(&server);
+    panic_report::watch(&server)?;
     server.supervisor.starting(&server.engine.config);
     // Set the loading flag before any thread starts. Otherwise an AOF rewrite could run on the still empty keyspace and
     // replace the AOF with an empty file.
@@ -409,6 +410,7 @@ fn banner(config: &Config) {
         dir.display()
     );
     tracing::info!(" PID: {}", std::process::id());
+    logging::log_time_zone();
     report_ignored(config);
 }
 

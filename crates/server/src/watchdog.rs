@@ -189,7 +189,9 @@ pub fn sync_log(server: &Arc<Server>) {
     });
     match thread.map(|_| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
         Ok(Ok(Ok(()))) => {}
-        failed => tracing::error!(?failed, "the append only file could not be synced"),
+        Ok(Ok(Err(error))) => tracing::error!("Failed to sync the append only file: {error}"),
+        Ok(Err(_)) => tracing::error!("Timed out while syncing the append only file"),
+        Err(error) => tracing::error!("Can't start the thread that syncs the append only file: {error}"),
     }
 }
 

@@ -1,0 +1,35 @@
+//! Checks at startup that snapshots can be saved. Without the check, the server would accept writes and then lose them.
+//!
+//! Must not know: the files' contents.
+
+use holdfast_config::{Config, Param};
+use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::unistd::{AccessFlags, Uid, faccessat};
+
+/// Checks the permissions of the working directory, if save points are configured. A full disk passes the check,
+/// because the server can still load and serve its data.
+///
+/// # Errors
+/// Returns a message for the operator. With `stop-writes-on-bgsave-error no`, the message is only logged.
+pub fn check(config: &Config) -> Result<(), String> {
+    if config.save_points().is_empty() {
+        return Ok(());
+    }
+    let access = faccessat(AT_FDCWD, ".", AccessFlags::W_OK, AtFlags::AT_EACCESS);
+    let Err(error @ (Errno::EACCES | Errno::EROFS)) = access else {
+        return Ok(());
+    };
+    let message = format!(
+        "Can't save snapshots in {}: {}. Make the directory writable for user ID {}, set 'dir' to another \
+         directory, or disable snapshots with --save \"\"",
+        std::env::current_dir().unwrap_or_default().display(),
+        error.desc(),
+        Uid::effective()
+    );
+    if config.flag(Param::StopWritesOnBgsaveError) {
+        return Err(message);
+    }
+    tracing::warn!("{message}");
+    Ok(())
+}

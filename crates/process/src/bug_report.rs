@@ -1,0 +1,79 @@
+//! Writes the report of a panic or crash to the log.
+//!
+//! Must not know: whether the server can continue.
+
+use std::backtrace::Backtrace;
+use std::io::{self, Write};
+use std::panic::PanicHookInfo;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_storage::user_data;
+
+/// Time allowed for the report of a SIGABRT, in seconds.
+const REPORT_TIMEOUT_SECS: u32 = 30;
+
+/// True if the process raised SIGABRT itself, after it logged the cause.
+static IS_ABORTING: AtomicBool = AtomicBool::new(false);
+
+/// Logs a panic with a backtrace. `command` describes the work that the thread was doing.
+pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str) {
+    let payload = panic.payload();
+    let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
+        (Some(text), _) => (*text).to_owned(),
+        // Redact a panic message that was formatted at run time, because it may contain keys or values.
+        (_, Some(text)) => user_data::redact(text.as_str()),
+        (None, None) => "no message".to_owned(),
+    };
+    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    log_with_backtrace(&format!("Panic: {message}\nPlace: {place}\nIt ran: {command}"));
+}
+
+/// Logs `cause` with a backtrace, and aborts the process.
+pub fn crash(cause: &str) -> ! {
+    log_with_backtrace(cause);
+    abort()
+}
+
+/// Logs a received SIGABRT, and aborts the process. `running` lists the commands and jobs that are in progress.
+pub fn on_abort_signal(running: impl FnOnce() -> Vec<String>) -> ! {
+    // The report needs locks that a stuck thread may hold. In that case, SIGALRM terminates the process.
+    nix::unistd::alarm::set(REPORT_TIMEOUT_SECS);
+    if !IS_ABORTING.load(Ordering::SeqCst) {
+        let running = running().join("; ");
+        let running = if running.is_empty() { "nothing" } else { &running };
+        log(&format!("Crashed by signal: SIGABRT\nRunning: {running}"));
+    }
+    abort()
+}
+
+/// Aborts the process without a further report.
+pub fn abort() -> ! {
+    IS_ABORTING.store(true, Ordering::SeqCst);
+    std::process::abort()
+}
+
+fn log_with_backtrace(cause: &str) {
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("without a name");
+    log(&format!(
+        "Backtrace:\n{}\n{cause}\nThread: {name}",
+        Backtrace::force_capture()
+    ));
+}
+
+fn log(details: &str) {
+    let (version, system, cpu) = (
+        env!("CARGO_PKG_VERSION"),
+        std::env::consts::OS,
+        std::env::consts::ARCH,
+    );
+    let report = format!(
+        "=== HOLDFAST BUG REPORT START ===\n{details}\nVersion: {version} ({system}, {cpu})\n=== HOLDFAST BUG REPORT END ==="
+    );
+    if tracing::enabled!(tracing::Level::ERROR) {
+        tracing::error!("{report}");
+    } else {
+        // `loglevel nothing` must not hide a crash.
+        let _best_effort = writeln!(io::stderr(), "{report}");
+    }
+}
