@@ -58,6 +58,11 @@ impl Page {
         Ok(lines)
     }
 
+    /// Returns all remaining commands.
+    pub fn into_lines(self) -> Vec<Line> {
+        self.steps.into_iter().flat_map(|(_, lines)| lines).collect()
+    }
+
     /// Checks that all commands were consumed.
     ///
     /// # Errors
