@@ -104,6 +104,7 @@ fn option_lines(args: &[&[u8]]) -> Vec<u8> {
 pub fn help_text() -> &'static str {
     "Usage: holdfast [FILE] [--DIRECTIVE VALUE ...] [-]\n\
      \x20      holdfast check-rdb|check-aof|encrypt|decrypt|generate-key|healthcheck|recover-cluster ...   (see their --help)\n\
+     \x20      holdfast restore DESTINATION ...   (see its --help)\n\
      \n\
      \x20 FILE                    read this configuration file (the format of redis.conf)\n\
      \x20 --DIRECTIVE VALUE ...   set a directive, overriding the file\n\

@@ -168,6 +168,21 @@ table! {
          automatic rewrites.");
     AvailabilityZone => Directive::new("availability-zone", Text, "",
         "Availability zone reported by INFO and HELLO, for clients that prefer a nearby server.").check(single_line);
+    BackupDestination => Directive::new("backup-destination", Text, "",
+        "Where BACKUP writes: an absolute path of a directory, or s3://BUCKET/PREFIX.")
+        .protected().check(backup_destination);
+    BackupInterval => Directive::new("backup-interval", NON_NEGATIVE_INT, "0",
+        "Seconds between automatic backups. 0 turns them off.");
+    BackupKeep => Directive::new("backup-keep", NON_NEGATIVE_INT, "0",
+        "Number of backups to keep. Older ones are deleted after each successful backup. 0 keeps all.").protected();
+    BackupS3AccessKey => Directive::new("backup-s3-access-key", Secret, "",
+        "S3 access key ID. If empty, credentials come from the AWS_* environment variables.");
+    BackupS3CaCertFile => Directive::new("backup-s3-ca-cert-file", Text, "",
+        "CA certificates for the S3 endpoint. If empty, the system's certificates are used.").protected();
+    BackupS3Endpoint => Directive::new("backup-s3-endpoint", Text, "",
+        "URL of an S3-compatible store. If empty, Amazon S3 is used.").protected();
+    BackupS3Region => Directive::new("backup-s3-region", Text, "us-east-1", "Region of the S3 bucket.").protected();
+    BackupS3SecretKey => Directive::new("backup-s3-secret-key", Secret, "", "S3 secret access key.");
     BgsaveCpulist => Directive::new("bgsave_cpulist", Text, "",
         "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD)
         .alias("bgsave-cpulist");
@@ -312,7 +327,7 @@ table! {
     EnableModuleCommand => Directive::new("enable-module-command", Choice(Guard::CHOICES), "no",
         "Allow MODULE on no connections, all connections, or only local ones.").fixed();
     EnableProtectedConfigs => Directive::new("enable-protected-configs", Choice(Guard::CHOICES), "no",
-        "Allow CONFIG SET of `dir` and `dbfilename` on no connections, all connections, or only local ones.").fixed();
+        "Allow CONFIG SET of protected directives, such as `dir`, on no connections, all, or only local ones.").fixed();
     EncryptionKeyFile => Directive::new("encryption-key-file", Text, "",
         "Key file for encrypting snapshots and the append-only file; empty disables encryption. Each line has \
          an ID and 64 hexadecimal digits. The first key encrypts, and any key can decrypt. CONFIG SET reloads \

@@ -50,6 +50,13 @@ pub fn append_dir_name(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
+/// Validates `backup-destination`.
+pub fn backup_destination(value: &[u8]) -> Result<(), &'static str> {
+    (value.is_empty() || value.starts_with(b"/") || value.starts_with(b"s3://"))
+        .then_some(())
+        .ok_or("backup-destination must be an absolute path or s3://BUCKET/PREFIX")
+}
+
 /// Validates `cluster-announce-client-ipv4`.
 pub fn ipv4_address(value: &[u8]) -> Result<(), &'static str> {
     is_empty_or::<std::net::Ipv4Addr>(value)

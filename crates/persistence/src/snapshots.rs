@@ -40,6 +40,8 @@ pub enum Purpose {
     FullSync,
     /// Slots that migrate to another node.
     SlotMigration,
+    /// BACKUP, or a scheduled backup.
+    Backup,
 }
 
 /// State of the running snapshot. There is at most one.
@@ -70,7 +72,11 @@ impl Drop for Claim {
         match running.take() {
             Some((Purpose::Rewrite, _)) => self.0.last_rewrite_images.store(bytes, Ordering::Relaxed),
             Some((
-                Purpose::Save | Purpose::BackgroundSave | Purpose::FullSync | Purpose::SlotMigration,
+                Purpose::Save
+                | Purpose::BackgroundSave
+                | Purpose::FullSync
+                | Purpose::SlotMigration
+                | Purpose::Backup,
                 _,
             )) => {
                 self.0.last_save_images.store(bytes, Ordering::Relaxed);

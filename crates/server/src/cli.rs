@@ -17,6 +17,9 @@ pub fn run(args: &[OsString]) -> ExitCode {
     if let Some(code) = holdfast_tools::run(args) {
         return code;
     }
+    if let Some(code) = holdfast_backup::restore::run(args) {
+        return code;
+    }
     let program = args.first().cloned().unwrap_or_default();
     let args = args.get(1..).unwrap_or_default();
     let invocation = match parse_command_line(args, &mut std::io::stdin()) {

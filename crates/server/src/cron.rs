@@ -30,6 +30,7 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("clients", 0, clients),
     ("blocked-clients", 1, |_, w| blocking::cron(w)),
     ("save", 0, |cron, _| saving::cron(&cron.server.persistence)),
+    ("backup", 0, |cron, _| cron.server.backups.cron()),
     ("snapshot-images", 1, |cron, _| {
         images::cron(&cron.server.persistence)
     }),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_backup::Backups;
 use holdfast_cluster::Cluster;
 use holdfast_config::Config;
 use holdfast_engine::client::Client;
@@ -34,6 +35,8 @@ pub struct Server {
     pub persistence: Arc<Persistence>,
     /// The links to the primary and to the replicas.
     pub replication: Arc<Replication>,
+    /// The running backup and the schedule.
+    pub(crate) backups: Arc<Backups>,
     /// This node's cluster state. Set once, in cluster mode only.
     pub cluster: OnceLock<Arc<Cluster>>,
     /// The shutdown that is in progress, if any.
@@ -60,8 +63,10 @@ impl Server {
         let (engine, garbage) = Engine::new(config, threads);
         let server = Arc::new_cyclic(|commands: &Weak<Self>| {
             let persistence = Persistence::new(&engine, commands.clone(), disk);
+            let replication = Replication::new(&persistence);
             Self {
-                replication: Replication::new(&persistence),
+                backups: Backups::new(&replication),
+                replication,
                 supervisor: Supervisor::detect(&engine.config),
                 oom_score: OomScore::default(),
                 engine,

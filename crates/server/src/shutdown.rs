@@ -295,6 +295,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         // resume from that offset after a restart.
         server.engine.pause(i64::MAX / 2, holdfast_engine::PauseMode::All);
         server.replication.set_shutting_down(true);
+        server.backups.set_shutting_down(true);
     }
     if !wanted {
         return Ok(());
@@ -309,6 +310,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
     if saved.is_err() {
         tracing::warn!("Error trying to save the DB, can't exit.");
         server.replication.set_shutting_down(false);
+        server.backups.set_shutting_down(false);
         server.engine.unpause();
         follower.resume();
     }

@@ -38,7 +38,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("persistence", &["engine", "files"]),
     ("replication", &["persistence"]),
     ("cluster", &["replication"]),
-    ("server", &["arrays", "cluster", "tools", "vectors"]),
+    ("backup", &["replication"]),
+    ("server", &["arrays", "backup", "cluster", "tools", "vectors"]),
     ("tests", &[]),
 ];
 

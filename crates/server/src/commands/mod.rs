@@ -4,6 +4,7 @@
 mod acl;
 mod agreed;
 mod auth;
+mod backup;
 mod call;
 mod client;
 mod client_filter;
@@ -101,6 +102,7 @@ fn all() -> impl Iterator<Item = &'static ServerCommand> {
     [
         acl::COMMANDS,
         auth::COMMANDS,
+        backup::COMMANDS,
         client::COMMANDS,
         client_kill::COMMANDS,
         client_list::COMMANDS,

@@ -195,6 +195,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         })
         .help("ID of the key that encrypts new files."),
     ]);
+    backup_lines(s, out);
     aof_lines(s, out);
     loading_lines(s, out);
 }
@@ -239,6 +240,22 @@ fn aof_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.engine.gate.waiting() as u64,
         )
         .help("Connections whose replies wait for an fsync."),
+    ]);
+}
+
+fn backup_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
+    let status = s.server.backups.status();
+    let is_incomplete = holdfast_backup::is_restore_incomplete(&s.server.engine);
+    out.extend([
+        gauge("backup_in_progress", Flag, status.in_progress).help("Whether a backup is running."),
+        gauge("backup_keys_done", Number, status.counts.keys_done).help("Keys that the backup has scanned."),
+        gauge("backup_keys_total", Number, status.counts.keys_total).help("Keys that the backup must scan."),
+        gauge("backup_bytes_written", Bytes, status.counts.bytes_written).help("Size of the backup so far."),
+        text("backup_last_status", status.last_status).help("Result of the last backup: ok, err or none."),
+        gauge("backup_last_success_time", Seconds, status.last_success_time)
+            .help("Unix time at which the last successful backup started, or 0."),
+        gauge("restore_incomplete", Flag, is_incomplete)
+            .help("Whether a restore is running or was interrupted."),
     ]);
 }
 

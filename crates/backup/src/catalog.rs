@@ -1,0 +1,239 @@
+//! The backups in a store: their names, their manifests, and retention.
+//!
+//! A backup is complete if it has a manifest. The manifest is therefore written last and deleted first.
+
+use std::io::Read;
+
+use holdfast_consensus::SlotSet;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Result, failed};
+use crate::store::BackupStore;
+
+const MANIFEST: &str = "manifest.json";
+const FORMAT: u32 = 1;
+const MAX_MANIFEST_BYTES: u64 = 8 << 20;
+/// Age at which retention deletes a folder without a manifest. A younger one may be a running backup.
+const ABANDONED_AFTER_MS: i64 = 24 * 3600 * 1000;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupManifest {
+    format: u32,
+    /// The name of the folder.
+    #[serde(skip)]
+    pub name: String,
+    /// The start of the backup, in Unix seconds.
+    pub time: i64,
+    server_version: String,
+    pub files: Vec<BackupFile>,
+}
+
+/// One primary's RDB file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct BackupFile {
+    pub name: String,
+    /// Inclusive ranges. A server outside a cluster has all slots.
+    pub slots: Vec<(u16, u16)>,
+    pub keys: u64,
+    /// The size as stored, after encryption.
+    pub bytes: u64,
+    /// The digest of the stored bytes.
+    pub sha256: String,
+    pub encryption_key_id: Option<String>,
+}
+
+impl BackupManifest {
+    /// Fails unless the files contain each slot exactly once.
+    pub fn new(name: &str, time: i64, files: Vec<BackupFile>) -> Result<Self> {
+        check_files(&files)?;
+        Ok(Self {
+            format: FORMAT,
+            name: name.to_owned(),
+            time,
+            server_version: holdfast_engine::VERSION.to_owned(),
+            files,
+        })
+    }
+
+    /// Reads a manifest. Returns `None` if the backup does not exist or is incomplete.
+    pub fn read(store: &dyn BackupStore, name: &str) -> Result<Option<Self>> {
+        let Some((_, bytes)) = store.files(name)?.into_iter().find(|(file, _)| file == MANIFEST) else {
+            return Ok(None);
+        };
+        let mut text = Vec::new();
+        store
+            .read(name, MANIFEST, bytes.min(MAX_MANIFEST_BYTES))?
+            .read_to_end(&mut text)?;
+        let manifest =
+            Self::parse(&text).map_err(|error| error.about(format!("{name}/{MANIFEST} is invalid")))?;
+        Ok(Some(Self {
+            name: name.to_owned(),
+            ..manifest
+        }))
+    }
+
+    fn parse(text: &[u8]) -> Result<Self> {
+        let manifest: Self = serde_json::from_slice(text).map_err(failed)?;
+        if manifest.format != FORMAT {
+            return Err(failed("its format needs a newer version of Holdfast"));
+        }
+        check_files(&manifest.files)?;
+        Ok(manifest)
+    }
+
+    /// Writes the manifest and reads it back.
+    pub fn write(&self, store: &dyn BackupStore) -> Result<()> {
+        let text = serde_json::to_vec_pretty(self).map_err(failed)?;
+        store.write(&self.name, MANIFEST, &mut text.as_slice())?;
+        named(store, &self.name).map(drop)
+    }
+
+    /// Checks that the store has each file with the right size.
+    pub fn check_sizes(&self, store: &dyn BackupStore) -> Result<()> {
+        let stored = store.files(&self.name)?;
+        match self
+            .files
+            .iter()
+            .find(|file| !stored.contains(&(file.name.clone(), file.bytes)))
+        {
+            Some(file) => Err(failed(format!(
+                "{}/{} is missing or has the wrong size",
+                self.name, file.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub fn keys(&self) -> u64 {
+        self.files
+            .iter()
+            .map(|file| file.keys)
+            .fold(0, u64::saturating_add)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.files
+            .iter()
+            .map(|file| file.bytes)
+            .fold(0, u64::saturating_add)
+    }
+}
+
+fn check_files(files: &[BackupFile]) -> Result<()> {
+    let mut covered = SlotSet::new();
+    for file in files {
+        let slots = SlotSet::from_ranges(file.slots.iter().copied())
+            .filter(|_| is_file_name(&file.name))
+            .ok_or_else(|| failed("a file has an invalid name or slot range"))?;
+        if let Some(slot) = covered.common(&slots) {
+            return Err(failed(format!("slot {slot} is in two files")));
+        }
+        covered.extend_from(&slots);
+    }
+    match SlotSet::all().iter().find(|slot| !covered.contains(*slot)) {
+        Some(slot) => Err(failed(format!("slot {slot} is in no file"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns a unique name for a backup that starts at `unix_ms`. Names sort by time.
+pub fn new_name(unix_ms: i64) -> Result<String> {
+    let t = tz::UtcDateTime::from_timespec(unix_ms / 1000, 0).map_err(failed)?;
+    let date = format!("{:04}{:02}{:02}", t.year(), t.month(), t.month_day());
+    let time = format!("{:02}{:02}{:02}", t.hour(), t.minute(), t.second());
+    Ok(format!(
+        "{date}-{time}.{:03}-{:04x}",
+        unix_ms % 1000,
+        rand::random::<u16>()
+    ))
+}
+
+/// Returns a unique file name, so that a node that still works on an earlier attempt cannot overwrite a file.
+pub fn new_file_name() -> String {
+    format!("{:016x}.rdb", rand::random::<u64>())
+}
+
+pub fn is_name(name: &str) -> bool {
+    has_shape(name, "########-######.###-####")
+}
+
+pub fn is_file_name(name: &str) -> bool {
+    has_shape(name, "################.rdb")
+}
+
+/// Compares `text` with `shape`, in which `#` stands for a hexadecimal digit.
+fn has_shape(text: &str, shape: &str) -> bool {
+    text.len() == shape.len()
+        && text
+            .bytes()
+            .zip(shape.bytes())
+            .all(|(byte, wanted)| match wanted {
+                b'#' => byte.is_ascii_hexdigit(),
+                _ => byte == wanted,
+            })
+}
+
+/// Returns the names of complete and incomplete backups, newest first. Other folders are ignored.
+pub fn names(store: &dyn BackupStore) -> Result<Vec<String>> {
+    let mut names = store.folders()?;
+    names.retain(|name| is_name(name));
+    names.sort_unstable_by(|a, b| b.cmp(a));
+    Ok(names)
+}
+
+pub fn named(store: &dyn BackupStore, name: &str) -> Result<BackupManifest> {
+    if !is_name(name) {
+        return Err(failed("invalid backup name; BACKUP LIST shows the names"));
+    }
+    BackupManifest::read(store, name)?
+        .ok_or_else(|| failed(format!("backup {name} does not exist or is incomplete")))
+}
+
+/// Returns the newest complete backup that `is_wanted` accepts.
+pub fn newest(
+    store: &dyn BackupStore,
+    is_wanted: impl Fn(&BackupManifest) -> bool,
+) -> Result<Option<BackupManifest>> {
+    for name in names(store)? {
+        if let Some(manifest) = BackupManifest::read(store, &name)?.filter(&is_wanted) {
+            return Ok(Some(manifest));
+        }
+    }
+    Ok(None)
+}
+
+pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
+    let mut files = store.files(name)?;
+    files.sort_by_key(|(file, _)| file != MANIFEST);
+    files.iter().try_for_each(|(file, _)| store.delete(name, file))
+}
+
+/// Keeps `keep` backups, counting back from `latest`, and deletes older ones. Backups without keys are counted
+/// separately, so that they never replace backups with data.
+pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
+    let abandoned = new_name(latest.time * 1000 - ABANDONED_AFTER_MS)?;
+    let (mut empty, mut with_keys) = (0, 0);
+    for name in names(store)?.into_iter().filter(|name| *name <= latest.name) {
+        let is_obsolete = match BackupManifest::read(store, &name) {
+            Ok(Some(manifest)) => {
+                let count = if manifest.keys() == 0 {
+                    &mut empty
+                } else {
+                    &mut with_keys
+                };
+                *count += 1;
+                *count > keep
+            }
+            Ok(None) => name < abandoned,
+            Err(error) => {
+                tracing::warn!(%error, "Keeping a backup whose manifest cannot be read");
+                false
+            }
+        };
+        if is_obsolete {
+            delete(store, &name)?;
+            tracing::info!(name, "Deleted an old backup");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Takes a backup: asks each primary for a file, checks that the files have each slot exactly once, and writes the
+//! manifest. Outside a cluster, this server is the only participant.
+
+use std::time::Duration;
+
+use holdfast_config::Param;
+use holdfast_consensus::SlotSet;
+use holdfast_consensus::state::Endpoint;
+use holdfast_engine::Engine;
+use holdfast_engine::routing::endpoint;
+use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
+
+use crate::catalog::{self, BackupFile, BackupManifest};
+use crate::error::{BackupError, Result, failed, transient};
+use crate::link::{self, ServerLink};
+use crate::part::{PartReport, PartRequest, PartRunner};
+use crate::progress::{BackupCounts, JobControl, POLL_INTERVAL};
+use crate::store::BackupStore;
+
+/// Pauses between attempts. Together they are longer than a failover with the default settings.
+const RETRY_PAUSES_MS: [u64; 5] = [500, 1000, 2000, 4000, 7500];
+const NODE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct BackupCoordinator<'a> {
+    pub local: &'a PartRunner,
+    pub store: &'a dyn BackupStore,
+    pub control: &'a JobControl,
+    pub name: &'a str,
+    /// The start of the backup, in Unix seconds.
+    pub time: i64,
+}
+
+struct BackupParticipant {
+    /// `None` for this node.
+    link: Option<ServerLink>,
+    file: String,
+    report: PartReport,
+}
+
+impl BackupCoordinator<'_> {
+    pub fn run(&self) -> Result<BackupManifest> {
+        for pause_ms in RETRY_PAUSES_MS {
+            let outcome = self.attempt();
+            let Err(BackupError::Transient(error)) = outcome else {
+                return outcome;
+            };
+            tracing::warn!(error, "The backup will start again");
+            self.control.sleep(Duration::from_millis(pause_ms))?;
+        }
+        self.attempt()
+    }
+
+    fn attempt(&self) -> Result<BackupManifest> {
+        let mut nodes = participants(&self.local.replication.engine)?;
+        let outcome = self.collect(&mut nodes).and_then(|files| self.commit(files));
+        if outcome.is_err() {
+            for node in &mut nodes {
+                let file = node.file.clone();
+                let _best_effort = self.ask(node, &PartRequest::Abort { file });
+            }
+            if let Err(error) = catalog::delete(self.store, self.name) {
+                tracing::warn!(%error, "Failed to delete the files of an incomplete backup");
+            }
+        }
+        outcome
+    }
+
+    fn collect(&self, nodes: &mut [BackupParticipant]) -> Result<Vec<BackupFile>> {
+        for node in &mut *nodes {
+            let (backup, file) = (self.name.to_owned(), node.file.clone());
+            self.ask(node, &PartRequest::Start { backup, file })?;
+        }
+        loop {
+            self.control.sleep(POLL_INTERVAL)?;
+            for node in nodes.iter_mut().filter(|node| node.report.file.is_none()) {
+                let file = node.file.clone();
+                node.report = self.ask(node, &PartRequest::Poll { file })?;
+            }
+            let counts = nodes.iter().map(|node| node.report.counts);
+            *self.control.counts.lock() = counts.fold(BackupCounts::default(), BackupCounts::plus);
+            if let Some(files) = nodes.iter().map(|node| node.report.file.clone()).collect() {
+                return Ok(files);
+            }
+        }
+    }
+
+    fn commit(&self, files: Vec<BackupFile>) -> Result<BackupManifest> {
+        let manifest = BackupManifest::new(self.name, self.time, files)
+            .map_err(|error| transient(error).about("slots moved during the backup"))?;
+        manifest
+            .check_sizes(self.store)
+            .map_err(|error| failed(format!("{error}; all nodes must share one backup-destination")))?;
+        self.control.check()?;
+        manifest.write(self.store)?;
+        Ok(manifest)
+    }
+
+    fn ask(&self, node: &mut BackupParticipant, request: &PartRequest) -> Result<PartReport> {
+        let Some(link) = &mut node.link else {
+            return self.local.handle(request);
+        };
+        let reply = link.call(&[b"BACKUP", b"NODE", &serde_json::to_vec(request).map_err(failed)?])?;
+        let report: Result<PartReport> = serde_json::from_slice(link::bytes(&reply)).map_err(failed)?;
+        report.map_err(|error| error.about(&link.address))
+    }
+}
+
+/// Connects to each primary that has slots.
+fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
+    let participant = |link| BackupParticipant {
+        link,
+        file: catalog::new_file_name(),
+        report: PartReport::default(),
+    };
+    let Some(routing) = engine.routing.get() else {
+        return Ok(vec![participant(None)]);
+    };
+    let view = routing.view();
+    let state = &view.state;
+    if let Some(slot) = SlotSet::all().iter().find(|slot| state.owner(*slot).is_none()) {
+        return Err(transient(format!("slot {slot} is not assigned to a node")));
+    }
+    state
+        .nodes
+        .values()
+        .filter(|node| state.is_primary(node.id) && state.has_slots(node.node_group))
+        .map(|node| {
+            (node.id != view.me)
+                .then(|| connect(engine, &node.endpoint))
+                .transpose()
+                .map(participant)
+        })
+        .collect()
+}
+
+/// Connects the way a replica connects to its primary.
+fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
+    let config = &engine.config;
+    let port = endpoint::port(node, config.flag(Param::TlsReplication));
+    let address = format!("{}:{port}", node.ip);
+    let timeouts = PeerTimeouts {
+        handshake: NODE_TIMEOUT,
+        poll: NODE_TIMEOUT,
+        write: NODE_TIMEOUT,
+    };
+    let stream = outbound::try_addresses(&node.ip, port, |address| {
+        let tcp = outbound::connect(config, address, NODE_TIMEOUT)?;
+        PeerStream::open(config, &engine.tls, &node.ip, tcp, timeouts)
+    })
+    .map_err(|error| transient(error).about(&address))?;
+    ServerLink::open(
+        address,
+        stream,
+        &config.text(Param::Masteruser),
+        &config.text(Param::Masterauth),
+    )
+}

@@ -1,0 +1,46 @@
+//! The error of all backup operations.
+
+use std::fmt::Display;
+
+use serde::{Deserialize, Serialize};
+
+/// Why a backup, a verification or a restore failed. The text is for the operator and contains no secrets.
+#[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum BackupError {
+    /// Another attempt may succeed soon, for example after a failover.
+    #[error("{0}")]
+    Transient(String),
+    /// The operation is not retried.
+    #[error("{0}")]
+    Failed(String),
+    /// The operation was stopped on request.
+    #[error("the job was aborted")]
+    Aborted,
+}
+
+pub type Result<T> = std::result::Result<T, BackupError>;
+
+impl BackupError {
+    /// Prefixes the message with the file or node that it is about.
+    pub(crate) fn about(self, subject: impl Display) -> Self {
+        match self {
+            Self::Transient(text) => Self::Transient(format!("{subject}: {text}")),
+            Self::Failed(text) => Self::Failed(format!("{subject}: {text}")),
+            Self::Aborted => Self::Aborted,
+        }
+    }
+}
+
+impl From<std::io::Error> for BackupError {
+    fn from(error: std::io::Error) -> Self {
+        failed(error)
+    }
+}
+
+pub fn failed(reason: impl Display) -> BackupError {
+    BackupError::Failed(reason.to_string())
+}
+
+pub fn transient(reason: impl Display) -> BackupError {
+    BackupError::Transient(reason.to_string())
+}

@@ -1,0 +1,404 @@
+//! The operations behind BACKUP, and the schedule. One backup or verification runs at a time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_config::Param;
+use holdfast_engine::{Engine, crash};
+use holdfast_replication::Replication;
+use holdfast_resp::RespValue;
+use parking_lot::Mutex;
+
+use crate::catalog::{self, BackupManifest};
+use crate::coordinator::BackupCoordinator;
+use crate::error::{Result, failed};
+use crate::file::BackupFolder;
+use crate::part::PartRunner;
+use crate::progress::{BackupCounts, JobControl};
+use crate::{marker, store};
+
+/// Maximum time between a failed scheduled backup and the next attempt, in seconds.
+const RETRY_DELAY_S: i64 = 60;
+const MAX_CONCURRENT_LISTINGS: usize = 8;
+
+/// Work that blocks on the store and returns the reply for the client.
+pub struct BackupJob(Box<dyn FnOnce() -> Result<RespValue> + Send>);
+
+impl BackupJob {
+    /// Runs the job on a new thread, and passes its result to `done`.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be started.
+    pub fn spawn(self, done: impl FnOnce(Result<RespValue>) + Send + 'static) -> Result<()> {
+        let finish = |_: &(), outcome: std::result::Result<_, String>| {
+            done(outcome.unwrap_or_else(|panic| Err(failed(panic))))
+        };
+        crash::spawn_job("backup", (), |()| (self.0)(), finish).map_err(failed)
+    }
+}
+
+/// The backup fields of INFO.
+#[derive(Debug)]
+pub struct BackupStatus {
+    /// True while this node coordinates a backup.
+    pub in_progress: bool,
+    /// The progress of the current or last job.
+    pub counts: BackupCounts,
+    /// The result of the last backup: `ok`, `err` or `none`.
+    pub last_status: &'static str,
+    /// The start of the last successful backup in Unix seconds, or 0.
+    pub last_success_time: i64,
+}
+
+/// The backup state of one server.
+#[derive(Debug)]
+pub struct Backups {
+    engine: Arc<Engine>,
+    parts: PartRunner,
+    state: Mutex<BackupState>,
+    /// Each running BACKUP LIST holds a reference.
+    listings: Arc<()>,
+    has_warned_of_restore: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BackupOperation {
+    Backup,
+    Verify,
+}
+
+#[derive(Debug, Default)]
+struct BackupState {
+    /// The current or last job.
+    operation: Option<BackupOperation>,
+    is_running: bool,
+    name: String,
+    error: Option<String>,
+    control: Arc<JobControl>,
+    last_success_time: i64,
+    /// The time at which the last backup failed, in monotonic ms. `None` if it succeeded.
+    failed_at_ms: Option<i64>,
+}
+
+/// The exclusive right to run a job. Dropping it records the result, even after a panic.
+struct BackupGuard {
+    backups: Arc<Backups>,
+    control: Arc<JobControl>,
+    /// The time of the backup, or the error.
+    outcome: Result<i64>,
+}
+
+impl Backups {
+    /// Creates the state without starting a thread.
+    pub fn new(replication: &Arc<Replication>) -> Arc<Self> {
+        Arc::new(Self {
+            engine: Arc::clone(&replication.engine),
+            parts: PartRunner::new(Arc::clone(replication)),
+            state: Mutex::default(),
+            listings: Arc::default(),
+            has_warned_of_restore: AtomicBool::new(false),
+        })
+    }
+
+    /// Prepares a backup. Returns its name and the job that takes it.
+    ///
+    /// # Errors
+    /// Fails if no destination is set or another job is running.
+    pub fn start(self: &Arc<Self>) -> Result<(String, BackupJob)> {
+        store::destination(&self.engine.config)?;
+        self.prepare(None)
+    }
+
+    /// Prepares the verification of a backup, by default the newest.
+    ///
+    /// # Errors
+    /// Fails if no destination is set or another job is running.
+    pub fn verify(self: &Arc<Self>, name: Option<String>) -> Result<BackupJob> {
+        store::destination(&self.engine.config)?;
+        let guard = self.begin(BackupOperation::Verify, "")?;
+        Ok(BackupJob(Box::new(move || {
+            let outcome = guard.verify(name.as_deref());
+            guard.finish(outcome).map(|()| RespValue::Simple(b"OK".into()))
+        })))
+    }
+
+    /// Prepares the reply to BACKUP LIST.
+    ///
+    /// # Errors
+    /// Fails if no destination is set or too many listings are running.
+    pub fn list(&self) -> Result<BackupJob> {
+        store::destination(&self.engine.config)?;
+        let (engine, listing) = (Arc::clone(&self.engine), Arc::clone(&self.listings));
+        if Arc::strong_count(&listing) > MAX_CONCURRENT_LISTINGS + 1 {
+            return Err(failed("too many BACKUP LIST commands are waiting for the store"));
+        }
+        Ok(BackupJob(Box::new(move || {
+            let _listing = listing;
+            let store = store::configured(&engine.config)?;
+            let names = catalog::names(&*store)?;
+            let rows = names
+                .iter()
+                .filter_map(|name| match BackupManifest::read(&*store, name) {
+                    Ok(manifest) => manifest.as_ref().map(describe),
+                    Err(error) => Some(map([("name", text(name)), ("error", text(&error.to_string()))])),
+                });
+            Ok(RespValue::Array(rows.collect()))
+        })))
+    }
+
+    /// Asks the running job to stop.
+    ///
+    /// # Errors
+    /// Fails if no job is running.
+    pub fn abort(&self) -> Result<()> {
+        let state = self.state.lock();
+        if !state.is_running {
+            return Err(failed("no backup or verification is running"));
+        }
+        state.control.abort();
+        Ok(())
+    }
+
+    /// Handles BACKUP NODE, a request from the node that coordinates a backup.
+    ///
+    /// # Errors
+    /// Fails if the request is malformed.
+    pub fn handle_node_request(&self, request: &[u8]) -> Result<Vec<u8>> {
+        let request = serde_json::from_slice(request).map_err(|_| failed("invalid BACKUP NODE request"))?;
+        serde_json::to_vec(&self.parts.handle(&request)).map_err(failed)
+    }
+
+    /// Returns the fields for INFO.
+    pub fn status(&self) -> BackupStatus {
+        let state = self.state.lock();
+        let counts = *state.control.counts.lock();
+        BackupStatus {
+            in_progress: state.is_running && state.operation == Some(BackupOperation::Backup),
+            counts,
+            last_status: match (state.failed_at_ms, state.last_success_time) {
+                (Some(_), _) => "err",
+                (None, 0) => "none",
+                (None, _) => "ok",
+            },
+            last_success_time: state.last_success_time,
+        }
+    }
+
+    /// Returns the reply to BACKUP STATUS.
+    pub fn report(&self) -> RespValue {
+        let state = self.state.lock();
+        let operation = match state.operation {
+            None => return map([("state", text("none"))]),
+            Some(BackupOperation::Backup) => "backup",
+            Some(BackupOperation::Verify) => "verify",
+        };
+        let stage = match (state.is_running, &state.error) {
+            (true, _) => "running",
+            (false, None) => "ok",
+            (false, Some(_)) => "err",
+        };
+        let counts = *state.control.counts.lock();
+        map([
+            ("state", text(stage)),
+            ("operation", text(operation)),
+            ("name", text(&state.name)),
+            ("keys-done", number(counts.keys_done)),
+            ("keys-total", number(counts.keys_total)),
+            ("bytes-written", number(counts.bytes_written)),
+            ("bytes-verified", number(counts.bytes_verified)),
+            ("error", state.error.as_deref().map_or(RespValue::Null, text)),
+        ])
+    }
+
+    /// Stops this node's snapshot and prevents new ones while `on` is set, because they would delay the final save.
+    pub fn set_shutting_down(&self, on: bool) {
+        self.parts.set_shutting_down(on);
+    }
+
+    /// Starts a scheduled backup if one is due. Runs once a second.
+    pub fn cron(self: &Arc<Self>) {
+        self.parts.abort_if_orphaned();
+        let is_incomplete = marker::is_restore_incomplete(&self.engine);
+        if !self.has_warned_of_restore.swap(is_incomplete, Ordering::Relaxed) && is_incomplete {
+            tracing::warn!(
+                "The data is incomplete until 'holdfast restore' finishes. If it was interrupted, run it again."
+            );
+        }
+        let interval_s = self.engine.config.int(Param::BackupInterval);
+        if interval_s > 0
+            && self.is_scheduler()
+            && self.is_due(interval_s)
+            && let Ok((_, job)) = self.prepare(Some(interval_s))
+        {
+            let _logged = job.spawn(drop);
+        }
+    }
+
+    fn is_scheduler(&self) -> bool {
+        !self.engine.is_loading()
+            && !self.engine.role.is_replica()
+            && self
+                .engine
+                .routing
+                .get()
+                .is_none_or(|routing| routing.view().may_serve(0) && routing.plane().is_lease_valid())
+    }
+
+    fn is_due(&self, interval_s: i64) -> bool {
+        let state = self.state.lock();
+        let retry_delay_ms = 1000 * interval_s.min(RETRY_DELAY_S);
+        state.last_success_time / interval_s != self.engine.now_ms() / 1000 / interval_s
+            && state
+                .failed_at_ms
+                .is_none_or(|at| self.engine.steady_ms() - at >= retry_delay_ms)
+    }
+
+    /// Prepares a backup. `interval_s` is set for a scheduled one.
+    fn prepare(self: &Arc<Self>, interval_s: Option<i64>) -> Result<(String, BackupJob)> {
+        let now_ms = self.engine.now_ms();
+        let name = catalog::new_name(now_ms)?;
+        let guard = self.begin(BackupOperation::Backup, &name)?;
+        let returned_name = name.clone();
+        let job = move || {
+            let outcome = guard.back_up(&name, now_ms / 1000, interval_s);
+            guard.finish(outcome).map(|()| text(&name))
+        };
+        Ok((returned_name, BackupJob(Box::new(job))))
+    }
+
+    fn begin(self: &Arc<Self>, operation: BackupOperation, name: &str) -> Result<BackupGuard> {
+        let mut state = self.state.lock();
+        if state.is_running {
+            return Err(failed(
+                "a backup or verification is already running; see BACKUP STATUS",
+            ));
+        }
+        *state = BackupState {
+            operation: Some(operation),
+            is_running: true,
+            name: name.to_owned(),
+            error: None,
+            control: Arc::default(),
+            ..*state
+        };
+        Ok(BackupGuard {
+            backups: Arc::clone(self),
+            control: Arc::clone(&state.control),
+            outcome: Err(failed("the job ended unexpectedly; see the server log")),
+        })
+    }
+}
+
+impl BackupGuard {
+    fn back_up(&self, name: &str, time: i64, interval_s: Option<i64>) -> Result<i64> {
+        let config = &self.backups.engine.config;
+        let store = &*store::configured(config)?;
+        // After a restart or a failover, only the store knows whether this period already has a backup.
+        if let Some(interval_s) = interval_s
+            && let Ok(Some(newest)) = catalog::newest(store, |_| true)
+            && newest.time / interval_s == time / interval_s
+        {
+            self.backups.state.lock().name = newest.name;
+            return Ok(newest.time);
+        }
+        tracing::info!(name, "Backup started");
+        let manifest = BackupCoordinator {
+            local: &self.backups.parts,
+            store,
+            control: &self.control,
+            name,
+            time,
+        }
+        .run()?;
+        tracing::info!(
+            name,
+            keys = manifest.keys(),
+            bytes = manifest.bytes(),
+            "Backup complete"
+        );
+        let keep = config.int(Param::BackupKeep) as u64;
+        if keep > 0
+            && let Err(error) = catalog::prune(store, &manifest, keep)
+        {
+            tracing::warn!(%error, "Failed to delete old backups");
+        }
+        Ok(time)
+    }
+
+    fn verify(&self, name: Option<&str>) -> Result<i64> {
+        let store = &*store::configured(&self.backups.engine.config)?;
+        let manifest = match name {
+            Some(name) => catalog::named(store, name)?,
+            None => catalog::newest(store, |_| true)?
+                .ok_or_else(|| failed("the destination has no complete backup"))?,
+        };
+        self.backups.state.lock().name.clone_from(&manifest.name);
+        self.control.counts.lock().bytes_written = manifest.bytes();
+        manifest.check_sizes(store)?;
+        let keys = self
+            .backups
+            .parts
+            .replication
+            .persistence
+            .saving
+            .encryption
+            .keys();
+        let folder = BackupFolder {
+            store,
+            name: &manifest.name,
+            keys: keys.as_deref(),
+            control: &self.control,
+        };
+        manifest.files.iter().try_for_each(|file| folder.verify(file))?;
+        Ok(manifest.time)
+    }
+
+    fn finish(mut self, outcome: Result<i64>) -> Result<()> {
+        self.outcome.clone_from(&outcome);
+        outcome.map(drop)
+    }
+}
+
+impl Drop for BackupGuard {
+    fn drop(&mut self) {
+        let mut state = self.backups.state.lock();
+        state.is_running = false;
+        state.error = self.outcome.as_ref().err().map(ToString::to_string);
+        match (&self.outcome, state.operation == Some(BackupOperation::Backup)) {
+            (Ok(time), true) => {
+                state.last_success_time = *time;
+                state.failed_at_ms = None;
+            }
+            (Err(error), true) => {
+                state.failed_at_ms = Some(self.backups.engine.steady_ms());
+                tracing::warn!(%error, "Backup failed");
+            }
+            (Ok(_), false) => {}
+            (Err(error), false) => tracing::warn!(%error, "Backup verification failed"),
+        }
+    }
+}
+
+fn describe(manifest: &BackupManifest) -> RespValue {
+    let is_encrypted = manifest.files.iter().all(|file| file.encryption_key_id.is_some());
+    map([
+        ("name", text(&manifest.name)),
+        ("time", RespValue::Int(manifest.time)),
+        ("keys", number(manifest.keys())),
+        ("bytes", number(manifest.bytes())),
+        ("files", number(manifest.files.len() as u64)),
+        ("encrypted", RespValue::Bool(is_encrypted)),
+    ])
+}
+
+fn map<const N: usize>(fields: [(&str, RespValue); N]) -> RespValue {
+    RespValue::Map(fields.map(|(name, value)| (text(name), value)).into())
+}
+
+fn text(text: &str) -> RespValue {
+    RespValue::Bulk(text.into())
+}
+
+fn number(number: u64) -> RespValue {
+    RespValue::Int(number.try_into().unwrap_or(i64::MAX))
+}

@@ -1,0 +1,192 @@
+//! This node's part of a backup: it writes one file to the store and reads it back. The coordinator starts and polls
+//! the part, either directly or through BACKUP NODE.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use holdfast_engine::crash;
+use holdfast_replication::Replication;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{self, BackupFile};
+use crate::error::{Result, failed, transient};
+use crate::file::{BackupFolder, DigestReader};
+use crate::progress::{BackupCounts, JobControl};
+use crate::{scan, store};
+
+/// A part is aborted if its coordinator has not polled it for this long.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A request from the coordinator. It never contains a destination or credentials; each node uses its own.
+#[derive(Serialize, Deserialize)]
+pub enum PartRequest {
+    Start { backup: String, file: String },
+    Poll { file: String },
+    Abort { file: String },
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct PartReport {
+    pub counts: BackupCounts,
+    /// Set once the file is stored and verified.
+    pub file: Option<BackupFile>,
+}
+
+/// Runs at most one part at a time.
+#[derive(Debug)]
+pub struct PartRunner {
+    pub replication: Arc<Replication>,
+    current: Mutex<Option<Arc<BackupPart>>>,
+    is_shutting_down: AtomicBool,
+}
+
+#[derive(Debug)]
+struct BackupPart {
+    backup: String,
+    file: String,
+    control: JobControl,
+    polled_at: Mutex<Instant>,
+    outcome: Mutex<Option<Result<BackupFile>>>,
+}
+
+impl PartRunner {
+    pub fn new(replication: Arc<Replication>) -> Self {
+        Self {
+            replication,
+            current: Mutex::default(),
+            is_shutting_down: AtomicBool::new(false),
+        }
+    }
+
+    pub fn handle(&self, request: &PartRequest) -> Result<PartReport> {
+        match request {
+            PartRequest::Start { backup, file } => self.start(backup, file)?,
+            PartRequest::Abort { file } => self.find(file)?.control.abort(),
+            PartRequest::Poll { file } => return self.find(file)?.poll(),
+        }
+        Ok(PartReport::default())
+    }
+
+    pub fn abort_if_orphaned(&self) {
+        if let Some(part) = &*self.current.lock()
+            && part.polled_at.lock().elapsed() > COORDINATOR_TIMEOUT
+        {
+            part.control.abort();
+        }
+    }
+
+    pub fn set_shutting_down(&self, on: bool) {
+        self.is_shutting_down.store(on, Ordering::SeqCst);
+        if on && let Some(part) = &*self.current.lock() {
+            part.control.abort();
+        }
+    }
+
+    fn find(&self, file: &str) -> Result<Arc<BackupPart>> {
+        let part = self.current.lock().clone().filter(|part| part.file == file);
+        part.ok_or_else(|| transient("the node has started another backup"))
+    }
+
+    fn start(&self, backup: &str, file: &str) -> Result<()> {
+        if !catalog::is_name(backup) || !catalog::is_file_name(file) {
+            return Err(failed("invalid backup or file name"));
+        }
+        let mut current = self.current.lock();
+        if self.is_shutting_down.load(Ordering::SeqCst) {
+            return Err(transient("the server is shutting down"));
+        }
+        if current.as_ref().is_some_and(|part| part.outcome.lock().is_none()) {
+            return Err(transient("the server is still writing another backup"));
+        }
+        let part = Arc::new(BackupPart {
+            backup: backup.to_owned(),
+            file: file.to_owned(),
+            control: JobControl::default(),
+            polled_at: Mutex::new(Instant::now()),
+            outcome: Mutex::default(),
+        });
+        let replication = Arc::clone(&self.replication);
+        crash::spawn_job(
+            "backup-store",
+            Arc::clone(&part),
+            move |part| part.run(&replication),
+            |part, outcome| *part.outcome.lock() = Some(outcome.unwrap_or_else(|panic| Err(failed(panic)))),
+        )
+        .map_err(failed)?;
+        *current = Some(part);
+        Ok(())
+    }
+}
+
+impl BackupPart {
+    fn poll(&self) -> Result<PartReport> {
+        self.control
+            .check()
+            .map_err(|_| transient("the server has stopped writing its file"))?;
+        *self.polled_at.lock() = Instant::now();
+        let file = self.outcome.lock().clone().transpose()?;
+        Ok(PartReport {
+            counts: *self.control.counts.lock(),
+            file,
+        })
+    }
+
+    fn run(&self, replication: &Replication) -> Result<BackupFile> {
+        let store = store::configured(&replication.engine.config)?;
+        // This also detects an unreachable store before the snapshot starts.
+        if store
+            .files(&self.backup)?
+            .iter()
+            .any(|(file, _)| *file == self.file)
+        {
+            return Err(failed("the file already exists"));
+        }
+        let keys = replication.persistence.saving.encryption.keys();
+        let folder = BackupFolder {
+            store: &*store,
+            name: &self.backup,
+            keys: keys.as_deref(),
+            control: &self.control,
+        };
+        let file = self.write(replication, &folder)?;
+        folder.verify(&file).inspect_err(|_| {
+            let _best_effort = store.delete(&self.backup, &self.file);
+        })?;
+        Ok(file)
+    }
+
+    fn write(&self, replication: &Replication, folder: &BackupFolder<'_>) -> Result<BackupFile> {
+        std::thread::scope(|scope| {
+            let (sender, mut output) = scan::queue();
+            let scanner = holdfast_threads::spawn_scoped(scope, "backup-scan", move || {
+                crash::contain(|| scan::run(replication, folder.keys, &self.control, sender))
+            })?;
+            let mut content = DigestReader::new(&mut output, |bytes| {
+                self.control.counts.lock().bytes_written += bytes;
+                self.control.check()
+            });
+            let stored = folder.store.write(&self.backup, &self.file, &mut content);
+            let sha256 = content.finish();
+            let scan_ended_first = output.close();
+            let scanned = scanner
+                .join()
+                .map_err(|_| failed("the scan panicked"))?
+                .map_err(failed)?;
+            // A failure on one side also stops the other side. Report the cause.
+            let (slots, keys) = match scan_ended_first {
+                true => scanned.and_then(|scanned| stored.map(|()| scanned))?,
+                false => stored.and(scanned)?,
+            };
+            Ok(BackupFile {
+                name: self.file.clone(),
+                slots: slots.ranges(),
+                keys,
+                bytes: self.control.counts.lock().bytes_written,
+                sha256,
+                encryption_key_id: folder.keys.map(|keys| keys.first_id().to_owned()),
+            })
+        })
+    }
+}

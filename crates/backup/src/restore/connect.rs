@@ -1,0 +1,101 @@
+//! Connects to the nodes of the target, with TLS and a login if requested.
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_wire::outbound::{self, PeerStream};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::error::{Result, failed};
+use crate::link::ServerLink;
+use crate::trust;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub struct RestoreConnection {
+    /// The host of the server, or of any node of the cluster.
+    #[arg(long, default_value = "127.0.0.1")]
+    pub host: String,
+    /// The client port.
+    #[arg(long, default_value_t = 6379)]
+    pub port: u16,
+    /// The ACL user.
+    #[arg(long, default_value = "default")]
+    user: String,
+    /// A file that contains the password. Defaults to the password in the variable REDISCLI_AUTH.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Connect with TLS.
+    #[arg(long)]
+    tls: bool,
+    /// The CA certificates. Defaults to the system's certificates.
+    #[arg(long, value_name = "FILE", requires = "tls")]
+    cacert: Option<PathBuf>,
+    /// The client certificate.
+    #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
+    cert: Option<PathBuf>,
+    /// The private key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// The name that the servers' certificates must have. Defaults to each server's host.
+    #[arg(long, value_name = "NAME", requires = "tls")]
+    sni: Option<String>,
+    /// The time to wait for a reply, including the reply to SAVE.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: u32,
+}
+
+impl RestoreConnection {
+    pub fn open(&self, host: &str, port: u16) -> Result<ServerLink> {
+        let password = match &self.password_file {
+            Some(file) => {
+                std::fs::read_to_string(file).map_err(|error| failed(error).about(file.display()))?
+            }
+            None => std::env::var("REDISCLI_AUTH").unwrap_or_default(),
+        };
+        let password = password.trim_end_matches(['\r', '\n']);
+        if password.is_empty() && self.user != "default" {
+            return Err(failed("--user needs --password-file or REDISCLI_AUTH"));
+        }
+        let address = format!("{host}:{port}");
+        let stream = self.stream(host, port).map_err(|error| error.about(&address))?;
+        ServerLink::open(address, stream, self.user.as_bytes(), password.as_bytes())
+    }
+
+    fn stream(&self, host: &str, port: u16) -> Result<PeerStream> {
+        let tcp = outbound::try_addresses(host, port, |address| {
+            TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
+        })?;
+        let timeout = Some(Duration::from_secs(self.timeout.into()));
+        tcp.set_nodelay(true)?;
+        tcp.set_read_timeout(timeout)?;
+        tcp.set_write_timeout(timeout)?;
+        if !self.tls {
+            return Ok(PeerStream::Plain(tcp));
+        }
+        let name = ServerName::try_from(self.sni.as_deref().unwrap_or(host).to_owned()).map_err(failed)?;
+        let session = ClientConnection::new(Arc::new(self.tls_config()?), name).map_err(failed)?;
+        Ok(PeerStream::Tls(Box::new(StreamOwned::new(session, tcp))))
+    }
+
+    fn tls_config(&self) -> Result<ClientConfig> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trust::certificates(self.cacert.as_deref())?);
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(failed)?
+            .with_root_certificates(roots);
+        let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(error).about(key.display()))?;
+        builder
+            .with_client_auth_cert(trust::certificates(Some(cert))?, key)
+            .map_err(failed)
+    }
+}

@@ -1,0 +1,160 @@
+//! Writes keys to one primary of the target. Each write replaces the key, so a restore can be repeated.
+
+use std::time::Duration;
+
+use holdfast_files::aof::Commands;
+use holdfast_rdb::file::RdbRecord;
+use holdfast_rdb::{Dialect, payload};
+use holdfast_resp::decode_value;
+use holdfast_storage::snapshot::{KeyMeta, SnapshotSink};
+use holdfast_storage::value::{Kind, ValueRef};
+
+use crate::error::{Result, failed};
+use crate::link::{ServerLink, bytes, elements};
+
+/// Size above which a collection is sent in pieces even if the target would accept it whole.
+const MAX_COLLECTION_BYTES: usize = 64 << 20;
+/// Allowance for the protocol's framing and a command's options.
+const COMMAND_OVERHEAD_BYTES: usize = 4096;
+const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub struct RestoreNode {
+    pub link: ServerLink,
+    db: u32,
+    /// The size of the largest command that the node accepts.
+    max_command_bytes: usize,
+    /// The value of `evicted_keys` before the restore.
+    evicted_keys: Option<String>,
+}
+
+impl RestoreNode {
+    pub fn new(link: ServerLink) -> Result<Self> {
+        let mut node = Self {
+            link,
+            db: 0,
+            max_command_bytes: usize::MAX,
+            evicted_keys: None,
+        };
+        node.evicted_keys = node.info("stats", "evicted_keys:")?;
+        for limit in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+            if let Some(limit) = node.setting(limit).and_then(|limit| limit.parse().ok()) {
+                node.max_command_bytes = node.max_command_bytes.min(limit);
+            }
+        }
+        Ok(node)
+    }
+
+    /// Returns the rest of the INFO line that starts with `prefix`.
+    pub fn info(&mut self, section: &str, prefix: &str) -> Result<Option<String>> {
+        let reply = self.link.call(&[b"INFO", section.as_bytes()])?;
+        let text = String::from_utf8_lossy(bytes(&reply));
+        Ok(text
+            .lines()
+            .find_map(|line| line.strip_prefix(prefix))
+            .map(str::to_owned))
+    }
+
+    /// Returns a directive's value, or `None` if CONFIG GET is not allowed. No commands may be queued.
+    fn setting(&mut self, name: &str) -> Option<String> {
+        let reply = self.link.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?;
+        Some(String::from_utf8_lossy(bytes(elements(&reply).get(1)?)).into_owned())
+    }
+
+    pub fn select(&mut self, db: u32) -> Result<()> {
+        if std::mem::replace(&mut self.db, db) != db {
+            self.link.queue(&[b"SELECT", db.to_string().as_bytes()])?;
+        }
+        Ok(())
+    }
+
+    pub fn put(&mut self, record: &RdbRecord) -> Result<()> {
+        let Some(value) = &record.value else {
+            return Ok(());
+        };
+        self.select(record.db)?;
+        let dump = payload::dump(value.as_ref(), false, Dialect::Redis);
+        let size = dump.len() + record.key.len() + 2 * COMMAND_OVERHEAD_BYTES;
+        if size > self.max_command_bytes.min(MAX_COLLECTION_BYTES)
+            && matches!(
+                value.as_ref().kind(),
+                Kind::List | Kind::Set | Kind::Hash | Kind::Zset
+            )
+        {
+            drop(dump);
+            return self.put_in_pieces(record, value.as_ref());
+        }
+        // RESTORE takes 0 to mean that the key never expires.
+        let expiry = record.expire_at_ms.map_or(0, |at| at.max(1)).to_string();
+        let usage = record.freq.map(|count| ("FREQ", count.to_string()));
+        let usage = usage.or_else(|| record.idle_s.map(|idle| ("IDLETIME", idle.to_string())));
+        let mut command: Vec<&[u8]> = vec![
+            b"RESTORE",
+            &record.key,
+            expiry.as_bytes(),
+            &dump,
+            b"REPLACE",
+            b"ABSTTL",
+        ];
+        if let Some((option, value)) = &usage {
+            command.extend([option.as_bytes(), value.as_bytes()]);
+        }
+        self.queue_if_it_fits(&command)
+    }
+
+    /// Sends a collection as the commands that an AOF rewrite would use.
+    fn put_in_pieces(&mut self, record: &RdbRecord, value: ValueRef<'_>) -> Result<()> {
+        let meta = KeyMeta {
+            db: record.db,
+            key: &record.key,
+            expire_at_ms: record.expire_at_ms,
+            access: 0,
+        };
+        let mut commands = Commands::default();
+        commands.value(&meta, value);
+        self.link.queue(&[b"DEL", &record.key])?;
+        let mut rest = &commands.take()[..];
+        while let Some((command, size)) = decode_value(rest).map_err(failed)? {
+            self.queue_if_it_fits(&elements(&command).iter().map(bytes).collect::<Vec<_>>())?;
+            rest = &rest[size..];
+        }
+        Ok(())
+    }
+
+    fn queue_if_it_fits(&mut self, command: &[&[u8]]) -> Result<()> {
+        let size = command.iter().map(|argument| argument.len()).sum::<usize>() + COMMAND_OVERHEAD_BYTES;
+        if size > self.max_command_bytes {
+            return Err(failed(format!(
+                "a value is too large for {}; set its proto-max-bulk-len and client-query-buffer-limit to at least {size}",
+                self.link.address
+            )));
+        }
+        self.link.queue(command)
+    }
+
+    /// Sends the remaining commands, and fails if the node has evicted keys to make room for them.
+    pub fn check_no_evictions(&mut self) -> Result<()> {
+        if self.info("stats", "evicted_keys:")? != self.evicted_keys {
+            return Err(
+                failed("keys were evicted during the restore; raise maxmemory").about(&self.link.address)
+            );
+        }
+        Ok(())
+    }
+
+    /// Runs SAVE if the node relies on snapshots to keep its data.
+    pub fn save(&mut self) -> Result<()> {
+        if self.setting("save").is_none_or(|points| points.is_empty())
+            || self.info("persistence", "aof_enabled:")?.as_deref() == Some("1")
+        {
+            return Ok(());
+        }
+        loop {
+            match self.link.call(&[b"SAVE"]) {
+                Err(error) if error.to_string().contains("already in progress") => {
+                    std::thread::sleep(SAVE_RETRY_PAUSE)
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+}

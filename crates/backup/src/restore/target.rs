@@ -1,0 +1,163 @@
+//! The server or cluster that receives a restore. Routes keys, and sets and removes the marker.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_consensus::{SLOTS, SlotSet};
+use holdfast_rdb::file::RdbRecord;
+use holdfast_resp::RespValue;
+use holdfast_storage::slot::key_slot;
+
+use super::connect::RestoreConnection;
+use super::node::RestoreNode;
+use crate::error::{Result, failed};
+use crate::link::{ServerLink, bytes, elements};
+use crate::marker;
+
+/// Interval between pings. A node may get no keys for a long time, and must not close the idle connection.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct RestoreTarget {
+    /// The primaries. Never empty.
+    nodes: Vec<RestoreNode>,
+    /// For each slot, an index into `nodes`.
+    owners: Vec<usize>,
+    is_cluster: bool,
+    pinged_at: Instant,
+}
+
+impl RestoreTarget {
+    /// Connects to all primaries. Fails unless they are empty or hold an incomplete restore of `backup`.
+    pub fn open(connection: &RestoreConnection, backup: &str) -> Result<Self> {
+        let mut seed = RestoreNode::new(connection.open(&connection.host, connection.port)?)?;
+        let is_cluster = seed.info("cluster", "cluster_enabled:")?.as_deref() == Some("1");
+        let (mut nodes, mut owners) = (Vec::new(), vec![0; usize::from(SLOTS)]);
+        if is_cluster {
+            for ((host, port), slots) in primaries(&mut seed.link)? {
+                slots
+                    .iter()
+                    .for_each(|slot| owners[usize::from(slot)] = nodes.len());
+                let host = if host.is_empty() { &connection.host } else { &host };
+                nodes.push(RestoreNode::new(connection.open(host, port)?)?);
+            }
+        } else {
+            nodes.push(seed);
+        }
+        let mut target = Self {
+            nodes,
+            owners,
+            is_cluster,
+            pinged_at: Instant::now(),
+        };
+        target.check_empty(backup)?;
+        Ok(target)
+    }
+
+    fn check_empty(&mut self, backup: &str) -> Result<()> {
+        let libraries = self.nodes[0].link.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+        let mut fields = elements(&libraries).iter().flat_map(elements).map(bytes);
+        match fields.find(|field| marker::matches(field)) {
+            Some(code) if code == marker::code(backup).as_bytes() => return Ok(()),
+            Some(_) => {
+                return Err(failed(format!(
+                    "the target holds an incomplete restore of another backup; get its name with 'FCALL {} 0' and \
+                     pass it to --name, or empty the target with FLUSHALL and FUNCTION FLUSH",
+                    marker::LIBRARY
+                )));
+            }
+            None => {}
+        }
+        for node in &mut self.nodes {
+            if !elements(&libraries).is_empty() || node.info("keyspace", "db")?.is_some() {
+                return Err(
+                    failed("the target is not empty; it must have no keys and no functions")
+                        .about(&node.link.address),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the target has enough databases, and marks it as incomplete.
+    pub fn begin(&mut self, backup: &str, last_db: u32) -> Result<()> {
+        for node in &mut self.nodes {
+            node.select(last_db)?;
+            node.link.call(&[b"PING"]).map_err(|error| {
+                failed(format!(
+                    "{error}; the backup uses database {last_db}, so raise 'databases' or 'cluster-databases'"
+                ))
+            })?;
+        }
+        self.load_library(marker::code(backup).as_bytes())
+    }
+
+    pub fn put(&mut self, record: &RdbRecord) -> Result<()> {
+        if self.pinged_at.elapsed() >= PING_INTERVAL {
+            self.nodes
+                .iter_mut()
+                .try_for_each(|node| node.link.call(&[b"PING"]).map(drop))?;
+            self.pinged_at = Instant::now();
+        }
+        self.nodes[self.owners[usize::from(key_slot(&record.key))]].put(record)
+    }
+
+    /// Waits until all keys are acknowledged, loads the functions, and removes the marker.
+    pub fn finish(&mut self, libraries: &[Vec<u8>]) -> Result<()> {
+        self.nodes
+            .iter_mut()
+            .try_for_each(RestoreNode::check_no_evictions)?;
+        libraries.iter().try_for_each(|code| self.load_library(code))?;
+        // A cluster keeps the marker in its Raft log. Its removal must not reach the disk before the keys do.
+        if self.is_cluster {
+            self.nodes.iter_mut().try_for_each(RestoreNode::save)?;
+        }
+        self.nodes[0]
+            .link
+            .call(&[b"FUNCTION", b"DELETE", marker::LIBRARY.as_bytes()])
+            .map(drop)
+    }
+
+    /// Saves a single server. This comes last, because an earlier snapshot would contain the marker.
+    pub fn save_after_finish(&mut self) -> Result<()> {
+        if self.is_cluster {
+            Ok(())
+        } else {
+            self.nodes[0].save()
+        }
+    }
+
+    /// Loads a library on one node. A cluster distributes it to the others.
+    fn load_library(&mut self, code: &[u8]) -> Result<()> {
+        self.nodes[0]
+            .link
+            .call(&[b"FUNCTION", b"LOAD", b"REPLACE", code])
+            .map(drop)
+    }
+}
+
+/// Returns the slots of each primary, by host and port.
+fn primaries(seed: &mut ServerLink) -> Result<BTreeMap<(String, u16), SlotSet>> {
+    let mut primaries = BTreeMap::<_, SlotSet>::new();
+    for range in elements(&seed.call(&[b"CLUSTER", b"SLOTS"])?) {
+        let (address, slots) = parse_range(range).ok_or_else(|| failed("invalid reply to CLUSTER SLOTS"))?;
+        primaries.entry(address).or_default().extend_from(&slots);
+    }
+    if primaries.values().map(SlotSet::len).sum::<usize>() != usize::from(SLOTS) {
+        return Err(failed(
+            "the target cluster has unassigned slots; assign all slots first",
+        ));
+    }
+    Ok(primaries)
+}
+
+fn parse_range(range: &RespValue) -> Option<((String, u16), SlotSet)> {
+    let [RespValue::Int(first), RespValue::Int(last), primary, ..] = elements(range) else {
+        return None;
+    };
+    let [host, RespValue::Int(port), ..] = elements(primary) else {
+        return None;
+    };
+    let [first, last, port] = [first, last, port].map(|number| u16::try_from(*number).ok());
+    let host = String::from_utf8_lossy(bytes(host)).into_owned();
+    Some(((host, port?), SlotSet::from_ranges([(first?, last?)])?))
+}

@@ -1,0 +1,245 @@
+//! Takes a snapshot of the slots that this node serves, and streams it as an RDB file through a bounded queue.
+//!
+//! Another thread reads the queue and talks to the store. A stalled store therefore cannot keep the snapshot from being
+//! cancelled, which a shutdown depends on.
+
+use std::io::{self, Cursor, Read, Write};
+use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
+use std::time::Duration;
+
+use holdfast_consensus::SlotSet;
+use holdfast_files::encryption::{EncryptWriter, KeyRing};
+use holdfast_files::rdb::Watcher;
+use holdfast_persistence::Persistence;
+use holdfast_persistence::snapshots::{self, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use holdfast_rdb::file::FileWriter;
+use holdfast_replication::Replication;
+use holdfast_storage::slot::key_slot;
+use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress};
+use holdfast_storage::value::{Kind, ValueRef};
+
+use crate::error::{BackupError, Result, failed, transient};
+use crate::marker;
+use crate::progress::{JobControl, POLL_INTERVAL};
+
+const CHUNK_BYTES: usize = 256 << 10;
+const QUEUED_CHUNKS: usize = 32;
+const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(2);
+
+/// Creates the queue. It carries chunks of the file, and then `None` if the file is complete.
+pub fn queue() -> (SyncSender<Option<Vec<u8>>>, ScanOutput) {
+    let (sender, receiver) = mpsc::sync_channel(QUEUED_CHUNKS);
+    (
+        sender,
+        ScanOutput {
+            receiver,
+            chunk: Some(Cursor::default()),
+        },
+    )
+}
+
+/// Writes a snapshot to `sender`. Returns its slots and its number of keys.
+pub fn run(
+    replication: &Replication,
+    keys: Option<&KeyRing>,
+    control: &JobControl,
+    sender: SyncSender<Option<Vec<u8>>>,
+) -> Result<(SlotSet, u64)> {
+    let persistence = &*replication.persistence;
+    let claim = loop {
+        control.check()?;
+        match persistence.snapshots.claim(Purpose::Backup) {
+            Some(claim) => break claim,
+            None => std::thread::sleep(POLL_INTERVAL),
+        }
+    };
+    let mut slots = Ok(SlotSet::new());
+    let point = snapshots::cut_then(persistence, &claim, HeaderOptions::default(), |_, _| {
+        slots = complete_slots(replication);
+    });
+    let (point, slots) = (point.map_err(transient)?, slots?);
+    if point.libraries.iter().any(|code| marker::matches(code)) {
+        return Err(failed(
+            "a restore into this server is incomplete; run 'holdfast restore' again",
+        ));
+    }
+    control.counts.lock().keys_total = persistence.snapshots.keys().1;
+    let scan = BackupScan {
+        persistence,
+        control,
+        sender,
+    };
+    let count = match keys {
+        None => scan.walk(point, &slots, &mut &scan)?,
+        Some(keys) => {
+            let mut out = EncryptWriter::begin(&scan, keys)?;
+            let count = scan.walk(point, &slots, &mut out)?;
+            out.end()?;
+            count
+        }
+    };
+    scan.send(None)?;
+    Ok((slots, count))
+}
+
+/// Returns the slots whose keys are all on this node. All shards must be locked, so that no key moves meanwhile.
+fn complete_slots(replication: &Replication) -> Result<SlotSet> {
+    let engine = &replication.engine;
+    if engine.is_loading() || (engine.role.is_replica() && !replication.follower.is_whole()) {
+        return Err(transient("the server has not loaded all of its data yet"));
+    }
+    let Some(routing) = engine.routing.get() else {
+        return Ok(SlotSet::all());
+    };
+    let view = routing.view();
+    if !view.is_primary() || engine.role.is_replica() || !routing.plane().is_lease_valid() {
+        return Err(transient("the node is not serving as a primary"));
+    }
+    if let Some(slot) = view.state.open_slots.keys().find(|slot| view.group_owns(**slot)) {
+        return Err(transient(format!(
+            "slot {slot} is MIGRATING or IMPORTING; finish the reshard first"
+        )));
+    }
+    Ok(SlotSet::all()
+        .iter()
+        .filter(|slot| view.may_serve(*slot))
+        .collect())
+}
+
+struct BackupScan<'a> {
+    persistence: &'a Persistence,
+    control: &'a JobControl,
+    sender: SyncSender<Option<Vec<u8>>>,
+}
+
+impl BackupScan<'_> {
+    fn walk(&self, mut point: SnapshotPoint<'_>, slots: &SlotSet, out: &mut dyn Write) -> Result<u64> {
+        let mut sink = OwnedKeys {
+            file: point.file,
+            slots,
+            is_skipping: false,
+            seen: 0,
+        };
+        let watcher = Progress(self.persistence);
+        loop {
+            let before = sink.seen;
+            let is_done = point.walker.step(&mut sink).map_err(failed)? == WalkProgress::Done;
+            self.control.counts.lock().keys_done = sink.seen;
+            if !watcher.keys(sink.seen) {
+                return Err(cancelled());
+            }
+            self.control
+                .sleep(watcher.delay().saturating_mul((sink.seen - before) as u32))?;
+            if is_done {
+                sink.file.finish();
+            }
+            if is_done || sink.file.pending() >= CHUNK_BYTES {
+                sink.file.drain(|bytes| out.write_all(bytes))?;
+            }
+            if is_done {
+                return Ok(sink.file.keys());
+            }
+        }
+    }
+
+    fn send(&self, mut chunk: Option<Vec<u8>>) -> Result<()> {
+        while !self.persistence.snapshots.is_cancelled() {
+            match self.sender.try_send(chunk) {
+                Ok(()) => return Ok(()),
+                Err(TrySendError::Full(unsent)) => chunk = unsent,
+                Err(TrySendError::Disconnected(_)) => return Err(failed("the upload has stopped")),
+            }
+            self.control.sleep(FULL_QUEUE_PAUSE)?;
+        }
+        Err(cancelled())
+    }
+}
+
+fn cancelled() -> BackupError {
+    transient("the snapshot was cancelled by a shutdown or a full synchronization")
+}
+
+impl Write for &BackupScan<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        self.send(Some(chunk.to_vec())).map_err(io::Error::other)?;
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The reading end of the queue. A read fails with the scan, so a partial file is never stored.
+pub struct ScanOutput {
+    receiver: Receiver<Option<Vec<u8>>>,
+    /// `None` after the end of the file.
+    chunk: Option<Cursor<Vec<u8>>>,
+}
+
+impl ScanOutput {
+    /// Closes the queue. Returns `true` if the scan had already ended.
+    pub fn close(self) -> bool {
+        matches!(self.receiver.try_recv(), Err(mpsc::TryRecvError::Disconnected))
+    }
+}
+
+impl Read for ScanOutput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(chunk) = &mut self.chunk {
+            if chunk.position() < chunk.get_ref().len() as u64 {
+                return chunk.read(buffer);
+            }
+            self.chunk = self.receiver.recv().map_err(io::Error::other)?.map(Cursor::new);
+        }
+        Ok(0)
+    }
+}
+
+/// Omits keys outside `slots`. A node has such keys while it imports a slot, and shortly after it has lost one.
+struct OwnedKeys<'a> {
+    file: FileWriter,
+    slots: &'a SlotSet,
+    is_skipping: bool,
+    /// Number of keys, including the omitted ones.
+    seen: u64,
+}
+
+impl OwnedKeys<'_> {
+    fn accept(&mut self, meta: &KeyMeta<'_>) -> bool {
+        self.seen += 1;
+        self.slots.contains(key_slot(meta.key))
+    }
+}
+
+impl SnapshotSink for OwnedKeys<'_> {
+    fn value(&mut self, meta: &KeyMeta<'_>, value: ValueRef<'_>) {
+        if self.accept(meta) {
+            self.file.value(meta, value);
+        }
+    }
+
+    fn begin(&mut self, meta: &KeyMeta<'_>, kind: Kind, len: usize) {
+        self.is_skipping = !self.accept(meta);
+        if !self.is_skipping {
+            self.file.begin(meta, kind, len);
+        }
+    }
+
+    fn element(&mut self, element: Element<'_>) {
+        if !self.is_skipping {
+            self.file.element(element);
+        }
+    }
+
+    fn end(&mut self) {
+        if !self.is_skipping {
+            self.file.end();
+        }
+    }
+
+    fn written(&self) -> usize {
+        self.file.written()
+    }
+}

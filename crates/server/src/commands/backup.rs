@@ -1,0 +1,168 @@
+//! BACKUP (docs/backups.md). The work is done in [`holdfast_backup`].
+
+use holdfast_backup::{BackupError, BackupJob};
+use holdfast_commands::args::Args;
+use holdfast_commands::flags;
+use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::session::Flow;
+use holdfast_resp::Reply;
+
+use super::{Action, Call, ServerCommand, ServerError, ServerResult, help, wrong_subcommand};
+
+/// The commands declared in this module.
+pub const COMMANDS: &[&ServerCommand] = &[&BACKUP, &ABORT, &HELP, &LIST, &NODE, &START, &STATUS, &VERIFY];
+
+/// The defaults for all subcommands.
+const SUBCOMMAND: Spec = Spec {
+    arity: 2,
+    flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI, LOADING, STALE),
+    group: CommandGroup::Server,
+    since: "8.8.0",
+    complexity: "O(1)",
+    ..Spec::DEFAULT
+};
+
+const BACKUP: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup",
+        arity: -2,
+        flags: Spec::DEFAULT.flags,
+        summary: "Groups the subcommands for backups.",
+        complexity: "Depends on the subcommand",
+        ..SUBCOMMAND
+    },
+    run: Action::Container,
+};
+
+const ABORT: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|abort",
+        summary: "Stops the running backup or verification.",
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, _| {
+        call.server.backups.abort().map_err(error)?;
+        call.ok()
+    }),
+};
+
+const HELP: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|help",
+        flags: flags!(Flags: LOADING, STALE),
+        summary: "Lists the subcommands of BACKUP.",
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, _| {
+        let lines = [
+            ("START [WAIT]", START.spec.summary),
+            ("STATUS", STATUS.spec.summary),
+            ("ABORT", ABORT.spec.summary),
+            ("LIST", LIST.spec.summary),
+            ("VERIFY [<name>]", VERIFY.spec.summary),
+            ("NODE <request>", NODE.spec.summary),
+        ];
+        help(call, "BACKUP", &lines)
+    }),
+};
+
+const LIST: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|list",
+        summary: "Lists the complete backups, newest first.",
+        complexity: "O(N), N: number of backups",
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, _| wait_for(call, call.server.backups.list().map_err(error)?)),
+};
+
+const NODE: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|node",
+        arity: 3,
+        summary: "Controls one node's part of a cluster backup. Used between nodes.",
+        args: &[Arg::string("request")],
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, args| {
+        let report = call.server.backups.handle_node_request(args.get(2));
+        call.w.reply.bulk(&report.map_err(error)?);
+        Ok(Flow::Continue)
+    }),
+};
+
+const START: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|start",
+        arity: -2,
+        summary: "Backs up the server or the whole cluster, and returns the backup's name.",
+        complexity: "O(N), N: size of the data",
+        args: &[Arg::word("wait", "WAIT").opt()],
+        ..SUBCOMMAND
+    },
+    run: Action::Server(start),
+};
+
+const STATUS: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|status",
+        summary: "Shows the progress or result of the latest backup or verification.",
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, _| {
+        call.server.backups.report().write(&mut call.w.reply);
+        Ok(Flow::Continue)
+    }),
+};
+
+const VERIFY: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|verify",
+        arity: -2,
+        summary: "Reads a backup and checks its checksums.",
+        complexity: "O(N), N: size of the backup",
+        args: &[Arg::string("name").opt()],
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, args| {
+        if args.len() > 3 {
+            return Err(wrong_subcommand(call.entry, args));
+        }
+        let name = args.opt(2).map(|name| String::from_utf8_lossy(name).into_owned());
+        wait_for(call, call.server.backups.verify(name).map_err(error)?)
+    }),
+};
+
+fn start(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    let waits = args.len() == 3 && args.is(2, "WAIT");
+    if args.len() > 2 && !waits {
+        return Err(wrong_subcommand(call.entry, args));
+    }
+    let (name, job) = call.server.backups.start().map_err(error)?;
+    if waits {
+        return wait_for(call, job);
+    }
+    job.spawn(drop).map_err(error)?;
+    call.w.reply.bulk(name.as_bytes());
+    Ok(Flow::Continue)
+}
+
+/// Runs `job`, and blocks the client until its reply is ready.
+fn wait_for(call: &Call<'_, '_>, job: BackupJob) -> ServerResult {
+    let (sender, outcome) = tokio::sync::oneshot::channel();
+    job.spawn(|outcome| drop(sender.send(outcome))).map_err(error)?;
+    let proto = call.session.proto;
+    call.reply_later(async move {
+        let outcome = outcome.await.unwrap_or(Err(BackupError::Aborted));
+        let mut reply = Reply::new(Vec::new(), proto);
+        match outcome {
+            Ok(value) => value.write(&mut reply),
+            Err(failure) => reply.error(&error(failure).0),
+        }
+        reply.take()
+    })
+}
+
+fn error(error: BackupError) -> ServerError {
+    ServerError(format!("ERR {error}"))
+}

@@ -1,0 +1,7 @@
+//! BACKUP and `holdfast restore`, including the commands in docs/backups.md.
+
+mod cluster;
+mod restore;
+mod s3;
+mod single;
+mod support;
