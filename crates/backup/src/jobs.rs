@@ -247,7 +247,8 @@ impl Backups {
     fn is_due(&self, interval_s: i64) -> bool {
         let state = self.state.lock();
         let retry_delay_ms = 1000 * interval_s.min(RETRY_DELAY_S);
-        state.last_success_time / interval_s != self.engine.now_ms() / 1000 / interval_s
+        let period = self.engine.now_ms() / 1000 / interval_s;
+        (state.last_success_time == 0 || state.last_success_time / interval_s != period)
             && state
                 .failed_at_ms
                 .is_none_or(|at| self.engine.steady_ms() - at >= retry_delay_ms)

@@ -1,4 +1,9 @@
 //! A blocking RESP2 connection to a server, with pipelining.
+//!
+//! A pipeline is sent again after CLUSTERDOWN, because a busy node can lose its lease for a moment. Each pipeline must
+//! therefore be safe to repeat.
+
+use std::time::{Duration, Instant};
 
 use holdfast_resp::{RespValue, decode_value, encode_command};
 use holdfast_wire::outbound::PeerStream;
@@ -8,6 +13,8 @@ use crate::error::{Result, failed, transient};
 const MAX_REPLY_BYTES: usize = 64 << 20;
 const PIPELINE_COMMANDS: usize = 1000;
 const PIPELINE_BYTES: usize = 256 << 10;
+const CLUSTER_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
+const CLUSTER_DOWN_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct ServerLink {
     /// The server's address, for error messages.
@@ -17,6 +24,8 @@ pub struct ServerLink {
     output: Vec<u8>,
     /// Number of commands in `output`.
     queued: usize,
+    /// The last database that `output` selects.
+    db: Option<u32>,
 }
 
 impl ServerLink {
@@ -28,6 +37,7 @@ impl ServerLink {
             input: Vec::new(),
             output: Vec::new(),
             queued: 0,
+            db: None,
         };
         if !password.is_empty() {
             let user = if user.is_empty() { b"default" } else { user };
@@ -38,37 +48,59 @@ impl ServerLink {
 
     /// Sends the queued commands and this one. Returns the last reply.
     pub fn call(&mut self, command: &[&[u8]]) -> Result<RespValue> {
-        self.queue(command)?;
+        self.queue(command);
         self.flush()
     }
 
     /// Adds a command to the pipeline. If the server rejects it, a later call fails.
-    pub fn queue(&mut self, command: &[&[u8]]) -> Result<()> {
+    pub fn queue(&mut self, command: &[&[u8]]) {
+        encode_command(&mut self.output, command);
+        self.queued += 1;
+    }
+
+    /// Selects the database for the rest of the pipeline.
+    pub fn select(&mut self, db: u32) {
+        if self.db.replace(db) != Some(db) {
+            self.queue(&[b"SELECT", db.to_string().as_bytes()]);
+        }
+    }
+
+    pub fn flush_if_full(&mut self) -> Result<()> {
         if self.queued >= PIPELINE_COMMANDS || self.output.len() >= PIPELINE_BYTES {
             self.flush()?;
         }
-        encode_command(&mut self.output, command);
-        self.queued += 1;
         Ok(())
     }
 
     fn flush(&mut self) -> Result<RespValue> {
-        self.exchange().map_err(|error| error.about(&self.address))
+        let (output, queued) = (std::mem::take(&mut self.output), std::mem::take(&mut self.queued));
+        self.db = None;
+        let start = Instant::now();
+        loop {
+            let reply = self
+                .exchange(&output, queued)
+                .map_err(|error| error.about(&self.address))?;
+            let RespValue::Error(text) = reply else {
+                return Ok(reply);
+            };
+            if !text.starts_with(b"CLUSTERDOWN") || start.elapsed() > CLUSTER_DOWN_TIMEOUT {
+                return Err(failed(String::from_utf8_lossy(&text)).about(&self.address));
+            }
+            std::thread::sleep(CLUSTER_DOWN_PAUSE);
+        }
     }
 
-    fn exchange(&mut self) -> Result<RespValue> {
-        let queued = std::mem::take(&mut self.queued);
-        self.stream
-            .send(&std::mem::take(&mut self.output))
-            .map_err(transient)?;
-        let mut last = RespValue::Null;
-        for _ in 0..queued {
-            last = self.receive()?;
-            if let RespValue::Error(text) = &last {
-                return Err(failed(String::from_utf8_lossy(text)));
+    /// Sends a pipeline and reads all replies. Returns the first error reply, or else the last reply.
+    fn exchange(&mut self, output: &[u8], commands: usize) -> Result<RespValue> {
+        self.stream.send(output).map_err(transient)?;
+        let mut result = RespValue::Null;
+        for _ in 0..commands {
+            let reply = self.receive()?;
+            if !matches!(result, RespValue::Error(_)) {
+                result = reply;
             }
         }
-        Ok(last)
+        Ok(result)
     }
 
     fn receive(&mut self) -> Result<RespValue> {

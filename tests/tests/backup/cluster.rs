@@ -14,6 +14,8 @@ fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Vec<Node>
         &[
             ("backup-destination", destination),
             ("repl-diskless-sync-delay", "0"),
+            // A loaded machine must not cause a failover.
+            ("cluster-failover-time", "5000"),
             ("cluster-databases", "2"),
             ("enable-protected-configs", "yes"),
         ],
@@ -126,6 +128,7 @@ fn backups_and_the_schedule_survive_a_failover() -> Result<()> {
     run(nodes[0].server()?, &[SLOW])?;
     run(nodes[1].server()?, &["BACKUP START"])?;
     wait_for_snapshot(nodes[0].server()?)?;
+    wait_for_reply(nodes[0].server()?, "CLUSTER INFO", "cluster_in_sync_replicas:1")?;
     nodes[0].kill();
     assert_complete(nodes[1].server()?, &path, &expected)?;
     wait_for_reply(nodes[2].server()?, "INFO persistence", "backup_last_status:ok")?;

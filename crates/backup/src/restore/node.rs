@@ -20,7 +20,6 @@ const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct RestoreNode {
     pub link: ServerLink,
-    db: u32,
     /// The size of the largest command that the node accepts.
     max_command_bytes: usize,
     /// The value of `evicted_keys` before the restore.
@@ -31,7 +30,6 @@ impl RestoreNode {
     pub fn new(link: ServerLink) -> Result<Self> {
         let mut node = Self {
             link,
-            db: 0,
             max_command_bytes: usize::MAX,
             evicted_keys: None,
         };
@@ -60,18 +58,12 @@ impl RestoreNode {
         Some(String::from_utf8_lossy(bytes(elements(&reply).get(1)?)).into_owned())
     }
 
-    pub fn select(&mut self, db: u32) -> Result<()> {
-        if std::mem::replace(&mut self.db, db) != db {
-            self.link.queue(&[b"SELECT", db.to_string().as_bytes()])?;
-        }
-        Ok(())
-    }
-
     pub fn put(&mut self, record: &RdbRecord) -> Result<()> {
         let Some(value) = &record.value else {
             return Ok(());
         };
-        self.select(record.db)?;
+        self.link.flush_if_full()?;
+        self.link.select(record.db);
         let dump = payload::dump(value.as_ref(), false, Dialect::Redis);
         let size = dump.len() + record.key.len() + 2 * COMMAND_OVERHEAD_BYTES;
         if size > self.max_command_bytes.min(MAX_COLLECTION_BYTES)
@@ -101,7 +93,8 @@ impl RestoreNode {
         self.queue_if_it_fits(&command)
     }
 
-    /// Sends a collection as the commands that an AOF rewrite would use.
+    /// Queues a collection as the commands that an AOF rewrite would use. They stay in one pipeline after a DEL, which
+    /// makes them safe to repeat.
     fn put_in_pieces(&mut self, record: &RdbRecord, value: ValueRef<'_>) -> Result<()> {
         let meta = KeyMeta {
             db: record.db,
@@ -111,7 +104,7 @@ impl RestoreNode {
         };
         let mut commands = Commands::default();
         commands.value(&meta, value);
-        self.link.queue(&[b"DEL", &record.key])?;
+        self.link.queue(&[b"DEL", &record.key]);
         let mut rest = &commands.take()[..];
         while let Some((command, size)) = decode_value(rest).map_err(failed)? {
             self.queue_if_it_fits(&elements(&command).iter().map(bytes).collect::<Vec<_>>())?;
@@ -128,7 +121,8 @@ impl RestoreNode {
                 self.link.address
             )));
         }
-        self.link.queue(command)
+        self.link.queue(command);
+        Ok(())
     }
 
     /// Sends the remaining commands, and fails if the node has evicted keys to make room for them.

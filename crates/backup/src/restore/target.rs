@@ -81,7 +81,7 @@ impl RestoreTarget {
     /// Checks that the target has enough databases, and marks it as incomplete.
     pub fn begin(&mut self, backup: &str, last_db: u32) -> Result<()> {
         for node in &mut self.nodes {
-            node.select(last_db)?;
+            node.link.select(last_db);
             node.link.call(&[b"PING"]).map_err(|error| {
                 failed(format!(
                     "{error}; the backup uses database {last_db}, so raise 'databases' or 'cluster-databases'"
