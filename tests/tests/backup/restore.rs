@@ -138,7 +138,9 @@ fn an_encrypted_backup_is_restored_over_tls_with_a_login() -> Result<()> {
     assert_has(&restore_error(&path, &target, &options)?, "certificate");
     options.extend(["--cacert", &cert]);
     assert_has(&restore_error(&path, &target, &options)?, "encrypted");
-    options.extend(["--key-file", &keys]);
+    options.extend(["--key-file", &keys, "--sni", "another-name"]);
+    assert_has(&restore_error(&path, &target, &options)?, "another-name");
+    options.push("--any-server-name");
     restore(&path, &target, &options)?;
     assert_eq!(digest(&target)?, digest(&source)?);
     Ok(())

@@ -5,9 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_config::{Config, Param};
 use holdfast_wire::outbound::{self, PeerStream};
+use holdfast_wire::tls::Tls;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::error::{Result, failed};
@@ -45,6 +48,9 @@ pub struct RestoreConnection {
     /// The name that the servers' certificates must have. Defaults to each server's host.
     #[arg(long, value_name = "NAME", requires = "tls")]
     sni: Option<String>,
+    /// Verify the servers as a replica does: accept any name in a certificate from --cacert.
+    #[arg(long, requires_all = ["cacert", "cert"])]
+    any_server_name: bool,
     /// The time to wait for a reply, including the reply to SAVE.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
@@ -79,7 +85,11 @@ impl RestoreConnection {
             return Ok(PeerStream::Plain(tcp));
         }
         let name = ServerName::try_from(self.sni.as_deref().unwrap_or(host).to_owned()).map_err(failed)?;
-        let session = ClientConnection::new(Arc::new(self.tls_config()?), name).map_err(failed)?;
+        let config = match self.any_server_name {
+            true => self.replica_tls_config()?,
+            false => Arc::new(self.tls_config()?),
+        };
+        let session = ClientConnection::new(config, name).map_err(failed)?;
         Ok(PeerStream::Tls(Box::new(StreamOwned::new(session, tcp))))
     }
 
@@ -94,8 +104,30 @@ impl RestoreConnection {
             return Ok(builder.with_no_client_auth());
         };
         let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(error).about(key.display()))?;
-        builder
-            .with_client_auth_cert(trust::certificates(Some(cert))?, key)
-            .map_err(failed)
+        // `with_client_auth_cert` would reject the version 1 certificates that openssl makes by default.
+        let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(failed)?;
+        let identity = SingleCertAndKey::from(CertifiedKey::new(trust::certificates(Some(cert))?, key));
+        Ok(builder.with_client_cert_resolver(Arc::new(identity)))
+    }
+
+    /// Returns the TLS configuration that a replica with these files would use.
+    fn replica_tls_config(&self) -> Result<Arc<ClientConfig>> {
+        let (config, tls) = (Config::default(), Tls::default());
+        config.store(Param::TlsReplication, &[b"yes"]).map_err(failed)?;
+        for (param, file) in [
+            (Param::TlsCaCertFile, &self.cacert),
+            (Param::TlsCertFile, &self.cert),
+            (Param::TlsKeyFile, &self.key),
+        ] {
+            if let Some(file) = file {
+                config
+                    .store(param, &[file.as_os_str().as_encoded_bytes()])
+                    .map_err(failed)?;
+            }
+        }
+        tls.configure(&config).map_err(failed)?;
+        tls.current()
+            .client
+            .ok_or_else(|| failed("--cacert has no certificates"))
     }
 }
