@@ -1,0 +1,91 @@
+// The client of the admin API. No other module sends requests.
+
+import { explain, isError, parseInfo } from './replies.js';
+
+const TIMEOUT_MS = 40_000;
+const POLL_TIMEOUT_MS = 8000;
+const MAX_BATCH_COMMANDS = 900;
+const MAX_BATCH_CHARACTERS = 200_000;
+
+/** Emits `online`, `offline` and `expired`. */
+export const connection = new EventTarget();
+/** The user, the selected database, and the latest INFO fields that all views share. */
+export const session = { user: '', canLogOut: false, commands: new Set(), db: 0, server: {} };
+
+/** A failed request. The status is 0 if the server did not answer. */
+class RequestError extends Error {
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
+
+async function request(path, body, timeoutMs = TIMEOUT_MS) {
+  const response = await fetch(`api/${path}`, {
+    method: body ? 'POST' : 'GET',
+    headers: { 'X-Holdfast-Console': '1', 'Content-Type': 'application/json' },
+    body: body && JSON.stringify(body),
+    signal: AbortSignal.timeout(timeoutMs),
+  }).catch(() => {
+    connection.dispatchEvent(new Event('offline'));
+    throw new RequestError('The server did not answer.', 0);
+  });
+  connection.dispatchEvent(new Event(response.status === 401 ? 'expired' : 'online'));
+  const result = await response.json().catch(() => ({}));
+  if (!response.ok) throw new RequestError(result.error ?? `HTTP status ${response.status}`, response.status);
+  return result;
+}
+
+export const logIn = (user, password) => request('login', { user, password });
+export const logOut = () => request('logout', {});
+export const loadHistory = () => request('history');
+
+export async function loadSession() {
+  const { user, can_log_out: canLogOut, commands } = await request('session', undefined, POLL_TIMEOUT_MS);
+  Object.assign(session, { user, canLogOut, commands: new Set(commands) });
+}
+
+/** Returns true if the user may run all these commands. A subcommand is written as `config|get`. */
+export const may = (...names) => names.every((name) => session.commands.has(name));
+export const inCluster = () => session.server.cluster_enabled === '1';
+export const isReplica = () => session.server.role === 'slave';
+
+/** Runs commands on one new connection. Error replies are returned, not thrown. */
+export async function pipeline(commands, { db = session.db, timeoutMs } = {}) {
+  // Without READONLY, a cluster replica redirects reads of its own keys.
+  const setup = inCluster() && isReplica() && may('readonly') ? [['READONLY']] : [];
+  const encode = (argument) => (typeof argument === 'number' ? String(argument) : argument);
+  const encoded = [...setup, ...commands].map((command) => command.map(encode));
+  const { replies } = await request('commands', { db, commands: encoded }, timeoutMs);
+  return replies.slice(setup.length);
+}
+
+/** Runs independent commands in as many requests as the API's limits require. */
+export async function batch(commands) {
+  const parts = [];
+  let size = Infinity;
+  for (const command of commands) {
+    if (size > MAX_BATCH_CHARACTERS || parts.at(-1).length === MAX_BATCH_COMMANDS) {
+      parts.push([]);
+      size = 0;
+    }
+    parts.at(-1).push(command);
+    size += JSON.stringify(command).length;
+  }
+  const replies = [];
+  for (const part of parts) replies.push(...(await pipeline(part)));
+  return replies;
+}
+
+function firstOrThrow([reply]) {
+  if (isError(reply)) throw new Error(explain(reply.error) ?? reply.error);
+  return reply;
+}
+
+/** Runs one command. Throws if the reply is an error. */
+export const call = async (...command) => firstOrThrow(await pipeline([command]));
+
+/** Returns the fields of the given INFO sections. */
+export async function info(...sections) {
+  return parseInfo(firstOrThrow(await pipeline([['INFO', ...sections]], { timeoutMs: POLL_TIMEOUT_MS })));
+}

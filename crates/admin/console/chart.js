@@ -1,0 +1,144 @@
+// A time series chart in SVG. The pointer or the arrow keys select a sample.
+
+import { fill, h, svg } from './dom.js';
+import { clock } from './format.js';
+import { card, swatch } from './widgets.js';
+
+const HEIGHT = 184;
+const MARGIN = { top: 12, right: 18, bottom: 28, left: 64 };
+const MIN_LABEL_DISTANCE = 64;
+
+/** Returns round values from 0 to at least `max`. The base is 1024 for bytes. */
+function valueTicks(max, base) {
+  const rough = Math.max(1, max / 4);
+  const unit = base ** Math.floor(Math.log(rough) / Math.log(base));
+  const step = unit * [1, 2, 5, 10, 20, 50, 100, 200, 500, base].find((factor) => factor * unit >= rough);
+  return Array.from({ length: Math.max(1, Math.ceil(max / step)) + 1 }, (_, index) => index * step);
+}
+
+function timeTicks(startMs, endMs, width) {
+  const fits = (minutes) => (minutes * 60_000 * width) / (endMs - startMs) >= MIN_LABEL_DISTANCE;
+  const stepMs = ([1, 2, 5, 10, 15, 20].find(fits) ?? 30) * 60_000;
+  const ticks = [];
+  for (let time = Math.ceil(startMs / stepMs) * stepMs; time <= endMs; time += stepMs) ticks.push(time);
+  return ticks;
+}
+
+/** Splits samples at missing values, so that a line has a gap there. */
+function segments(samples, field) {
+  const runs = [[]];
+  for (const sample of samples) {
+    if (sample[field] === null) runs.push([]);
+    else runs.at(-1).push(sample);
+  }
+  return runs.filter((run) => run.length > 0);
+}
+
+export class Chart {
+  #options;
+  #samples = [];
+  #spanMs;
+  #selectedMs = null;
+  #scale;
+  #picture = svg('svg', { height: HEIGHT, 'aria-hidden': 'true' });
+  #cursor = svg('g');
+  #legend = h('div.legend');
+  #tooltip = h('div.tooltip', { role: 'status' });
+  #plot;
+
+  /** The options are `{title, format, base, series: [{field, label, color}]}`. */
+  constructor(options) {
+    this.#options = options;
+    const point = (event) => this.#select(this.#scale?.time(event.offsetX) ?? null);
+    this.#plot = h('div.plot', {
+      tabindex: 0,
+      role: 'group',
+      'aria-label': `${options.title} chart. The arrow keys select a sample.`,
+      onpointermove: point,
+      onpointerdown: point,
+      onmouseleave: () => this.#select(null),
+      onblur: () => this.#select(null),
+      onkeydown: (event) => this.#step(event),
+    }, this.#picture, this.#tooltip);
+    this.element = card(options.title, this.#plot, this.#legend);
+    new ResizeObserver(() => this.#draw()).observe(this.#plot);
+  }
+
+  update(samples, spanMs) {
+    this.#samples = samples.filter((sample) => sample.time_ms >= samples.at(-1).time_ms - spanMs);
+    this.#spanMs = spanMs;
+    fill(this.#legend, this.#values(samples.at(-1)));
+    this.#draw();
+  }
+
+  #values(sample) {
+    const { series, format } = this.#options;
+    return series.map(({ field, label, color }) => h('span', swatch(color), label, h('b', format(sample?.[field]))));
+  }
+
+  #draw() {
+    const { series, format, base = 1000 } = this.#options;
+    const width = this.#plot.clientWidth - MARGIN.left - MARGIN.right;
+    if (width <= 0 || !this.#spanMs) return;
+    const values = series.flatMap(({ field }) => this.#samples.flatMap((sample) => sample[field] ?? []));
+    if (values.length === 0) {
+      this.#scale = null;
+      return fill(this.#picture, svg('text', { x: '50%', y: '50%' }, 'No samples in this period yet'));
+    }
+    const ticks = valueTicks(Math.max(...values), base);
+    const endMs = this.#samples.at(-1).time_ms;
+    const startMs = endMs - this.#spanMs;
+    const x = (time) => MARGIN.left + ((time - startMs) / this.#spanMs) * width;
+    const y = (value) => MARGIN.top + (1 - value / ticks.at(-1)) * (HEIGHT - MARGIN.top - MARGIN.bottom);
+    this.#scale = { x, y, time: (offset) => startMs + ((offset - MARGIN.left) / width) * this.#spanMs };
+    fill(this.#picture,
+      ticks.map((value) => [
+        svg('path.rule', { d: `M${MARGIN.left},${y(value)}h${width}` }),
+        svg('text.value-label', { x: MARGIN.left - 8, y: y(value) + 4 }, value === 0 ? '0' : format(value)),
+      ]),
+      timeTicks(startMs, endMs, width).map((time) => [
+        svg('path.rule', { d: `M${x(time)},${y(0)}v4` }),
+        svg('text', { x: x(time), y: y(0) + 17 }, clock(time).slice(0, 5)),
+      ]),
+      series.toReversed().map((one) => this.#line(one, series.length === 1)),
+      this.#cursor);
+    this.#select(this.#selectedMs);
+  }
+
+  #line({ field, color }, filled) {
+    const { x, y } = this.#scale;
+    return segments(this.#samples, field).map((run) => {
+      // `h0` makes a single sample visible as a dot.
+      const d = `M${run.map((sample) => `${x(sample.time_ms)},${y(sample[field])}`).join('L')}h0`;
+      const area = filled && svg(`path.area.${color}`, { d: `${d}V${y(0)}H${x(run[0].time_ms)}Z` });
+      return [area, svg(`path.line.${color}`, { d })];
+    });
+  }
+
+  #select(timeMs) {
+    if (timeMs === null || !this.#scale) {
+      this.#selectedMs = null;
+      fill(this.#cursor);
+      return fill(this.#tooltip);
+    }
+    const distance = (sample) => Math.abs(sample.time_ms - timeMs);
+    const sample = this.#samples.reduce((best, next) => (distance(next) < distance(best) ? next : best));
+    const { x, y } = this.#scale;
+    const cx = x(sample.time_ms);
+    const dot = ({ field, color }) => sample[field] !== null && svg(`circle.${color}`, { cx, cy: y(sample[field]), r: 4 });
+    fill(this.#cursor, svg('path.cursor', { d: `M${cx},${MARGIN.top}V${y(0)}` }), this.#options.series.map(dot));
+    if (sample.time_ms !== this.#selectedMs) fill(this.#tooltip, h('b', clock(sample.time_ms)), this.#values(sample));
+    this.#selectedMs = sample.time_ms;
+    this.#tooltip.style.left = `${cx > this.#plot.clientWidth / 2 ? cx - this.#tooltip.offsetWidth - 10 : cx + 10}px`;
+  }
+
+  #step(event) {
+    const move = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinity }[event.key];
+    if (!move || !this.#scale) return;
+    event.preventDefault();
+    const last = this.#samples.length - 1;
+    const current = this.#samples.findIndex((sample) => sample.time_ms === this.#selectedMs);
+    const next = (current < 0 ? last + 1 : current) + move;
+    this.#select(this.#samples[Math.max(0, Math.min(last, next))].time_ms);
+  }
+}

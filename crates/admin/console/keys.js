@@ -1,0 +1,139 @@
+// The key browser: a search with SCAN on the left, and the selected key on the right.
+
+import { batch, call, inCluster, pipeline } from './api.js';
+import { display, fromHex, toHex } from './bytes.js';
+import { fill, h } from './dom.js';
+import { plural } from './format.js';
+import { explain, isError } from './replies.js';
+import { TYPES } from './types.js';
+import { keyPanel } from './value.js';
+import { button, databasePicker, empty, searchField, select, tag } from './widgets.js';
+
+export const keys = {
+  id: 'keys',
+  title: 'Keys',
+  summary: 'Find, inspect and change the keys on this server.',
+  icon: 'M5 8a3 3 0 1 0 0 6 3 3 0 0 0 0-6zM7.2 8.8L13.5 2.5M11.5 4.5l2 2',
+  needs: ['scan', 'type'],
+  open: (page) => new KeyBrowser(page),
+};
+
+const PAGE_KEYS = 100;
+const MAX_LISTED_KEYS = 5000;
+const MAX_SCANS_PER_PAGE = 50;
+const collator = new Intl.Collator('en', { numeric: true });
+const isPattern = (text) => /[*?[\\]/.test(text);
+
+/** Continues a search until it has a page of keys. The number of steps is limited, because matches can be rare. */
+async function scanPage({ text, type, cursor }) {
+  const filters = ['MATCH', isPattern(text) ? text : `*${text}*`, ...(type ? ['TYPE', type] : [])];
+  const found = [];
+  for (let step = 0; step < MAX_SCANS_PER_PAGE && found.length < PAGE_KEYS; step += 1) {
+    const [next, names] = await call('SCAN', cursor, 'COUNT', step < 2 ? PAGE_KEYS : 1000, ...filters);
+    found.push(...names);
+    cursor = next;
+    if (cursor === '0') break;
+  }
+  const types = await batch(found.map((key) => ['TYPE', key]));
+  const rows = found.map((key, index) => ({ key, name: display(key), type: types[index].status }));
+  // A key has no type here if the user may not access it, or if it has moved.
+  return { cursor, rows: rows.filter((row) => row.type).sort((a, b) => collator.compare(a.name, b.name)) };
+}
+
+class KeyBrowser {
+  #page;
+  #search;
+  #rows = new Map();
+  #text = searchField('Name or pattern, such as user:*');
+  #type = select('Type', [['', 'All types'], ...[...TYPES.keys()].map((name) => [name, name])], '', () => this.#start());
+  #list = h('div.key-list', { role: 'group', 'aria-label': 'Keys', onkeydown: (event) => this.#move(event) });
+  #summary = h('span', { role: 'status' });
+  #more = button('Scan more', () => this.#load(this.#search));
+  #detail = h('div.key-detail');
+
+  constructor(page) {
+    this.#page = page;
+    const onsubmit = (event) => {
+      event.preventDefault();
+      this.#start();
+    };
+    page.actions(databasePicker(() => this.#start()));
+    page.show(
+      h('form.key-search', { role: 'search', onsubmit }, this.#text, this.#type, h('button.primary', 'Search')),
+      h('div.browser', h('div.card', this.#list, h('div.footnote.spread', this.#summary, this.#more)), this.#detail));
+    this.#start();
+    const linked = page.parameters.get('key');
+    if (linked !== null && /^([0-9a-f]{2})*$/.test(linked)) this.#show(fromHex(linked));
+  }
+
+  #start() {
+    const search = { text: this.#text.value, type: this.#type.value, cursor: '0' };
+    this.#search = search;
+    this.#rows.clear();
+    this.#more.hidden = true;
+    fill(this.#list);
+    fill(this.#summary, 'Searching…');
+    this.#showNothing();
+    this.#page.attempt(() => this.#load(search).then(() => this.#showExactMatch(search)));
+  }
+
+  async #load(search) {
+    const { cursor, rows } = await scanPage(search);
+    if (search !== this.#search) return;
+    search.cursor = cursor;
+    if (this.#rows.size === 0) fill(this.#list);
+    for (const { key, name, type } of rows) {
+      if (this.#rows.has(toHex(key))) continue;
+      const row = h('button', { tabindex: -1, onclick: () => this.#show(key) }, h('code.clip', name), tag(type));
+      this.#rows.set(toHex(key), row);
+      this.#list.append(row);
+    }
+    this.#summarize();
+  }
+
+  /** Opens the key with exactly the searched name, or says which cluster node would have it. */
+  async #showExactMatch(search) {
+    if (!search.text || isPattern(search.text)) return;
+    const [reply] = await pipeline([['TYPE', search.text]]);
+    const relevant = isError(reply) ? explain(reply.error) && this.#rows.size === 0 : reply.status !== 'none';
+    if (relevant && search === this.#search) this.#show(search.text);
+  }
+
+  #summarize() {
+    const { size } = this.#rows;
+    const done = this.#search.cursor === '0';
+    const full = !done && size >= MAX_LISTED_KEYS;
+    this.#more.hidden = done || full;
+    fill(this.#summary, plural(size, 'key'), inCluster() && ' on this node', !done && ' so far',
+      full && '. Narrow the search to see others.');
+    if (size === 0) fill(this.#list, empty('No keys found', !done && 'The scan has not reached the end yet.'));
+    else if (!this.#list.querySelector('[tabindex="0"]')) this.#list.firstChild.tabIndex = 0;
+  }
+
+  #showNothing() {
+    fill(this.#detail, h('div.card', empty('No key selected', 'Select a key to see its value, size and expiry.')));
+  }
+
+  #show(key) {
+    const id = toHex(key);
+    for (const [other, row] of this.#rows) row.setAttribute('aria-current', String(other === id));
+    const panel = keyPanel(key, () => {
+      this.#rows.get(id)?.remove();
+      this.#rows.delete(id);
+      this.#showNothing();
+      this.#summarize();
+      this.#list.querySelector('[tabindex="0"]')?.focus();
+    });
+    fill(this.#detail, panel);
+    panel.scrollIntoView({ block: 'nearest' });
+  }
+
+  /** Moves the focus with the arrow keys. The whole list is a single tab stop. */
+  #move(event) {
+    const next = { ArrowDown: event.target.nextSibling, ArrowUp: event.target.previousSibling }[event.key];
+    if (!next) return;
+    event.preventDefault();
+    for (const row of this.#rows.values()) row.tabIndex = row === next ? 0 : -1;
+    next.focus();
+  }
+}

@@ -1,0 +1,111 @@
+// The overview: problems, current figures, charts of the last hour and command statistics.
+
+import { call, inCluster, info, loadHistory, may } from './api.js';
+import { Chart } from './chart.js';
+import { h, refill } from './dom.js';
+import { bytes, compact, count, duration, micros, percent, plural } from './format.js';
+import { databases, infoRows, parseFields, parseInfo, sum } from './replies.js';
+import { numberColumn, table } from './table.js';
+import { card, empty, facts, select, stat } from './widgets.js';
+
+export const overview = {
+  id: 'overview',
+  title: 'Overview',
+  summary: 'Load, latency and health of this server.',
+  icon: 'M1.5 8.5h3l2-5.5 3 10 2-4.5h3',
+  needs: ['info'],
+  open,
+};
+
+const PERIODS = [[300, 'Last 5 minutes'], [900, 'Last 15 minutes'], [3600, 'Last hour']];
+const line = (field, label, color = 'color-0') => ({ field, label, color });
+const CHARTS = [
+  { title: 'Throughput', format: compact, series: [line('ops_per_sec', 'commands/s')] },
+  {
+    title: 'Latency',
+    format: micros,
+    series: [line('p50_us', 'p50'), line('p99_us', 'p99', 'color-1'), line('p999_us', 'p99.9', 'color-2')],
+  },
+  { title: 'Memory', format: bytes, base: 1024, series: [line('used_memory', 'used')] },
+  { title: 'Clients', format: compact, series: [line('clients', 'connected')] },
+];
+const COLUMNS = [
+  { title: 'Command', kind: 'grow', cell: (row) => h('code', row.id.replace('|', ' ').toUpperCase()) },
+  numberColumn('Calls', 'calls', count),
+  numberColumn('Mean', 'usec_per_call', micros, 'minor'),
+  numberColumn('p99', 'p99', micros, 'minor'),
+  numberColumn('Total time', 'usec', micros),
+];
+
+function open(page) {
+  const [alerts, stats, server] = [h('div.stack'), h('div.stats'), h('div')];
+  const charts = CHARTS.map((options) => new Chart(options));
+  const commands = table(COLUMNS, { sortBy: 'Total time', limit: 7, whenEmpty: empty('No commands yet') });
+  let samples = [];
+  let period;
+  const draw = () => charts.forEach((chart) => chart.update(samples, period.value * 1000));
+  page.show(alerts, stats,
+    h('div.columns', charts.map((chart) => chart.element), card('Commands', commands.element), card('Server', server)));
+
+  page.poll(5000, async () => {
+    const [fields, history] = await Promise.all([info('all'), loadHistory()]);
+    const cluster = inCluster() && may('cluster|info') ? parseInfo(await call('CLUSTER', 'INFO')) : {};
+    samples = history.samples;
+    if (!period) {
+      period = select('Period', PERIODS, shortestPeriod(history), draw);
+      page.actions(period);
+    }
+    refill(alerts, problems({ ...fields, ...cluster }).map((text) => h('p.notice.warn', text)));
+    refill(stats, figures(fields, samples.at(-1)));
+    refill(server, serverFacts(fields));
+    const percentiles = (row) => parseFields(fields[`latency_percentiles_usec_${row.id}`] ?? '');
+    commands.update(infoRows(fields, /^cmdstat_(.+)/).map((row) => ({ ...row, ...percentiles(row) })));
+    draw();
+  });
+}
+
+/** Returns the shortest period that shows all samples, in seconds. */
+function shortestPeriod(history) {
+  const recordedMs = history.samples.length * history.interval_ms;
+  return (PERIODS.find(([seconds]) => seconds * 1000 >= recordedMs) ?? PERIODS.at(-1))[0];
+}
+
+function problems(fields) {
+  const nearLimit = fields.maxmemory > 0 && fields.used_memory > 0.9 * fields.maxmemory;
+  return [
+    fields.loading === '1' && 'The server is loading its data. Tasks shows the progress.',
+    fields.cluster_state === 'fail' && 'The cluster is down. Topology shows the state of each node.',
+    fields.master_link_status === 'down' && 'This replica is not connected to its primary.',
+    fields.rdb_last_bgsave_status === 'err' && 'The last snapshot failed. Check the server log.',
+    fields.aof_last_write_status === 'err' && 'The append-only file cannot be written. Check the server log.',
+    fields.backup_last_status === 'err' && 'The last backup failed. Check the server log.',
+    nearLimit && fields.maxmemory_policy === 'noeviction' && 'Memory use is above 90% of maxmemory. Writes fail at 100%.',
+  ].filter(Boolean);
+}
+
+function figures(fields, latest) {
+  const lookups = Number(fields.keyspace_hits) + Number(fields.keyspace_misses);
+  return [
+    stat('Commands/s', count(latest?.ops_per_sec), `${compact(fields.total_commands_processed)} in total`),
+    stat('Latency p99', micros(latest?.p99_us), latest?.p50_us == null ? 'idle' : `median ${micros(latest.p50_us)}`),
+    stat('Memory', bytes(fields.used_memory), fields.maxmemory > 0 ? `of ${bytes(fields.maxmemory)}` : 'no limit'),
+    stat('Keys', count(sum(databases(fields), 'keys')), `${compact(sum(databases(fields), 'expires'))} with expiry`),
+    stat('Hit rate', percent(fields.keyspace_hits / lookups), `of ${compact(lookups)} lookups`),
+    stat('Clients', count(fields.connected_clients), `${count(fields.blocked_clients)} blocked`),
+  ];
+}
+
+function serverFacts(fields) {
+  const rate = (kibPerSecond) => `${bytes(kibPerSecond * 1024)}/s`;
+  return facts([
+    ['Version', `Holdfast ${fields.holdfast_version}`],
+    ['Uptime', duration(fields.uptime_in_seconds)],
+    ['Process', `${fields.process_id} · ${plural(fields.threads, 'thread')}`],
+    ['Network in', rate(fields.instantaneous_input_kbps)],
+    ['Network out', rate(fields.instantaneous_output_kbps)],
+    ['Expired keys', count(fields.expired_keys)],
+    ['Evicted keys', count(fields.evicted_keys)],
+    ['Error replies', count(fields.total_error_replies)],
+    ['Rejected connections', count(fields.rejected_connections)],
+  ]);
+}

@@ -1,0 +1,106 @@
+// The command line view. Each input runs on a new connection.
+
+import { pipeline, session } from './api.js';
+import { display, joinLine, splitLine } from './bytes.js';
+import { CommandField } from './completion.js';
+import { confirmAction } from './dialog.js';
+import { fill, h } from './dom.js';
+import { explain, isError, printReply } from './replies.js';
+import { button, empty } from './widgets.js';
+
+export const terminal = {
+  id: 'terminal',
+  title: 'Command line',
+  summary: 'Run commands with the permissions of your user.',
+  icon: 'M2.5 4l4 4-4 4M8.5 12.5h5',
+  needs: [],
+  open,
+};
+
+const MAX_ENTRIES = 100;
+// These patterns match the first two words of a command.
+const REPORT = /^(info|lolwut|client (list|info)|cluster (nodes|info)|(memory|latency) doctor)\b/;
+const CONNECTION_STATE = /^(auth|watch|asking|client (setname|tracking))\b/;
+const RISKS = [
+  [/^(flushall|flushdb|trimslots|cluster flushslot)\b/, 'It deletes keys in bulk. This cannot be undone.'],
+  [/^(swapdb|replicaof|slaveof|cluster replicate)\b/, "It can replace this server's data or change its role."],
+  [/^(shutdown|debug|client (kill|pause))\b/, 'It can interrupt the service for other clients.'],
+  [/^(failover|cluster (reset|forget|failover|flushslots|delslots|setslot))/, 'It changes which nodes serve the data.'],
+  [/^(acl (deluser|load)|function (flush|delete)|script flush)\b/, 'It can remove users or code that clients need.'],
+];
+
+// The output is kept while other views are open.
+const output = h('div.output', { role: 'log', tabindex: 0, 'aria-label': 'Output' });
+const head = (command) => command.slice(0, 2).map((word) => display(word).toLowerCase()).join(' ');
+const promptText = () => `db${session.db}>`;
+const scrollToEnd = () => output.scrollTo(0, output.scrollHeight);
+
+function clear() {
+  fill(output, empty('Try PING or INFO', 'Each input uses a new connection. Enter a transaction as one input.'));
+}
+
+function open(page) {
+  const prompt = h('code', promptText());
+  let queue = Promise.resolve();
+  const field = new CommandField((text) => {
+    queue = queue.then(() => submit(text)).then(() => fill(prompt, promptText()));
+  });
+  const onkeydown = (event) => {
+    if (!event.ctrlKey || event.key !== 'l') return;
+    event.preventDefault();
+    clear();
+  };
+  if (!output.hasChildNodes()) clear();
+  page.actions(button('Clear output', clear));
+  page.show(h('div.card.terminal', { onkeydown }, output, h('div.prompt', field.list, prompt, field.input), field.hint));
+  scrollToEnd();
+  field.input.focus();
+  page.attempt(() => field.loadDocs());
+}
+
+async function submit(text) {
+  const result = h('div.result', h('p.muted', 'Running…'));
+  output.querySelector('.empty')?.remove();
+  output.append(h('div.entry', h('div.echo', h('code', promptText()), h('pre', text)), result));
+  if (output.children.length > MAX_ENTRIES) output.firstChild.remove();
+  scrollToEnd();
+  try {
+    fill(result, await run(text));
+  } catch (error) {
+    fill(result, h('pre.error', error.message, error.status === 0 && ' The command may have run.'));
+  }
+  scrollToEnd();
+}
+
+async function run(text) {
+  const commands = text.split('\n').map(splitLine).filter((words) => words.length > 0);
+  const heads = commands.map(head);
+  rejectLostState(heads);
+  if (!(await confirmRisks(commands))) return h('p.muted', 'Cancelled.');
+  const replies = await pipeline(commands);
+  const selected = commands.findLast((_, index) => /^select /.test(heads[index]) && replies[index]?.status === 'OK');
+  if (selected) session.db = Number(selected[1]);
+  return replies.map((reply, index) => [
+    h(isError(reply) ? 'pre.error' : 'pre', printReply(reply, REPORT.test(heads[index]))),
+    isError(reply) && h('p.muted', explain(reply.error)),
+  ]);
+}
+
+/** Rejects input that would reply OK and then have no effect, because its connection closes. */
+function rejectLostState(heads) {
+  if (heads.lastIndexOf('multi') > Math.max(heads.lastIndexOf('exec'), heads.lastIndexOf('discard'))) {
+    throw new Error('Not sent. Enter MULTI, the commands and EXEC as one input. Shift+Enter adds a line.');
+  }
+  if (CONNECTION_STATE.test(heads.at(-1))) {
+    throw new Error('Not sent. This command only affects later lines of the same input. Shift+Enter adds a line.');
+  }
+}
+
+async function confirmRisks(commands) {
+  for (const command of commands) {
+    const effect = RISKS.find(([pattern]) => pattern.test(head(command)))?.[1];
+    const question = { title: 'Run this command?', subject: joinLine(command), effect, verb: 'Run' };
+    if (effect && !(await confirmAction(question))) return false;
+  }
+  return true;
+}
