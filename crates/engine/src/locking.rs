@@ -3,6 +3,7 @@
 //! Must not know: sessions, replies.
 
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
@@ -28,6 +29,15 @@ pub(crate) enum LockFailure {
 /// Identifies a running slow command as (shard, sequence number). `Keyspace::narrowing` returns the sequence number.
 pub(crate) type SlowCommandId = (u16, u32);
 
+/// A guard that adds the elapsed time in ns to a counter when it is dropped.
+struct LockWaitTimer<'c>(Instant, &'c mut u64);
+
+impl Drop for LockWaitTimer<'_> {
+    fn drop(&mut self) {
+        *self.1 += self.0.elapsed().as_nanos() as u64;
+    }
+}
+
 /// Locks the keys of a command.
 ///
 /// If a slow command is using one of the keys, stores that command's id in `awaited` and returns `KeyInUse`. The caller
@@ -35,20 +45,25 @@ pub(crate) type SlowCommandId = (u16, u32);
 ///
 /// If another slow command has taken the key by then, this function blocks until it gets the lock. Otherwise a series
 /// of slow commands could starve the client.
+///
+/// Adds the waiting time to `waited_nanos`. The clock is read only if a lock is taken by another thread.
 pub(crate) fn lock<'k>(
     engine: &'k Engine,
     entry: &CommandEntry,
     frame: &Frame<'_>,
     awaited: &mut Option<SlowCommandId>,
+    waited_nanos: &mut u64,
 ) -> Result<Locked<'k>, LockFailure> {
     let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy.flag);
     let set = execute::shards_of(keyspace, entry, frame);
+    let _timer;
     if let ShardSet::Some(shards) = &set
         && entry.keys != KeyPlan::ShardByShard
     {
         if let Some(locked) = keyspace.try_lock(shards) {
             return Ok(locked);
         }
+        _timer = LockWaitTimer(Instant::now(), waited_nanos);
         let keys = keys_of(entry, frame);
         for _ in 0..MAX_KEY_LOCK_ATTEMPTS {
             if let Some((shard, number)) = *awaited

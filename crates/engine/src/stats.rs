@@ -77,6 +77,8 @@ counters! {
     acl_denied_channels,
     /// Objects freed in the background.
     lazyfreed,
+    /// Time that data commands waited for the locks of their keys, in ns.
+    lock_wait_nanos,
     /// Batches of commands executed.
     cycles,
     /// Time spent running command batches and sending their replies, in ns.
@@ -220,6 +222,14 @@ impl Stats {
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
         let rows = self.commands.iter().filter_map(|row| row[id].times.get());
+        rows.for_each(|times| sum.add(times));
+        sum
+    }
+
+    /// Returns the latency distribution of all commands together.
+    pub fn all_times(&self) -> Distribution {
+        let mut sum = Distribution::default();
+        let rows = self.commands.iter().flatten().filter_map(|row| row.times.get());
         rows.for_each(|times| sum.add(times));
         sum
     }

@@ -66,6 +66,24 @@ impl Distribution {
         }
     }
 
+    /// Returns the samples that were added after `earlier` was read. If the statistics were reset in between, returns
+    /// all samples.
+    pub fn since(&self, earlier: &Self) -> Self {
+        let pairs = self.counts.iter().zip(&earlier.counts);
+        match pairs.map(|(now, then)| now.checked_sub(*then)).collect() {
+            Some(counts) => Self {
+                counts,
+                total: self.total - earlier.total,
+            },
+            None => self.clone(),
+        }
+    }
+
+    /// Returns the number of samples of at most `nanos`. The limit is rounded up to the end of its bucket.
+    pub fn count_up_to(&self, nanos: u64) -> u64 {
+        self.counts[..=bucket_of(nanos)].iter().sum()
+    }
+
     /// Returns the number of samples.
     pub fn total(&self) -> u64 {
         self.total

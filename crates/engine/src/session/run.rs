@@ -289,7 +289,13 @@ impl Session {
         frame: Frame<'_>,
         w: &mut Worker,
     ) -> Result<Locked<'k>, Flow> {
-        let locked = locking::lock(engine, entry, &frame, &mut self.awaited_command);
+        let locked = locking::lock(
+            engine,
+            entry,
+            &frame,
+            &mut self.awaited_command,
+            &mut w.counters.lock_wait_nanos,
+        );
         observe::locked(w);
         locked.map_err(|failure| match failure {
             LockFailure::BusyScript => self.refuse(entry, w, engine.scripts.busy.text_now()),
