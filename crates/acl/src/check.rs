@@ -74,6 +74,12 @@ impl User {
         (!may).then_some(option)
     }
 
+    /// Returns `true` if the user may run the command `id`, at least with some arguments.
+    pub fn may_run(&self, id: usize) -> bool {
+        self.selectors()
+            .any(|selector| selector.has(id) || !selector.first_args(id).is_empty())
+    }
+
     /// Returns `true` if the user may subscribe to the channel.
     pub fn may_subscribe(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|s| s.allows_channel(channel, is_pattern))

@@ -129,6 +129,14 @@ table! {
         "Defragment memory while the server runs.").ignored(NO_DEFRAG).check_set(no_defrag);
     Activerehashing => Directive::new("activerehashing", Bool, "yes",
         "Rehash the main tables in the background.").ignored(NO_REHASH);
+    AdminBind => Directive::new("admin-bind", DirectiveKind::Words { max: 16 }, "127.0.0.1",
+        "Addresses of the admin port, in the format of `bind`.").fixed();
+    AdminHosts => Directive::new("admin-hosts", DirectiveKind::Words { max: 64 }, "",
+        "Host names that the admin port accepts besides localhost and IP addresses. `*.example.com` matches subdomains.");
+    AdminPort => Directive::new("admin-port", PORT, "0",
+        "HTTP port for metrics, health probes and the web console. 0 disables it.").fixed();
+    AdminTls => Directive::new("admin-tls", Bool, "no",
+        "Serve the admin port over HTTPS, with the certificate in `tls-cert-file`.").fixed();
     AlwaysShowLogo => Directive::new("always-show-logo", Bool, "no",
         "Print the logo when the log does not go to a terminal.").fixed().ignored("there is no logo");
     AofDisableAutoGc => Directive::new("aof-disable-auto-gc", Bool, "no",

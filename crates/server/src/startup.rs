@@ -107,6 +107,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     if tcp.is_empty() && unix.is_none() {
         bail!("Configured to not listen anywhere");
     }
+    let admin = bind::bind_admin(&server.engine.config).context("Failed listening on the admin port")?;
     note_port(&server);
     // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
     // leave those files untouched.
@@ -143,6 +144,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
         })?
     };
     let pool = workers::start(&server)?;
+    holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(&server), admin)?;
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_threads::spawn("watchdog", move || watchdog::run(&watched))?;
     let runtime = holdfast_threads::runtime().enable_all().build()?;
@@ -464,7 +466,7 @@ fn pidfile(config: &Config) -> Option<String> {
 /// # Errors
 /// Returns the CONFIG SET error message if the system does not allow that limit.
 pub fn allow_clients(config: &Config) -> Result<(), String> {
-    let wanted = config.int(Param::Maxclients) as u64 + RESERVED_FILES;
+    let wanted = config.int(Param::Maxclients) as u64 + reserved_files(config);
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|e| e.to_string())?;
     if soft >= wanted {
         return Ok(());
@@ -472,9 +474,17 @@ pub fn allow_clients(config: &Config) -> Result<(), String> {
     setrlimit(Resource::RLIMIT_NOFILE, wanted, hard.max(wanted)).map_err(|_| {
         format!(
             "The operating system is not able to handle the specified number of clients, try with {}",
-            hard.saturating_sub(RESERVED_FILES)
+            hard.saturating_sub(reserved_files(config))
         )
     })
+}
+
+/// Returns the number of file descriptors that are not available to clients.
+fn reserved_files(config: &Config) -> u64 {
+    match config.int(Param::AdminPort) {
+        0 => RESERVED_FILES,
+        _ => RESERVED_FILES + holdfast_admin::MAX_OPEN_FILES as u64,
+    }
 }
 
 /// Raises the file descriptor limit at startup. If the system refuses, lowers `maxclients` and logs a warning.
@@ -485,7 +495,7 @@ fn raise_file_limit(config: &Config) {
     let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else {
         return;
     };
-    let clients = hard.saturating_sub(RESERVED_FILES).max(1);
+    let clients = hard.saturating_sub(reserved_files(config)).max(1);
     if let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         tracing::warn!("Failed to raise the open file limit to {hard}: {error}");
     }

@@ -46,10 +46,39 @@ pub fn bind_bus(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListe
     Ok(vec![bind_address(SocketAddr::from(([0; 4], port)), config)?])
 }
 
+/// Binds every `admin-bind` address on `admin-port`. Returns no sockets if the admin port is disabled.
+///
+/// # Errors
+/// Returns an error naming the address that could not be bound.
+pub fn bind_admin(config: &Config) -> io::Result<Vec<std::net::TcpListener>> {
+    let port = config.int(Param::AdminPort) as u16;
+    if port == 0 {
+        return Ok(Vec::new());
+    }
+    let addresses = String::from_utf8_lossy(&config.text(Param::AdminBind))
+        .split_whitespace()
+        .map(|word| (word.trim_start_matches('-').to_owned(), word.starts_with('-')))
+        .collect();
+    let listeners = bind_each(config, addresses, port)?;
+    if listeners.is_empty() {
+        return Err(io::Error::other("admin-bind contains no available address"));
+    }
+    Ok(listeners)
+}
+
 fn bind_port(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListener>> {
+    bind_each(config, config.bind(), port)
+}
+
+/// Binds a list of (address, whether it is optional).
+fn bind_each(
+    config: &Config,
+    addresses: Vec<(String, bool)>,
+    port: u16,
+) -> io::Result<Vec<std::net::TcpListener>> {
     let backlog = config.int(Param::TcpBacklog) as i32;
     let mut listeners = Vec::new();
-    for (address, optional) in config.bind() {
+    for (address, optional) in addresses {
         match bind_one(&address, port, backlog) {
             Ok(l) => listeners.push(l),
             Err(e) if optional && is_missing(&e) => {

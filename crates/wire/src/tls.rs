@@ -69,6 +69,9 @@ pub enum TlsError {
 pub struct TlsConfigs {
     /// Configuration for incoming connections, or `None` if TLS is off.
     pub server: Option<Arc<ServerConfig>>,
+    /// Configuration for the admin port (`admin-tls`). It never asks for a client certificate, because health probes
+    /// have none.
+    pub admin: Option<Arc<ServerConfig>>,
     /// Configuration for outgoing connections (`tls-replication`, `tls-cluster`).
     pub client: Option<Arc<ClientConfig>>,
     /// Configurations for the cluster bus. The bus always requires a certificate, regardless of `tls-auth-clients`.
@@ -114,7 +117,7 @@ impl Tls {
 
     fn load(&self, config: &Config) -> Result<(), TlsError> {
         let outgoing = config.flag(Param::TlsReplication) || config.flag(Param::TlsCluster);
-        let made = if config.int(Param::TlsPort) == 0 && !outgoing {
+        let made = if config.int(Param::TlsPort) == 0 && !config.flag(Param::AdminTls) && !outgoing {
             TlsConfigs::default()
         } else {
             make(config, outgoing)?
@@ -154,7 +157,8 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let versions = versions(&text(config, Param::TlsProtocols))?;
     let auth = TlsAuthClients::from_code(config.int(Param::TlsAuthClients));
     let verifier = Arc::new(verifier(config, &provider)?);
-    if verifier.is_empty() && (outgoing || auth != TlsAuthClients::No) {
+    let verifies_clients = config.int(Param::TlsPort) != 0 && auth != TlsAuthClients::No;
+    if verifier.is_empty() && (outgoing || verifies_clients) {
         return Err(TlsError::Missing(
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or \
              tls-auth-clients are enabled!",
@@ -178,9 +182,13 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
         client_verifier,
         config.flag(Param::TlsSessionCaching).then_some(cached_sessions),
     ));
+    let admin = config
+        .flag(Param::AdminTls)
+        .then(|| incoming(Arc::new(NoClientAuth), None));
     if !outgoing {
         return Ok(TlsConfigs {
             server,
+            admin,
             ..TlsConfigs::default()
         });
     }
@@ -196,7 +204,12 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
         .with_client_cert_resolver(own);
     let client = Some(Arc::new(client));
     let bus = bus.zip(client.clone());
-    Ok(TlsConfigs { server, client, bus })
+    Ok(TlsConfigs {
+        server,
+        admin,
+        client,
+        bus,
+    })
 }
 
 /// Sets the size of the session cache. `None` disables session resumption.

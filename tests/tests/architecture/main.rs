@@ -35,11 +35,15 @@ const LAYERS: &[(&str, &[&str])] = &[
         "engine",
         &["acl", "scripting", "log", "consensus", "wire", "process"],
     ),
+    ("admin", &["engine"]),
     ("persistence", &["engine", "files"]),
     ("replication", &["persistence"]),
     ("cluster", &["replication"]),
     ("backup", &["replication"]),
-    ("server", &["arrays", "backup", "cluster", "tools", "vectors"]),
+    (
+        "server",
+        &["admin", "arrays", "backup", "cluster", "tools", "vectors"],
+    ),
     ("tests", &[]),
 ];
 

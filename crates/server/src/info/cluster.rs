@@ -1,10 +1,80 @@
-//! The `# Cluster` section of INFO.
+//! The `# Cluster` section of INFO, and the fields of CLUSTER INFO.
 
-use super::row::InfoUnit::Flag;
-use super::row::{InfoLines, gauge};
+use holdfast_cluster::Cluster;
+use holdfast_config::Config;
+use holdfast_consensus::state::View;
+
+use super::row::InfoUnit::{Flag, Number};
+use super::row::{InfoLine, InfoLines, counter, gauge, text};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let enabled = s.server.cluster.get().is_some();
     out.extend([gauge("cluster_enabled", Flag, enabled).help("Whether cluster mode is enabled.")]);
+}
+
+/// Returns the lines of CLUSTER INFO.
+pub fn cluster_info(cluster: &Cluster, config: &Config, view: &View) -> Vec<InfoLine> {
+    let mut out = InfoLines::default();
+    let reason = cluster.down_reason(config, view);
+    let state = if reason.is_none() { "ok" } else { "fail" };
+    out.extend([text("cluster_state", state).help("State of the cluster: ok or fail.")]);
+    out.extend(reason.map(|why| text("cluster_fail_reason", why).help("Why the cluster is down.")));
+    topology(cluster, view, &mut out);
+    consensus(cluster, view, &mut out);
+    out.0
+}
+
+fn topology(cluster: &Cluster, view: &View, out: &mut InfoLines) {
+    let state = &view.state;
+    let assigned = state.assigned();
+    let (mut failed, mut suspected) = (0, 0);
+    for (id, slots) in state.slots_by_node_group() {
+        let group = state
+            .node_groups
+            .get(&id)
+            .filter(|group| group.primary != view.me);
+        match group.map(|group| cluster.plane().peer(group.primary)) {
+            Some(primary) if primary.failed => failed += slots.len(),
+            Some(primary) if primary.suspected => suspected += slots.len(),
+            Some(_) | None => {}
+        }
+    }
+    let serving = state.node_groups.keys().filter(|id| state.has_slots(**id));
+    let my_epoch = view.my_node_group().map_or(0, |group| group.epoch);
+    out.extend([
+        gauge("cluster_slots_assigned", Number, assigned).help("Slots that have an owner."),
+        gauge("cluster_slots_ok", Number, assigned - failed - suspected).help("Slots whose primary is up."),
+        gauge("cluster_slots_pfail", Number, suspected).help("Slots whose primary may be down."),
+        gauge("cluster_slots_fail", Number, failed).help("Slots whose primary is down."),
+        gauge("cluster_known_nodes", Number, state.nodes.len()).help("Nodes in the cluster."),
+        gauge("cluster_size", Number, serving.count()).help("Primaries that own slots."),
+        gauge("cluster_current_epoch", Number, state.epoch).help("Highest epoch in the cluster."),
+        gauge("cluster_my_epoch", Number, my_epoch).help("Epoch of this node's group."),
+    ]);
+}
+
+fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
+    let (raft, applied) = (cluster.plane().group(), view.state.index);
+    let leader = raft.leader.map(|id| id.to_string()).unwrap_or_default();
+    let log_status = if raft.is_log_failing { "err" } else { "ok" };
+    let voters: Vec<String> = view.state.voters().map(|node| node.id.to_string()).collect();
+    let in_sync = view.my_node_group().map_or(0, |group| group.in_sync.len());
+    out.extend([
+        counter("cluster_stats_messages_sent", Number, raft.sent).help("Bus messages sent."),
+        counter("cluster_stats_messages_received", Number, raft.received).help("Bus messages received."),
+        counter("total_cluster_links_buffer_limit_exceeded", Number, 0).help("Always 0: not measured."),
+        text("cluster_raft_role", raft.role).help("Role of this node in the Raft group."),
+        text("cluster_raft_leader", leader).help("ID of the Raft leader, if one is known."),
+        gauge("cluster_raft_term", Number, raft.term).help("Current Raft term."),
+        // The commit index may be stale. Report at least the applied index, because every applied entry is committed.
+        gauge("cluster_raft_committed", Number, raft.committed.max(applied)).help("Raft commit index."),
+        gauge("cluster_raft_applied", Number, applied).help("Index of the last applied Raft entry."),
+        gauge("cluster_raft_last_term", Number, raft.last.0).help("Term of the last Raft log entry."),
+        gauge("cluster_raft_last_index", Number, raft.last.1).help("Index of the last Raft log entry."),
+        text("cluster_raft_last_write_status", log_status).help("Result of the last Raft log write."),
+        gauge("cluster_raft_voters", Number, voters.len()).help("Nodes that vote in the Raft group."),
+        text("cluster_raft_voter_ids", voters.join(",")).help("IDs of the voters."),
+        gauge("cluster_in_sync_replicas", Number, in_sync).help("In-sync replicas in this node's group."),
+    ]);
 }

@@ -5,7 +5,10 @@ use super::row::{InfoLines, gauge};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
-    for (index, db) in s.databases.iter().enumerate().filter(|(_, db)| db.keys > 0) {
+    for (index, db) in s.databases.iter().enumerate() {
+        if db.keys == 0 && index >= s.always_listed_databases {
+            continue;
+        }
         let (sum, count) = db.ttl_sample;
         let mut rows = vec![
             gauge("keys", Number, db.keys).help("Keys in the database."),

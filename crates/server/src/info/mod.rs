@@ -14,15 +14,15 @@ mod modules;
 mod persistence;
 mod replica;
 mod replication;
-pub mod row;
 mod server;
 mod snapshot;
 mod stats;
 
 use std::fmt::Write;
 
-use row::{InfoLine, InfoLines};
+use holdfast_admin::row::{self, InfoLine, InfoLines};
 
+pub use cluster::cluster_info;
 pub use snapshot::Snapshot;
 
 /// One section.

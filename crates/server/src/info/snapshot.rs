@@ -68,6 +68,8 @@ pub struct Snapshot<'a> {
     pub rss: u64,
     /// The databases in order.
     pub databases: Vec<Database>,
+    /// Databases below this index are listed even if they are empty.
+    pub always_listed_databases: usize,
     /// Number of watched keys, and number of keys with blocked clients.
     pub interest: (usize, usize),
     /// The connections.
@@ -82,10 +84,41 @@ impl<'a> Snapshot<'a> {
     /// function locks the shards one at a time.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
         w.end_batch();
+        Self::collect(server, w.now_ms, w.steady_ms, &mut w.rng, |visit| match locked {
+            Some(locked) => locked.each().for_each(|(_, shard)| visit(shard)),
+            None => for_each_shard(&server.engine.keyspace, visit),
+        })
+    }
+
+    /// Collects the statistics on a thread that is not a worker. Omits the databases if a busy script holds a lock.
+    pub fn for_metrics(server: &'a Server) -> Self {
+        let engine = &server.engine;
+        let mut is_complete = true;
+        let (now_ms, steady_ms) = (engine.now_ms(), engine.steady_ms());
+        let mut snapshot = Self::collect(server, now_ms, steady_ms, &mut rand::rng(), |visit| {
+            is_complete = (0..engine.keyspace.shard_count() as u16).all(|i| {
+                let locked = engine.keyspace.lock_one_unless(i, &engine.scripts.busy.flag);
+                locked.map(|locked| visit(locked.shard_ref(i))).is_some()
+            });
+        });
+        // Like redis_exporter, report 0 keys for an empty database, so that its time series has no gaps.
+        snapshot.always_listed_databases = 16;
+        if !is_complete {
+            snapshot.databases.clear();
+        }
+        snapshot
+    }
+
+    fn collect(
+        server: &'a Server,
+        now_ms: i64,
+        steady_ms: i64,
+        rng: &mut impl Rng,
+        visit_shards: impl FnOnce(&mut dyn FnMut(&Shard)),
+    ) -> Self {
         let mut databases = vec![Database::default(); server.engine.keyspace.databases() as usize];
         let mut interest = (0, 0);
-        let now_ms = w.now_ms;
-        let mut visit = |shard: &Shard| {
+        visit_shards(&mut |shard| {
             let (watched, awaited) = shard.interest();
             interest.0 += watched;
             interest.1 += awaited;
@@ -94,17 +127,13 @@ impl<'a> Snapshot<'a> {
                 sum.overhead += db.table.overhead();
                 sum.expires += db.table.volatile_len();
                 sum.subexpiry += db.fields.len();
-                sample(sum, db, now_ms, &mut w.rng);
+                sample(sum, db, now_ms, rng);
             }
-        };
-        match locked {
-            Some(locked) => locked.each().for_each(|(_, shard)| visit(shard)),
-            None => for_each_shard(&server.engine.keyspace, visit),
-        }
+        });
         let used = memory::used();
         Self {
             server,
-            steady_ms: w.steady_ms,
+            steady_ms,
             totals: server.engine.totals(),
             rates: *server.rates.lock(),
             used,
@@ -117,6 +146,7 @@ impl<'a> Snapshot<'a> {
             figures: memory::figures(),
             rss: memory::rss(),
             databases,
+            always_listed_databases: 0,
             interest,
             connections: Connections::of(server),
         }

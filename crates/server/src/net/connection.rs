@@ -105,6 +105,12 @@ impl Connection {
         }
     }
 
+    /// Logs in as a user that the admin port has authenticated. Returns `false` if the user has been deleted since.
+    pub fn log_in_console(&mut self, account: Arc<holdfast_acl::Account>) -> bool {
+        self.session.client.names.lock().name = "holdfast-console".to_owned();
+        self.session.log_in(account)
+    }
+
     /// If the client has become a replica, returns the replication link that takes over this connection.
     fn as_link(&mut self) -> Option<ReplicaLink<'_>> {
         let attachment = self.attached.take()?;

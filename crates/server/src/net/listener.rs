@@ -3,9 +3,12 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_acl::Account;
+use holdfast_admin::HttpPeer;
 use holdfast_config::Param;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
@@ -26,7 +29,9 @@ pub enum Accepted {
     /// Over TLS, before the handshake.
     Tls(std::net::TcpStream, SocketAddr),
     /// Over a unix socket.
-    Unix(std::os::unix::net::UnixStream),
+    Unix(UnixStream),
+    /// From the admin port, over a socket pair.
+    Console(UnixStream, Box<HttpPeer>, Arc<Account>),
 }
 
 /// Serves an accepted socket on event loop number `lane` until the connection closes.
@@ -41,7 +46,7 @@ async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
                     "Error accepting a client connection: TLS handshake failed: {cause} (addr={peer})"
                 );
             }),
-        Accepted::Tcp(..) | Accepted::Unix(_) => open(&server, accepted)
+        Accepted::Tcp(..) | Accepted::Unix(_) | Accepted::Console(..) => open(&server, accepted)
             .inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
     }
     .map(Box::new);
@@ -75,6 +80,7 @@ async fn perform_handshake(
         peer.to_string(),
         laddr,
         fd,
+        false,
     ))
 }
 
@@ -85,21 +91,38 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
             let laddr = s.local_addr()?.to_string();
             let fd = s.as_raw_fd();
             let stream = ClientStream::Tcp(tokio::net::TcpStream::from_std(s)?);
-            Ok(enter(server, stream, peer.to_string(), laddr, fd))
+            Ok(enter(server, stream, peer.to_string(), laddr, fd, false))
         }
         Accepted::Unix(s) => {
             let path = String::from_utf8_lossy(&server.engine.config.text(Param::Unixsocket)).into_owned();
             let fd = s.as_raw_fd();
             let addr = format!("{path}:0");
             let stream = ClientStream::Unix(tokio::net::UnixStream::from_std(s)?);
-            Ok(enter(server, stream, addr.clone(), addr, fd))
+            Ok(enter(server, stream, addr.clone(), addr, fd, true))
+        }
+        Accepted::Console(s, peer, account) => {
+            let fd = s.as_raw_fd();
+            let stream = ClientStream::Unix(tokio::net::UnixStream::from_std(s)?);
+            // The client is local only if the HTTP peer is, so it must not count as a Unix socket client.
+            let (addr, laddr) = (peer.remote.to_string(), peer.local.to_string());
+            let mut connection = enter(server, stream, addr, laddr, fd, false);
+            match connection.log_in_console(account) {
+                true => Ok(connection),
+                false => Err(io::Error::other("the user has been deleted")),
+            }
         }
     }
 }
 
 /// Registers a new client and creates its connection.
-fn enter(server: &Arc<Server>, stream: ClientStream, addr: String, laddr: String, fd: i32) -> Connection {
-    let unix = matches!(stream, ClientStream::Unix(_));
+fn enter(
+    server: &Arc<Server>,
+    stream: ClientStream,
+    addr: String,
+    laddr: String,
+    fd: i32,
+    unix: bool,
+) -> Connection {
     let client = Arc::new(Client::new(
         server.engine.clients.next_id(),
         addr,
@@ -149,6 +172,24 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener) {
             Err(error) => accept_failed(&error).await,
         }
     }
+}
+
+/// Gives one end of a new socket pair to a worker as a client connection, and returns the other end.
+pub fn connect_console(
+    server: &Arc<Server>,
+    peer: HttpPeer,
+    account: Arc<Account>,
+) -> io::Result<UnixStream> {
+    let has_room = server.engine.clients.count() < max_clients(server);
+    count_connection(server, has_room);
+    if !has_room {
+        return Err(io::Error::other("max number of clients reached"));
+    }
+    let (admin_end, worker_end) = UnixStream::pair()?;
+    admin_end.set_nonblocking(true)?;
+    worker_end.set_nonblocking(true)?;
+    give(server, Accepted::Console(worker_end, Box::new(peer), account));
+    Ok(admin_end)
 }
 
 /// Waits briefly after `accept` has failed. The usual cause is a lack of file descriptors, and the wait gives other

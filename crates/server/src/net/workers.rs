@@ -26,6 +26,8 @@ pub struct Workers {
     /// An extra event loop for new connections. It is started on demand, when a busy script may be blocking all other
     /// loops.
     spare: OnceLock<Arc<EventLoop>>,
+    /// Held while the spare loop starts, because both the `main` and the `admin` thread assign connections.
+    spare_start: parking_lot::Mutex<()>,
 }
 
 /// Starts one event loop per `io-threads`.
@@ -46,6 +48,7 @@ pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
         pool: Arc::clone(&pool),
         loops,
         spare: OnceLock::new(),
+        spare_start: parking_lot::Mutex::default(),
     });
     Ok(pool)
 }
@@ -105,6 +108,7 @@ impl Workers {
     }
 
     fn spare(&self, server: &Arc<Server>) -> Option<&Arc<EventLoop>> {
+        let _starting = self.spare_start.lock();
         if self.spare.get().is_none() {
             match start_loop(server, &self.pool, self.loops.len()) {
                 Ok(event_loop) => drop(self.spare.set(event_loop)),

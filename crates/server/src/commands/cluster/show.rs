@@ -60,69 +60,10 @@ pub fn count_failure_reports(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 
 /// CLUSTER INFO
 pub fn info(ask: &mut ClusterCall<'_, '_>) -> Outcome {
-    let state = &ask.view.state;
-    let assigned = state.assigned();
-    let (mut failed, mut suspected) = (0, 0);
-    for (id, slots) in state.slots_by_node_group() {
-        let primary = state
-            .node_groups
-            .get(&id)
-            .map(|node_group| ask.peer(node_group.primary));
-        match primary {
-            Some(primary) if primary.failed => failed += slots.len(),
-            Some(primary) if primary.suspected => suspected += slots.len(),
-            Some(_) | None => {}
-        }
-    }
-    let serving = state
-        .node_groups
-        .keys()
-        .filter(|node_group| state.has_slots(**node_group))
-        .count();
-    let group = ask.cluster.plane().group();
     let mut out = String::new();
-    let mut line = |name: &str, value: &dyn std::fmt::Display| {
-        let _always = write!(out, "{name}:{value}\r\n");
-    };
-    let is_ok = ask.cluster.routing.is_ok(&ask.server.engine.config, &ask.view);
-    line("cluster_state", &if is_ok { "ok" } else { "fail" });
-    if let Some(why) = ask.cluster.down_reason(&ask.server.engine.config, &ask.view) {
-        line("cluster_fail_reason", &why);
+    for line in crate::info::cluster_info(ask.cluster, &ask.server.engine.config, &ask.view) {
+        let _always = write!(out, "{line}\r\n");
     }
-    line("cluster_slots_assigned", &assigned);
-    line("cluster_slots_ok", &(assigned - failed - suspected));
-    line("cluster_slots_pfail", &suspected);
-    line("cluster_slots_fail", &failed);
-    line("cluster_known_nodes", &state.nodes.len());
-    line("cluster_size", &serving);
-    line("cluster_current_epoch", &state.epoch);
-    line(
-        "cluster_my_epoch",
-        &ask.view.my_node_group().map_or(0, |node_group| node_group.epoch),
-    );
-    line("cluster_stats_messages_sent", &group.sent);
-    line("cluster_stats_messages_received", &group.received);
-    line("total_cluster_links_buffer_limit_exceeded", &0);
-    line("cluster_raft_role", &group.role);
-    let leader = group.leader.map(|id| id.to_string()).unwrap_or_default();
-    line("cluster_raft_leader", &leader);
-    line("cluster_raft_term", &group.term);
-    // The commit index may be stale. Report at least the applied index, because every applied entry is committed.
-    line("cluster_raft_committed", &group.committed.max(state.index));
-    line("cluster_raft_applied", &state.index);
-    line("cluster_raft_last_term", &group.last.0);
-    line("cluster_raft_last_index", &group.last.1);
-    let log = if group.is_log_failing { "err" } else { "ok" };
-    line("cluster_raft_last_write_status", &log);
-    let voters: Vec<String> = state.voters().map(|node| node.id.to_string()).collect();
-    line("cluster_raft_voters", &voters.len());
-    line("cluster_raft_voter_ids", &voters.join(","));
-    // Count the in-sync replicas, which are the candidates for an automatic failover.
-    let in_sync = ask
-        .view
-        .my_node_group()
-        .map_or(0, |node_group| node_group.in_sync.len());
-    line("cluster_in_sync_replicas", &in_sync);
     ask.reply.verbatim("txt", out.as_bytes());
     Ok(ClusterReply::Answered)
 }

@@ -34,6 +34,14 @@ pub struct InfoRow {
     pub value: InfoValue,
 }
 
+impl InfoRow {
+    /// Returns `true` if the field is a constant that exists only for compatibility with Redis. The help text of such a
+    /// field starts with "Always".
+    pub fn is_placeholder(&self) -> bool {
+        self.help.starts_with("Always")
+    }
+}
+
 /// The metric type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InfoKind {
@@ -87,23 +95,23 @@ pub enum InfoValue {
 
 /// The lines of a section under construction.
 #[derive(Default)]
-pub(super) struct InfoLines(pub(super) Vec<InfoLine>);
+pub struct InfoLines(pub Vec<InfoLine>);
 
 impl InfoLines {
     /// Appends one line for each row.
-    pub(super) fn extend(&mut self, rows: impl IntoIterator<Item = InfoRow>) {
+    pub fn extend(&mut self, rows: impl IntoIterator<Item = InfoRow>) {
         self.0.extend(rows.into_iter().map(InfoLine::Single));
     }
 
     /// Appends one [`InfoLine::Group`].
-    pub(super) fn group(&mut self, prefix: &'static str, label: impl Display, rows: Vec<InfoRow>) {
+    pub fn group(&mut self, prefix: &'static str, label: impl Display, rows: Vec<InfoRow>) {
         let label = label.to_string();
         self.0.push(InfoLine::Group { prefix, label, rows });
     }
 }
 
 /// An INFO field that has no help text yet. A separate type turns a forgotten help text into a compile error.
-pub(super) struct UndescribedRow(InfoRow);
+pub struct UndescribedRow(InfoRow);
 
 impl UndescribedRow {
     fn new(name: Cow<'static, str>, kind: InfoKind, unit: Option<InfoUnit>, value: InfoValue) -> Self {
@@ -117,18 +125,18 @@ impl UndescribedRow {
     }
 
     /// Adds the help text and returns the finished row.
-    pub(super) fn help(self, help: &'static str) -> InfoRow {
+    pub fn help(self, help: &'static str) -> InfoRow {
         InfoRow { help, ..self.0 }
     }
 }
 
 /// Starts a row of kind [`InfoKind::Counter`].
-pub(super) fn counter(name: &'static str, unit: InfoUnit, value: impl Into<InfoValue>) -> UndescribedRow {
+pub fn counter(name: &'static str, unit: InfoUnit, value: impl Into<InfoValue>) -> UndescribedRow {
     UndescribedRow::new(name.into(), InfoKind::Counter, Some(unit), value.into())
 }
 
 /// Starts a row of kind [`InfoKind::Gauge`].
-pub(super) fn gauge(
+pub fn gauge(
     name: impl Into<Cow<'static, str>>,
     unit: InfoUnit,
     value: impl Into<InfoValue>,
@@ -137,12 +145,12 @@ pub(super) fn gauge(
 }
 
 /// Starts a row of kind [`InfoKind::Text`].
-pub(super) fn text(name: &'static str, value: impl Into<String>) -> UndescribedRow {
+pub fn text(name: &'static str, value: impl Into<String>) -> UndescribedRow {
     UndescribedRow::new(name.into(), InfoKind::Text, None, InfoValue::Text(value.into()))
 }
 
 /// Returns a value that INFO prints with two decimal places.
-pub(super) fn fixed2(value: f64) -> InfoValue {
+pub fn fixed2(value: f64) -> InfoValue {
     InfoValue::Decimal(value, 2)
 }
 

@@ -1,0 +1,35 @@
+//! The admin port's interface to the layers above the engine.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use holdfast_acl::Account;
+
+use crate::row::InfoLine;
+
+/// The services that the admin port needs from the server.
+pub trait AdminBackend: Send + Sync {
+    /// Returns the lines of INFO and CLUSTER INFO. May block while a slow command holds a lock.
+    fn info(&self) -> Vec<InfoLine>;
+
+    /// Returns the reason why clients should not be sent to this server, or `None` if it is ready. Never blocks.
+    fn unready_reason(&self) -> Option<String>;
+
+    /// Opens a client connection that is logged in as `account` and has the addresses of `peer`. The returned socket is
+    /// non-blocking.
+    ///
+    /// # Errors
+    /// Returns an error if the server cannot accept another client.
+    fn connect(self: Arc<Self>, peer: HttpPeer, account: Arc<Account>) -> io::Result<UnixStream>;
+}
+
+/// The addresses of an HTTP connection.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpPeer {
+    /// The client's address.
+    pub remote: SocketAddr,
+    /// The address of the admin port.
+    pub local: SocketAddr,
+}

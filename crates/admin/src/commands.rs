@@ -1,0 +1,229 @@
+//! `POST /api/commands`: runs a batch of commands on an ordinary client connection.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_acl::Account;
+use holdfast_engine::registry::{CommandEntry, Registry};
+use holdfast_resp::{OwnedFrame, encode_command};
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use serde::Deserialize;
+use tokio::io::{AsyncBufRead, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use crate::backend::{AdminBackend, HttpPeer};
+use crate::http::{HttpError, HttpResult, JSON, read_json, respond};
+use crate::reply_json::{self, MAX_JSON_BYTES};
+
+/// Maximum number of batches that are being received, run or sent.
+pub const MAX_RUNNING_BATCHES: usize = 16;
+const MAX_COMMANDS: usize = 1000;
+const MAX_REQUEST_BYTES: usize = 1 << 20;
+/// Time that a batch may wait for others to finish.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+const RUN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Commands that change the user, which would bypass the login limit and protected mode.
+const LOGIN_COMMANDS: &[&str] = &["auth", "hello", "reset"];
+/// Commands after which the connection no longer sends exactly one reply per command.
+const STREAMING_COMMANDS: &[&str] = &[
+    "client|reply",
+    "cluster|syncslots",
+    "monitor",
+    "psubscribe",
+    "psync",
+    "punsubscribe",
+    "quit",
+    "replconf",
+    "ssubscribe",
+    "subscribe",
+    "sunsubscribe",
+    "sync",
+    "unsubscribe",
+];
+
+/// Returns `true` if the command can be used over HTTP.
+pub fn is_supported(entry: &CommandEntry) -> bool {
+    !LOGIN_COMMANDS.contains(&entry.spec.name) && !STREAMING_COMMANDS.contains(&entry.spec.name)
+}
+
+/// Runs a limited number of batches at a time.
+pub struct BatchRunner {
+    backend: Arc<dyn AdminBackend>,
+    permits: Arc<Semaphore>,
+}
+
+#[derive(Deserialize)]
+struct BatchRequest {
+    #[serde(default)]
+    db: u32,
+    commands: Vec<Vec<JsonArgument>>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    untagged,
+    expecting = "an argument must be a string or an object with the field 'hex'"
+)]
+enum JsonArgument {
+    Text(String),
+    Binary { hex: String },
+}
+
+/// A validated batch.
+#[derive(Default)]
+struct EncodedBatch {
+    db: u32,
+    /// The supported commands in RESP.
+    input: Vec<u8>,
+    /// For each command, its error message if it is not supported.
+    refusals: Vec<Option<String>>,
+}
+
+/// A response body. It keeps its permit until it has been sent, which limits the memory that slow readers can hold.
+struct BatchResponse {
+    json: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for BatchResponse {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+impl BatchRunner {
+    pub fn new(backend: Arc<dyn AdminBackend>) -> Self {
+        Self {
+            backend,
+            permits: Arc::new(Semaphore::new(MAX_RUNNING_BATCHES)),
+        }
+    }
+
+    /// Runs the batch in `body` as `account`, and responds with the replies.
+    pub async fn serve(&self, body: Incoming, peer: HttpPeer, account: Arc<Account>) -> HttpResult {
+        let Ok(Ok(_permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await else {
+            return Err(HttpError::unavailable(
+                "Too many console commands are running. Try again later.",
+            ));
+        };
+        let batch = EncodedBatch::new(read_json(body, MAX_REQUEST_BYTES).await?)?;
+        let stream = Arc::clone(&self.backend)
+            .connect(peer, account)
+            .and_then(UnixStream::from_std)
+            .map_err(|error| HttpError::unavailable(format!("Cannot open a client connection: {error}")))?;
+        let json = timeout(RUN_TIMEOUT, batch.run(stream)).await.map_err(|_| {
+            let message = format!(
+                "No reply within {} seconds. The commands may have run.",
+                RUN_TIMEOUT.as_secs()
+            );
+            HttpError::new(StatusCode::GATEWAY_TIMEOUT, message)
+        })??;
+        Ok(respond(JSON, Bytes::from_owner(BatchResponse { json, _permit })))
+    }
+}
+
+impl EncodedBatch {
+    fn new(request: BatchRequest) -> HttpResult<Self> {
+        if request.commands.len() > MAX_COMMANDS {
+            return Err(HttpError::bad_request(format!(
+                "A request may contain at most {MAX_COMMANDS} commands."
+            )));
+        }
+        let mut batch = Self {
+            db: request.db,
+            ..Self::default()
+        };
+        let mut has_transaction = false;
+        for command in request.commands {
+            let owned = to_frame(command)?;
+            let frame = owned
+                .frame()
+                .ok_or_else(|| HttpError::bad_request("A command is empty."))?;
+            let entry = Registry::get().resolve(&frame).ok();
+            has_transaction |= entry.is_some_and(|entry| entry.spec.name == "multi");
+            let refusal = entry.filter(|entry| !is_supported(entry)).map(|entry| {
+                format!(
+                    "ERR '{}' is not available in the console. Use redis-cli.",
+                    entry.spec.name
+                )
+            });
+            match &refusal {
+                // Skipping only this command would commit an incomplete transaction.
+                Some(message) if has_transaction => return Err(HttpError::bad_request(message)),
+                Some(_) => {}
+                None => encode_command(&mut batch.input, &frame.iter().collect::<Vec<_>>()),
+            }
+            batch.refusals.push(refusal);
+        }
+        Ok(batch)
+    }
+
+    async fn run(&self, mut stream: UnixStream) -> HttpResult<Vec<u8>> {
+        if self.db != 0 {
+            // Wait for this reply, because the commands must not run on database 0 if SELECT fails.
+            let reply = select(&mut stream, self.db).await.map_err(connection_error)?;
+            if let Some(message) = reply["error"].as_str() {
+                return Err(HttpError::bad_request(message));
+            }
+        }
+        let (reader, mut writer) = stream.split();
+        let replies = self.read_replies(BufReader::new(reader));
+        let ((), json) =
+            tokio::try_join!(writer.write_all(&self.input), replies).map_err(connection_error)?;
+        Ok(json)
+    }
+
+    async fn read_replies(&self, mut reader: impl AsyncBufRead + Unpin) -> io::Result<Vec<u8>> {
+        let mut json = br#"{"replies":["#.to_vec();
+        for (index, refusal) in self.refusals.iter().enumerate() {
+            if index > 0 {
+                json.push(b',');
+            }
+            match refusal {
+                Some(message) => reply_json::write_object(&mut json, "error", message)?,
+                None => reply_json::convert(&mut reader, &mut json).await?,
+            }
+        }
+        json.extend_from_slice(b"]}");
+        Ok(json)
+    }
+}
+
+fn to_frame(command: Vec<JsonArgument>) -> HttpResult<OwnedFrame> {
+    let mut frame = OwnedFrame::with_capacity(command.len(), 0);
+    for argument in command {
+        frame.push(&match argument {
+            JsonArgument::Text(text) => text.into_bytes(),
+            JsonArgument::Binary { hex } => hex::decode(hex)
+                .map_err(|error| HttpError::bad_request(format!("Invalid hex argument: {error}")))?,
+        });
+    }
+    Ok(frame)
+}
+
+async fn select(stream: &mut UnixStream, db: u32) -> io::Result<serde_json::Value> {
+    stream.write_all(format!("SELECT {db}\r\n").as_bytes()).await?;
+    let mut json = Vec::new();
+    reply_json::convert(&mut BufReader::new(stream), &mut json).await?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
+fn connection_error(error: io::Error) -> HttpError {
+    let problem = match error.kind() {
+        io::ErrorKind::FileTooLarge => format!(
+            "The replies are larger than {} MiB. Ask for less data, or use redis-cli.",
+            MAX_JSON_BYTES >> 20
+        ),
+        _ => format!("The client connection ended early ({error})."),
+    };
+    HttpError::new(
+        StatusCode::BAD_GATEWAY,
+        format!("{problem} The commands may have run."),
+    )
+}

@@ -1,0 +1,101 @@
+//! Reads request bodies, and builds responses and errors.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, Response, StatusCode};
+use serde::de::DeserializeOwned;
+
+/// Time allowed for each of the TLS handshake, a request's headers and its body.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
+pub const JSON: &str = "application/json";
+
+pub type HttpResponse = Response<Full<Bytes>>;
+pub type HttpResult<T = HttpResponse> = Result<T, HttpError>;
+
+/// A failed request.
+#[derive(Debug)]
+pub struct HttpError {
+    pub status: StatusCode,
+    pub message: String,
+}
+
+impl HttpError {
+    pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        Self {
+            status,
+            message: message.into(),
+        }
+    }
+
+    pub fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub fn unauthorized(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, message)
+    }
+
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
+    pub fn not_found() -> Self {
+        Self::new(
+            StatusCode::NOT_FOUND,
+            "Unknown path or method. Try GET /, /metrics, /livez or /readyz.",
+        )
+    }
+}
+
+/// Returns a response with status 200.
+pub fn respond(content_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    let mut response = Response::new(Full::new(body.into()));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// Returns a response with one line of text.
+pub fn respond_text(line: &str) -> HttpResponse {
+    respond("text/plain; charset=utf-8", format!("{line}\n"))
+}
+
+/// Returns a response with a JSON document.
+pub fn respond_json(value: &serde_json::Value) -> HttpResponse {
+    respond(JSON, value.to_string())
+}
+
+/// Returns the value of a header. A value that is not ASCII is returned as an empty string.
+pub fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// Reads and parses a JSON body of at most `max_bytes`.
+pub async fn read_json<T: DeserializeOwned>(body: Incoming, max_bytes: usize) -> HttpResult<T> {
+    let collected = tokio::time::timeout(READ_TIMEOUT, Limited::new(body, max_bytes).collect())
+        .await
+        .map_err(|_| {
+            HttpError::new(
+                StatusCode::REQUEST_TIMEOUT,
+                "The request body did not arrive in time.",
+            )
+        })?
+        .map_err(|error| match error.is::<LengthLimitError>() {
+            true => HttpError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("The request is larger than {max_bytes} bytes."),
+            ),
+            false => HttpError::bad_request(format!("Cannot read the request: {error}")),
+        })?;
+    serde_json::from_slice(&collected.to_bytes())
+        .map_err(|error| HttpError::bad_request(format!("Invalid request: {error}")))
+}

@@ -1,0 +1,224 @@
+//! Maps each request to its handler, after the checks that its path needs.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use holdfast_config::Param;
+use holdfast_engine::Engine;
+use holdfast_engine::registry::Registry;
+use hyper::body::Incoming;
+use hyper::header::{HeaderValue, SET_COOKIE, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
+use hyper::{HeaderMap, Request, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::auth::{HttpAuth, HttpUser};
+use crate::backend::{AdminBackend, HttpPeer};
+use crate::commands::{self, BatchRunner};
+use crate::history::LoadHistory;
+use crate::http::{HttpError, HttpResponse, HttpResult, header, read_json, respond_json, respond_text};
+use crate::metrics::MetricsCache;
+use crate::{assets, origin};
+
+const MAX_LOGIN_BYTES: usize = 16 << 10;
+
+/// The headers of every response. They keep a script in a key or value from running, and other sites from embedding
+/// the console.
+const SECURITY_HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The state that all HTTP connections share.
+pub struct AdminService {
+    pub engine: Arc<Engine>,
+    backend: Arc<dyn AdminBackend>,
+    auth: HttpAuth,
+    batches: BatchRunner,
+    metrics: MetricsCache,
+    history: LoadHistory,
+}
+
+#[derive(Deserialize)]
+struct LoginRequest {
+    #[serde(default)]
+    user: String,
+    password: String,
+}
+
+impl AdminService {
+    pub fn new(engine: Arc<Engine>, backend: Arc<dyn AdminBackend>) -> Self {
+        Self {
+            auth: HttpAuth::new(Arc::clone(&engine)),
+            batches: BatchRunner::new(Arc::clone(&backend)),
+            metrics: MetricsCache::default(),
+            history: LoadHistory::default(),
+            engine,
+            backend,
+        }
+    }
+
+    /// Samples the server's load. Never returns.
+    pub async fn record_history(&self) {
+        self.history.record(&self.engine).await;
+    }
+
+    /// Responds to one request.
+    pub async fn handle(&self, request: Request<Incoming>, mut peer: HttpPeer) -> HttpResponse {
+        let (head, body) = request.into_parts();
+        // A proxy on this machine must not make its clients count as local.
+        if peer.remote.ip().to_canonical().is_loopback() && origin::is_forwarded(&head.headers) {
+            peer.remote.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        let result = self.route(&head, body, peer).await;
+        let mut response = result.unwrap_or_else(|error| self.error_response(&head, &error));
+        for (name, value) in SECURITY_HEADERS {
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value));
+        }
+        response
+    }
+
+    async fn route(&self, head: &Parts, body: Incoming, peer: HttpPeer) -> HttpResult {
+        let route = (head.method.as_str(), head.uri.path());
+        match route {
+            ("GET" | "HEAD", "/livez") => return Ok(respond_text("ok")),
+            ("GET" | "HEAD", "/readyz") => return self.readiness(),
+            _ => self.check_origin(head)?,
+        }
+        let token = session_token(&head.headers);
+        let user = || {
+            self.auth
+                .identify(peer, token, header(&head.headers, "authorization"))
+        };
+        match route {
+            ("GET" | "HEAD", "/metrics") => {
+                self.auth.require_info(peer, &user()?.account)?;
+                self.metrics.serve(&self.engine, &self.backend).await
+            }
+            ("GET", "/api/history") => {
+                self.auth.require_info(peer, &user()?.account)?;
+                Ok(respond_json(&self.history.to_json()))
+            }
+            ("GET", "/api/session") => Ok(describe_session(&user()?)),
+            ("POST", "/api/login") => self.log_in(head, body, peer).await,
+            ("POST", "/api/logout") => {
+                self.auth.log_out(token.unwrap_or_default());
+                Ok(self.with_cookie(respond_json(&json!({})), head, None))
+            }
+            ("POST", "/api/commands") => self.batches.serve(body, peer, user()?.account).await,
+            ("GET" | "HEAD", "/") => assets::serve("index.html"),
+            ("GET" | "HEAD", path) => assets::serve(path.strip_prefix("/console/").unwrap_or_default()),
+            _ => Err(HttpError::not_found()),
+        }
+    }
+
+    fn readiness(&self) -> HttpResult {
+        match self.backend.unready_reason() {
+            Some(reason) => Err(HttpError::unavailable(reason)),
+            None => Ok(respond_text("ok")),
+        }
+    }
+
+    fn check_origin(&self, head: &Parts) -> HttpResult<()> {
+        let admin_hosts = self.engine.config.text(Param::AdminHosts);
+        let host = origin::check_host(&head.headers, &String::from_utf8_lossy(&admin_hosts))?;
+        if is_api(head) {
+            origin::check_same_origin(&head.headers, &host)?;
+        }
+        Ok(())
+    }
+
+    async fn log_in(&self, head: &Parts, body: Incoming, peer: HttpPeer) -> HttpResult {
+        let LoginRequest { user, password } = read_json(body, MAX_LOGIN_BYTES).await?;
+        let token = self.auth.log_in(peer, user.as_bytes(), password.as_bytes())?;
+        self.auth
+            .log_out(session_token(&head.headers).unwrap_or_default());
+        let user = self.auth.identify(peer, Some(&token), None)?;
+        Ok(self.with_cookie(describe_session(&user), head, Some(&token)))
+    }
+
+    fn error_response(&self, head: &Parts, error: &HttpError) -> HttpResponse {
+        let mut response = match is_api(head) {
+            true => respond_json(&json!({ "error": error.message })),
+            false => respond_text(&error.message),
+        };
+        *response.status_mut() = error.status;
+        if error.status != StatusCode::UNAUTHORIZED || head.uri.path() == "/api/login" {
+            return response;
+        }
+        // The API sends no challenge, because the browser would show its own login dialog.
+        if !is_api(head) {
+            response.headers_mut().insert(
+                WWW_AUTHENTICATE,
+                HeaderValue::from_static("Basic realm=\"Holdfast\""),
+            );
+        }
+        match session_token(&head.headers) {
+            Some(_) => self.with_cookie(response, head, None),
+            None => response,
+        }
+    }
+
+    /// Sets the session cookie, or deletes it if `token` is `None`.
+    fn with_cookie(&self, mut response: HttpResponse, head: &Parts, token: Option<&str>) -> HttpResponse {
+        let is_https = self.engine.config.flag(Param::AdminTls)
+            || header(&head.headers, "origin").is_some_and(|origin| origin.starts_with("https:"));
+        let cookie = format!(
+            "{}={}; Path=/; HttpOnly; SameSite=Strict{}",
+            cookie_name(&head.headers),
+            token.unwrap_or("; Max-Age=0"),
+            if is_https { "; Secure" } else { "" }
+        );
+        response
+            .headers_mut()
+            .insert(SET_COOKIE, cookie.parse().expect("the cookie is printable ASCII"));
+        response
+    }
+}
+
+fn is_api(head: &Parts) -> bool {
+    head.uri.path().starts_with("/api/")
+}
+
+/// Returns the name of the session cookie. It includes the port, because all ports of a host share their cookies.
+fn cookie_name(headers: &HeaderMap) -> String {
+    let port = header(headers, "host").and_then(|host| host.parse::<Authority>().ok()?.port_u16());
+    format!("holdfast_session_{}", port.unwrap_or_default())
+}
+
+fn session_token(headers: &HeaderMap) -> Option<&str> {
+    let name = cookie_name(headers);
+    let mut cookies = headers.get("cookie")?.as_bytes().split(|byte| *byte == b';');
+    cookies.find_map(|cookie| {
+        str::from_utf8(cookie)
+            .ok()?
+            .trim()
+            .strip_prefix(&name)?
+            .strip_prefix('=')
+    })
+}
+
+/// Responds with the user's name and the commands that the user may run.
+fn describe_session(user: &HttpUser) -> HttpResponse {
+    let rules = user.account.user();
+    let commands: Vec<_> = Registry::get()
+        .offered()
+        .filter(|entry| rules.may_run(entry.id) && commands::is_supported(entry))
+        .map(|entry| entry.spec.name)
+        .collect();
+    respond_json(&json!({
+        "user": String::from_utf8_lossy(user.account.name()),
+        "can_log_out": user.has_session,
+        "commands": commands,
+    }))
+}
