@@ -1,0 +1,110 @@
+# Alert rules for Holdfast. See docs/monitoring.md.
+groups:
+  - name: holdfast
+    rules:
+      - alert: HoldfastDown
+        expr: up{job=~".*holdfast.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus cannot scrape the server. Check the process and the scrape error.
+
+      - alert: HoldfastAofWriteFailed
+        expr: redis_aof_last_write_status == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The append-only file cannot be written, so writes are refused. Check the disk.
+
+      - alert: HoldfastSaveFailed
+        expr: redis_rdb_last_bgsave_status == 0 or redis_aof_last_bgrewrite_status == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The last snapshot or AOF rewrite failed. Check the disk and the log.
+
+      - alert: HoldfastMemoryAlmostFull
+        expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+          and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Memory use is above 90% of maxmemory. Writes will be refused at the limit.
+
+      - alert: HoldfastTooManyClients
+        expr: redis_connected_clients / redis_config_maxclients > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Over 90% of maxclients is in use. Look for leaked connections in CLIENT LIST.
+
+      - alert: HoldfastSlowCommands
+        expr: histogram_quantile(0.99,
+          sum by (job, instance, le) (rate(holdfast_command_duration_seconds_bucket[5m]))) > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Over 1% of commands take longer than 10 ms. See SLOWLOG GET.
+
+      - alert: HoldfastScriptBusy
+        expr: holdfast_script_busy == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: A script is blocking clients. Stop it with SCRIPT KILL or FUNCTION KILL.
+
+      - alert: HoldfastReplicaDisconnected
+        expr: redis_master_link_up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The replica is not connected to its primary. Check the log of both servers.
+
+      - alert: HoldfastReplicaLagging
+        expr: redis_master_repl_offset - on (job, instance) group_right
+          redis_connected_slave_offset_bytes{slave_state="online"} > 64e6
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica is more than 64 MB behind. Check its CPU, disk and network.
+
+      - alert: HoldfastClusterDown
+        expr: redis_cluster_state == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster is down. CLUSTER INFO shows the reason.
+
+      - alert: HoldfastNoRaftLeader
+        expr: holdfast_raft_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: This node knows no Raft leader. Check that it can reach a majority of the voters.
+
+      - alert: HoldfastRaftWriteFailed
+        expr: redis_cluster_raft_last_write_status == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The Raft log cannot be written. Check the disk.
+
+      - alert: HoldfastNoInSyncReplica
+        expr: redis_cluster_in_sync_replicas == 0 unless on (job, instance) redis_slave_info
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The primary has no in-sync replica, so it cannot fail over automatically.
