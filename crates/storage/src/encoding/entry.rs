@@ -23,6 +23,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use super::size_class;
 use crate::features::DataFeatures;
 use crate::types::extension::Extension;
 use crate::types::hash::Hash;
@@ -118,20 +119,9 @@ impl EntryHeader {
         self.key_at() + self.klen
     }
     fn layout(self) -> Layout {
-        let size = size_class(self.value_at() + self.vlen);
+        let size = size_class::round_up(self.value_at() + self.vlen);
         Layout::from_size_align(size, ALIGN).expect("a key and an inline value are far below isize::MAX")
     }
-}
-
-/// Rounds `size` up to the allocator's size class. Up to 128 bytes, the classes are multiples of 16. Above that, there
-/// are four classes for each power of two. A value can be updated in place as long as its entry stays in the same
-/// class.
-fn size_class(size: usize) -> usize {
-    if size <= 128 {
-        return size.next_multiple_of(16);
-    }
-    let step = (size - 1).ilog2() - 2;
-    size.next_multiple_of(1 << step)
 }
 
 impl Entry {

@@ -11,8 +11,7 @@
 //!
 //! An entry count of 65535 means "65535 or more". The real count must then be found by scanning.
 //!
-//! The allocation has no spare capacity, so every change reallocates. This is cheap because the allocator rounds sizes
-//! up to size classes.
+//! A change reallocates only if the size moves to another of the allocator's size classes.
 //!
 //! Every entry uses the canonical encoding of its value (see [`entry`]), so a search can compare bytes without decoding
 //! them.
@@ -501,7 +500,10 @@ impl Listpack {
         if new != old {
             self.0.set_lead(&resized.to_le_bytes());
         }
-        if new > old {
+        if new > old && tail == 1 {
+            // An append moves only the terminator.
+            self.0.body_mut()[to] = END;
+        } else if new > old {
             self.0.body_mut().copy_within(from..from + tail, to);
         }
         &mut self.0.body_mut()[at - ListpackFormat::LEAD..]

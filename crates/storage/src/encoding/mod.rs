@@ -16,6 +16,7 @@ pub(crate) mod prefetch;
 pub mod quicklist;
 pub mod sample;
 mod score_tree;
+mod size_class;
 pub mod table;
 pub mod tagged;
 mod thin;

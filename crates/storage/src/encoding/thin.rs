@@ -20,6 +20,8 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::slice;
 
+use super::size_class;
+
 /// Alignment of every thin allocation, in bytes. It leaves two low bits free for a tag. It is also below the
 /// allocator's minimum alignment, which avoids the slow path for aligned allocations.
 const ALIGN: usize = 4;
@@ -46,8 +48,8 @@ pub(super) unsafe trait ThinFormat {
 /// Invariants:
 ///
 /// - `ptr` is the start address of a live allocation plus `F::TAG`.
-/// - The allocation has alignment [`ALIGN`] and is fully initialized.
-/// - The allocation's size is `F::size(lead)`, which is at least `F::LEAD`.
+/// - The allocation was made with `layout(size)`, and its first `size` bytes are initialized.
+/// - `size` is `F::size(lead)`, which is at least `F::LEAD`.
 /// - Only [`ThinBuf::set_lead`] writes the lead, and it resizes the allocation to match.
 #[repr(transparent)]
 pub(super) struct ThinBuf<F: ThinFormat> {
@@ -130,19 +132,16 @@ impl<F: ThinFormat> ThinBuf<F> {
         let old = self.size();
         let new = F::size(lead);
         let mut base = self.base();
-        if new != old {
-            let new_layout = layout::<F>(new);
-            // SAFETY: the allocation was made with alignment ALIGN and `old` bytes (invariant); `layout` checked that
-            // `new` is not zero and does not overflow.
-            let moved = unsafe { realloc(base.as_ptr(), layout::<F>(old), new) };
-            let Some(moved) = NonNull::new(moved) else {
-                handle_alloc_error(new_layout)
-            };
-            base = moved;
-            if new > old {
-                // SAFETY: bytes old..new lie inside the new allocation.
-                unsafe { base.add(old).write_bytes(0, new - old) };
-            }
+        let (old_layout, new_layout) = (layout::<F>(old), layout::<F>(new));
+        if new_layout != old_layout {
+            // SAFETY: the allocation was made with `old_layout` (invariant). `layout` checked that the new size is not
+            // zero and does not overflow.
+            let moved = unsafe { realloc(base.as_ptr(), old_layout, new_layout.size()) };
+            base = NonNull::new(moved).unwrap_or_else(|| handle_alloc_error(new_layout));
+        }
+        if new > old {
+            // SAFETY: bytes old..new lie inside the allocation.
+            unsafe { base.add(old).write_bytes(0, new - old) };
         }
         // SAFETY: the allocation holds at least `LEAD` bytes. `lead` cannot overlap the allocation, because `self` is
         // borrowed mutably.
@@ -169,9 +168,11 @@ impl<F: ThinFormat> Clone for ThinBuf<F> {
     }
 }
 
-/// Returns the layout of an allocation of `size` bytes.
+/// Returns the layout for a buffer of `size` bytes. It covers the whole size class, so most resizes do not call the
+/// allocator.
 fn layout<F: ThinFormat>(size: usize) -> Layout {
     const { assert!(F::LEAD >= ALIGN) };
     assert!(size >= F::LEAD, "a thin buffer holds at least its lead");
-    Layout::from_size_align(size, ALIGN).expect("a thin buffer is smaller than the address space")
+    Layout::from_size_align(size_class::round_up(size), ALIGN)
+        .expect("a thin buffer is smaller than the address space")
 }

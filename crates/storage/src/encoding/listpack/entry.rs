@@ -187,7 +187,10 @@ impl<'a> Encoded<'a> {
     pub(super) fn write(&self, out: &mut [u8]) -> usize {
         let head_len = usize::from(self.head_len);
         let data_len = self.data_len();
-        out[..head_len].copy_from_slice(&self.head[..head_len]);
+        out[0] = self.head[0];
+        if head_len > 1 {
+            out[1..head_len].copy_from_slice(&self.head[1..head_len]);
+        }
         out[head_len..data_len].copy_from_slice(self.body);
         write_backlen(data_len, &mut out[data_len..]);
         self.span()
@@ -362,7 +365,12 @@ const fn backlen_size(data_len: usize) -> usize {
     }
 }
 
-fn write_backlen(data_len: usize, out: &mut [u8]) {
+#[inline]
+pub(super) fn write_backlen(data_len: usize, out: &mut [u8]) {
+    if data_len <= 0x7F {
+        out[0] = data_len as u8;
+        return;
+    }
     let size = backlen_size(data_len);
     for (group, byte) in out[..size].iter_mut().rev().enumerate() {
         let more = if group + 1 == size { 0 } else { 0x80 };
