@@ -1,8 +1,8 @@
 //! The encoding for large sorted sets. Members are stored in a slab and identified by ids. A hash index finds a
 //! member's id, and a tree keeps the ids in sorted order.
 //!
-//! A 17-byte member takes about 26 (slab) + 8 (index) + 18 (tree) bytes. Measured with jemalloc at a million members,
-//! each member uses 56 to 60 bytes of resident memory.
+//! A 17-byte member takes about 26 (slab) + 9 (index) + 13 to 18 (tree) bytes. The tree is smallest if the members are
+//! added in score order.
 //!
 //! Must not know: when a sorted set is converted to this encoding.
 

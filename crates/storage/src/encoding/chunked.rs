@@ -1,22 +1,23 @@
 //! A vector that grows and shrinks one chunk at a time, so that a push never moves all elements.
 //!
 //! Only the list of chunks is ever reallocated as a whole. That list takes 24 bytes per [`CHUNK`] elements, so with 100
-//! million members a reallocation copies about a megabyte.
+//! million members a reallocation copies about 2 MB.
 //!
 //! Must not know: what the elements are.
 
 use std::ops::{Index, IndexMut};
 
 /// Number of elements per chunk. It is a power of two, so that indexing needs only a shift and a mask.
-pub(crate) const CHUNK: usize = 256;
+/// A chunk of 64-byte elements must fit a slab of the allocator (see `size_class`).
+pub(crate) const CHUNK: usize = 128;
 
 /// A growable array in chunks of [`CHUNK`] elements. The first chunk grows by doubling, so small arrays stay small.
 ///
 /// ```text
 /// chunks: [ *0 | *1 | *2 ]
-///            |    |    +-> [ 512 .. len        ]   the last may be partly filled
-///            |    +------> [ 256 .. 511        ]   the others are full
-///            +-----------> [ 0   .. 255        ]
+///            |    |    +-> [ 256 .. len        ]   the last may be partly filled
+///            |    +------> [ 128 .. 255        ]   the others are full
+///            +-----------> [ 0   .. 127        ]
 /// ```
 #[derive(Debug)]
 pub(crate) struct Chunked<T> {

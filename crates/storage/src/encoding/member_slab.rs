@@ -8,9 +8,10 @@
 
 use super::chunked::Chunked;
 use super::prefetch::prefetch;
+use super::size_class;
 
-/// Maximum number of pages that 32-bit ids can address. This is enough for at least a billion members, which would be
-/// over 100 GB in one key.
+/// Maximum number of pages that 32-bit ids can address. This is enough for at least 469 million members, which would be
+/// over 60 GB in one key.
 const MAX_PAGES: u32 = 1 << (u32::BITS - SLOT_BITS);
 
 /// Number of id bits that select the slot within a page. With this page size, the page directory for a million members
@@ -20,7 +21,7 @@ const SLOT_BITS: u32 = 10;
 /// [`MAX_PAGE_BYTES`] and fits an allocator size class.
 const PAGE_SLOTS: usize = 1 << SLOT_BITS;
 /// Maximum size of a page's buffer in bytes. This limits how much is copied when the buffer doubles in size.
-const MAX_PAGE_BYTES: usize = 32 << 10;
+const MAX_PAGE_BYTES: usize = size_class::MAX_SLAB_CLASS_BYTES;
 /// Initial number of slots in a page. The page grows by doubling.
 const INITIAL_PAGE_SLOTS: usize = 8;
 /// Maximum size of a packed slot in bytes. Longer members get their own allocation.
@@ -217,7 +218,7 @@ impl MemberSlab {
         };
         let number = if self.vacant_pages == NO_PAGE {
             let number = u32::try_from(self.pages.len()).unwrap_or(NO_PAGE);
-            assert!(number < MAX_PAGES, "a sorted set holds a billion members");
+            assert!(number < MAX_PAGES, "a sorted set has run out of member ids");
             self.pages.push(page);
             number
         } else {
@@ -380,8 +381,7 @@ fn class_of(member_len: usize) -> usize {
 /// class. There are four classes for each power of two.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
-    let quarter = (1 << bytes.ilog2()) / 4;
-    (bytes - bytes % quarter) / slot_len
+    size_class::round_down(bytes) / slot_len
 }
 
 fn split(id: MemberId) -> (u32, usize) {
@@ -444,7 +444,7 @@ mod tests {
     fn pages_fill_their_allocation() {
         for slot_len in (10..=MAX_SMALL_SLOT_BYTES).step_by(2) {
             let slots = page_slots(slot_len);
-            assert!((250..=PAGE_SLOTS).contains(&slots), "{slot_len}: {slots}");
+            assert!((112..=PAGE_SLOTS).contains(&slots), "{slot_len}: {slots}");
             assert!(slots * slot_len <= MAX_PAGE_BYTES);
         }
     }

@@ -8,7 +8,7 @@
 //! ```text
 //! buckets = 2^level + split      hash -> low level+1 bits, or low level bits if that bucket does not exist yet
 //!
-//! chunks  | 1024 buckets | 1024 buckets | .. |     a bucket: 16 bytes, a pointer to one packed blob
+//! chunks  |  512 buckets |  512 buckets | .. |     a bucket: 16 bytes, a pointer to one packed blob
 //! ```
 //!
 //! The entries of a bucket share one allocation (see [`bucket`]), so a 17-byte set member costs about 24 bytes. A table
@@ -51,7 +51,8 @@ const BYTES_PER_BUCKET: usize = 208;
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
-const CHUNK_BITS: u32 = 10;
+/// A chunk takes 8 KiB, so that it fits a slab of the allocator (see `size_class`).
+const CHUNK_BITS: u32 = 9;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
 /// Maximum number of attempts to pick a random entry by rejection sampling. If all attempts fail, a linear search is
