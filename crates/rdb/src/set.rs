@@ -14,7 +14,7 @@ use crate::write::RdbWriter;
 
 pub(crate) fn write<W: Write>(w: &mut RdbWriter<W>, set: &Set) -> io::Result<()> {
     if let Some(ints) = set.as_intset() {
-        return w.string(ints.as_bytes());
+        return w.string(&ints.to_bytes());
     }
     w.len(set.len() as u64)?;
     set.iter().try_for_each(|member| w.item(member))

@@ -77,7 +77,7 @@ impl StagedKeys {
             ValueRef::Int(int) => Form::Int(int),
             ValueRef::Str { bytes, .. } => Form::Text(text(bytes)),
             ValueRef::Heap(heap) => Form::Text(text(heap.as_slice())),
-            ValueRef::Set(set) => Form::Intset(text(set.as_intset()?.as_bytes())),
+            ValueRef::Set(set) => Form::Intset(text(&set.as_intset()?.to_bytes())),
             ValueRef::Hash(hash) => Form::HashListpack(text(hash.as_listpack()?.as_bytes())),
             ValueRef::Zset(zset) => Form::ZsetListpack(text(zset.as_listpack()?.as_bytes())),
             ValueRef::List(list) if list.node_count() == 1 => match list.nodes().next()? {

@@ -1,15 +1,15 @@
-//! The intset: a sorted array of integers in one allocation. It uses Redis's byte layout, so RDB files and `DUMP` store
-//! it verbatim. This module does not deal with strings.
+//! The intset: a sorted array of integers in one allocation. This module does not deal with strings.
 //!
 //! ```text
 //!   +------------------+-----------+--------------------------------------------+
 //!   | bytes per member | count     | members, ascending, little-endian, signed  |
-//!   | u32 LE: 2, 4, 8  | u32 LE    |                                            |
+//!   | u32 LE: 1 to 8   | u32 LE    |                                            |
 //!   +------------------+-----------+--------------------------------------------+
 //!   0                  4           8
 //! ```
 //!
-//! As in Redis, the member width grows when a new member does not fit, and never shrinks.
+//! RDB files use the same layout, but allow only the widths 2, 4 and 8. The width grows when a new member does not fit,
+//! and never shrinks.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -53,41 +53,33 @@ unsafe impl ThinFormat for IntsetFormat {
     }
 }
 
-/// Size of one member in bytes.
+/// Size of one member in bytes, from 1 to 8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Width {
-    Two = 2,
-    Four = 4,
-    Eight = 8,
-}
+struct Width(u8);
 
 impl Width {
     fn of(value: i64) -> Self {
-        if i16::try_from(value).is_ok() {
-            Self::Two
-        } else if i32::try_from(value).is_ok() {
-            Self::Four
-        } else {
-            Self::Eight
-        }
+        let magnitude_bits = i64::BITS - (value ^ (value >> 63)).leading_zeros();
+        Self(magnitude_bits as u8 / 8 + 1)
+    }
+
+    /// Rounds up to a width that RDB files allow.
+    fn serialized(self) -> Self {
+        Self(self.0.next_power_of_two().max(2))
     }
 
     fn bytes(self) -> usize {
-        self as usize
+        usize::from(self.0)
     }
 
-    fn read(self, members: &[u8], index: usize) -> i64 {
-        let at = index * self.bytes();
-        let member = &members[at..at + self.bytes()];
-        match self {
-            Self::Two => i64::from(i16::from_le_bytes([member[0], member[1]])),
-            Self::Four => i64::from(i32::from_le_bytes([member[0], member[1], member[2], member[3]])),
-            Self::Eight => {
-                let mut le = [0; 8];
-                le.copy_from_slice(member);
-                i64::from_le_bytes(le)
-            }
-        }
+    /// Reads a member from `bytes`, which must include the header. Loads the eight bytes that end with the member, and
+    /// shifts out those that precede it.
+    #[inline]
+    fn read(self, bytes: &[u8], index: usize) -> i64 {
+        let end = HEADER + (index + 1) * self.bytes();
+        let mut word = [0; 8];
+        word.copy_from_slice(&bytes[end - 8..end]);
+        i64::from_le_bytes(word) >> (64 - 8 * self.bytes())
     }
 
     fn write(self, members: &mut [u8], index: usize, value: i64) {
@@ -108,7 +100,7 @@ impl Intset {
 
     /// Creates an empty set.
     pub fn new() -> Self {
-        Self(ThinBuf::zeroed(&lead(Width::Two, 0)))
+        Self(ThinBuf::zeroed(&lead(Width(1), 0)))
     }
 
     /// Reads an intset from untrusted bytes, validating width, size and order.
@@ -121,12 +113,18 @@ impl Intset {
         if !set.iter().is_sorted_by(|a, b| a < b) {
             return Err(IntsetError::Order);
         }
-        Ok(set)
+        let needed = set.iter().map(Width::of).max().unwrap_or(Width(1));
+        // Keep an oversized width, so that the set serializes to the same bytes again.
+        Ok(if needed.serialized() == set.width() {
+            set.with_width(needed)
+        } else {
+            set
+        })
     }
 
     /// Returns the serialized form used by RDB and DUMP.
-    pub fn as_bytes(&self) -> &[u8] {
-        self.0.bytes()
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.with_width(self.width().serialized()).0.bytes().to_vec()
     }
 
     /// Returns the size of the allocation.
@@ -136,7 +134,7 @@ impl Intset {
 
     /// Returns the number of members.
     pub fn len(&self) -> usize {
-        let bytes = self.as_bytes();
+        let bytes = self.0.bytes();
         u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]) as usize
     }
 
@@ -146,20 +144,22 @@ impl Intset {
     }
 
     fn width(&self) -> Width {
-        match self.as_bytes()[0] {
-            2 => Width::Two,
-            4 => Width::Four,
-            _ => Width::Eight,
-        }
+        Width(self.0.bytes()[0])
     }
 
-    fn members(&self) -> &[u8] {
-        &self.as_bytes()[HEADER..]
+    /// Returns a copy with another width, which must be large enough for all members.
+    fn with_width(&self, width: Width) -> Self {
+        let mut copy = ThinBuf::zeroed(&lead(width, self.len() as u32));
+        let members = copy.body_mut();
+        for (index, member) in self.iter().enumerate() {
+            width.write(members, index, member);
+        }
+        Self(copy)
     }
 
     /// Returns the member at `index` in ascending order.
     pub fn get(&self, index: usize) -> Option<i64> {
-        (index < self.len()).then(|| self.width().read(self.members(), index))
+        (index < self.len()).then(|| self.width().read(self.0.bytes(), index))
     }
 
     /// Returns `true` if `value` is a member.
@@ -169,15 +169,15 @@ impl Intset {
 
     /// Returns `Ok` with the index of `value`, or `Err` with its insertion point.
     fn find(&self, value: i64) -> Result<usize, usize> {
-        let (width, members) = (self.width(), self.members());
+        let (width, bytes) = (self.width(), self.0.bytes());
         let (mut low, mut high) = (0, self.len());
         // Numbers often arrive in ascending order, so check for an append first.
-        if high > 0 && width.read(members, high - 1) < value {
+        if high > 0 && width.read(bytes, high - 1) < value {
             return Err(high);
         }
         while low < high {
             let middle = low + (high - low) / 2;
-            match width.read(members, middle).cmp(&value) {
+            match width.read(bytes, middle).cmp(&value) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return Ok(middle),
                 Ordering::Greater => high = middle,
@@ -191,26 +191,16 @@ impl Intset {
         let Err(index) = self.find(value) else {
             return false;
         };
-        let (old, len) = (self.width(), self.len());
-        let new = old.max(Width::of(value));
-        let grown = u32::try_from(len + 1).expect("an intset is converted long before 4 billion members");
-        if new != old {
-            // Write the header with the new member width first. Then widen the members from back to front, so that no
-            // member is overwritten before it is read.
-            self.0.set_lead(&lead(new, grown));
-            let members = self.0.body_mut();
-            for k in (0..len).rev() {
-                let member = old.read(members, k);
-                new.write(members, k + usize::from(k >= index), member);
-            }
-            new.write(members, index, value);
-            return true;
+        if Width::of(value) > self.width() {
+            *self = self.with_width(Width::of(value));
         }
-        self.0.set_lead(&lead(old, grown));
+        let (width, len) = (self.width(), self.len());
+        let grown = u32::try_from(len + 1).expect("an intset is converted long before 4 billion members");
+        self.0.set_lead(&lead(width, grown));
         let members = self.0.body_mut();
-        let bytes = old.bytes();
+        let bytes = width.bytes();
         members.copy_within(index * bytes..len * bytes, (index + 1) * bytes);
-        old.write(members, index, value);
+        width.write(members, index, value);
         true
     }
 
@@ -238,7 +228,7 @@ impl Intset {
     pub fn iter(&self) -> IntsetIter<'_> {
         IntsetIter {
             width: self.width(),
-            members: self.members(),
+            bytes: self.0.bytes(),
             range: 0..self.len(),
         }
     }
@@ -246,7 +236,7 @@ impl Intset {
 
 fn lead(width: Width, len: u32) -> [u8; HEADER] {
     let mut lead = [0; HEADER];
-    lead[0] = width as u8;
+    lead[0] = width.0;
     lead[4..].copy_from_slice(&len.to_le_bytes());
     lead
 }
@@ -276,7 +266,7 @@ impl<'a> IntoIterator for &'a Intset {
 #[derive(Clone, Debug)]
 pub struct IntsetIter<'a> {
     width: Width,
-    members: &'a [u8],
+    bytes: &'a [u8],
     range: std::ops::Range<usize>,
 }
 
@@ -284,9 +274,7 @@ impl Iterator for IntsetIter<'_> {
     type Item = i64;
 
     fn next(&mut self) -> Option<i64> {
-        self.range
-            .next()
-            .map(|index| self.width.read(self.members, index))
+        self.range.next().map(|index| self.width.read(self.bytes, index))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -298,7 +286,7 @@ impl DoubleEndedIterator for IntsetIter<'_> {
     fn next_back(&mut self) -> Option<i64> {
         self.range
             .next_back()
-            .map(|index| self.width.read(self.members, index))
+            .map(|index| self.width.read(self.bytes, index))
     }
 }
 
@@ -319,7 +307,7 @@ mod tests {
             -20..20_i64,
             any::<i16>().prop_map(i64::from),
             any::<i32>().prop_map(i64::from),
-            any::<i64>()
+            (any::<i64>(), 0..64).prop_map(|(value, shift)| value >> shift)
         ]
     }
 
@@ -329,10 +317,29 @@ mod tests {
         // 65536`, without the type byte and footer.
         let mut set = Intset::new();
         assert!(set.insert(1) && set.insert(2) && set.insert(-3) && !set.insert(2));
-        assert_eq!(set.as_bytes(), b"\x02\0\0\0\x03\0\0\0\xfd\xff\x01\0\x02\0");
+        assert_eq!(set.to_bytes(), b"\x02\0\0\0\x03\0\0\0\xfd\xff\x01\0\x02\0");
         let mut set = Intset::new();
         assert!(set.insert(1) && set.insert(65536));
-        assert_eq!(set.as_bytes(), b"\x04\0\0\0\x02\0\0\0\x01\0\0\0\0\0\x01\0");
+        assert_eq!(set.to_bytes(), b"\x04\0\0\0\x02\0\0\0\x01\0\0\0\0\0\x01\0");
+    }
+
+    #[test]
+    fn members_take_the_fewest_bytes_before_and_after_loading() {
+        for width in 1..8 {
+            let limit = 1_i64 << (8 * width - 1);
+            for (value, bytes) in [
+                (limit - 1, width),
+                (-limit, width),
+                (limit, width + 1),
+                (-limit - 1, width + 1),
+            ] {
+                let mut set = Intset::new();
+                set.insert(value);
+                for set in [Intset::from_bytes(&set.to_bytes()).unwrap(), set] {
+                    assert_eq!((set.get(0), set.total_bytes()), (Some(value), HEADER + bytes));
+                }
+            }
+        }
     }
 
     #[test]
@@ -378,8 +385,8 @@ mod tests {
             prop_assert!(set.iter().rev().eq(model.iter().rev().copied()));
             prop_assert_eq!(set.get(0), model.first().copied());
             prop_assert_eq!(set.get(set.len()), None);
-            let read = Intset::from_bytes(set.as_bytes()).unwrap();
-            prop_assert_eq!(read.as_bytes(), set.as_bytes());
+            let read = Intset::from_bytes(&set.to_bytes()).unwrap();
+            prop_assert_eq!(read.to_bytes(), set.to_bytes());
         }
 
         #[test]
