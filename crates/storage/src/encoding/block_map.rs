@@ -70,12 +70,22 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         Some(&mut Arc::make_mut(block)[at].1)
     }
 
+    /// Returns the entry with the greatest key if `accept` returns `true` for it. Only then is a shared block copied.
+    pub fn last_mut_if(&mut self, accept: impl FnOnce(&V) -> bool) -> Option<(K, &mut V)> {
+        let block = self.blocks.last_entry()?.into_mut();
+        if !accept(&block.last()?.1) {
+            return None;
+        }
+        Arc::make_mut(block).last_mut().map(|(key, value)| (*key, value))
+    }
+
     /// Inserts a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.blocks.range(..=key).next_back().is_none() {
             // The key is smaller than all existing keys, so it becomes the first block's lower bound.
             let first = self.blocks.pop_first().map(|(_, block)| block);
-            self.blocks.insert(key, first.unwrap_or_default());
+            self.blocks
+                .insert(key, first.unwrap_or_else(|| Arc::new(Vec::with_capacity(1))));
         }
         let (_, block) = self.blocks.range_mut(..=key).next_back()?;
         match block.binary_search_by_key(&key, |(k, _)| *k) {

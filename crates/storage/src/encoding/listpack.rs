@@ -17,6 +17,7 @@
 //! them.
 
 mod entry;
+pub(crate) mod records;
 mod reverse;
 #[cfg(test)]
 mod tests;
@@ -26,15 +27,13 @@ use std::fmt;
 use entry::{END, Encoded, check_at, item_at, span_at, span_of_first, start_before};
 pub use entry::{Item, Needle};
 
-use smallvec::SmallVec;
-
 use super::integer::MAX_INTEGER_TEXT_BYTES;
 use super::thin::{ThinBuf, ThinFormat};
 
 /// Header size in bytes.
 const HEADER: usize = 6;
 /// Size of an empty listpack in bytes.
-const EMPTY_BYTES: usize = HEADER + 1;
+pub(crate) const EMPTY_BYTES: usize = HEADER + 1;
 /// Special value of the header's count field. It means that the entries must be counted by scanning.
 const UNKNOWN_COUNT: u16 = u16::MAX;
 
@@ -360,13 +359,6 @@ impl Listpack {
         self.splice(self.end(), 0, 0, &[Encoded::of(first), Encoded::of(second)]);
     }
 
-    /// Appends several values with one reallocation. Integer strings are stored as integers.
-    pub fn extend(&mut self, values: &[Item<'_>]) {
-        let entries: SmallVec<[Encoded<'_>; 16]> =
-            values.iter().map(|value| Encoded::from_item(*value)).collect();
-        self.splice(self.end(), 0, 0, &entries);
-    }
-
     /// Prepends a value.
     pub fn push_front(&mut self, value: &[u8]) {
         self.splice(HEADER, 0, 0, &[Encoded::of(value)]);
@@ -589,33 +581,6 @@ impl ListpackIter<'_> {
     /// Returns the position of the next entry from the front.
     pub fn position(&self) -> Option<Position> {
         (self.front < self.back).then_some(Position::new(self.front))
-    }
-
-    /// Skips up to `count` entries from the front without decoding them.
-    pub fn pass(&mut self, count: usize) {
-        for _ in 0..count {
-            if self.front >= self.back {
-                return;
-            }
-            self.front += span_at(self.bytes, self.front);
-        }
-    }
-
-    /// Skips `count` entries from the back and returns an iterator over the skipped entries. Returns `None` if fewer
-    /// than `count` entries remain.
-    pub fn rewind(&mut self, count: usize) -> Option<Self> {
-        let behind = self.back;
-        for _ in 0..count {
-            if self.front >= self.back {
-                return None;
-            }
-            self.back = start_before(self.bytes, self.back);
-        }
-        Some(Self {
-            bytes: self.bytes,
-            front: self.back,
-            back: behind,
-        })
     }
 }
 

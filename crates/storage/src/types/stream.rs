@@ -9,14 +9,14 @@
 //!
 //! Entries are appended to the last node until it exceeds `stream-node-max-bytes` or `stream-node-max-entries`. An
 //! entry is removed by marking it as deleted or by dropping its whole node. With two small fields per entry, 100
-//! entries share one allocation and take about 14 bytes each. An empty stream is a valid value and keeps its key.
+//! entries share one allocation and take about 8 bytes each. An empty stream is a valid value and keeps its key.
 //!
 //! Must not know: keys, clients, clocks, replies.
 
 use std::collections::BTreeMap;
 
 use crate::encoding::block_map::BlockMap;
-use crate::encoding::listpack::{Listpack, MAX_BYTES};
+use crate::encoding::listpack::{Item, Listpack, MAX_BYTES};
 
 mod cursor;
 mod dedup;
@@ -35,6 +35,7 @@ pub use cursor::Range;
 pub use dedup::{Dedup, DedupLimits};
 pub use group::{Consumer, ConsumerGroup, ConsumerId, IdSet, MAX_DELIVERIES, PendingEntry};
 pub use id::StreamId;
+use node::StreamNode;
 pub use node::{StreamEntry, StreamFields};
 pub use refs::{Deleted, References};
 pub use restore::{Damaged, Restore};
@@ -79,7 +80,7 @@ pub struct Stream(Box<StreamData>);
 
 /// A stream's macro nodes, indexed by the id of each node's first entry. The nodes are grouped into blocks of about 100
 /// KiB, which clones of the stream share. A shared block is copied when it is first modified.
-type Nodes = BlockMap<StreamId, Listpack, 32>;
+type Nodes = BlockMap<StreamId, StreamNode, 32>;
 
 #[derive(Clone, Default)]
 struct StreamData {
@@ -203,22 +204,18 @@ impl Stream {
             0 => MAX_BYTES,
             bytes => bytes.min(MAX_BYTES),
         };
-        let fits = |pack: &Listpack| {
-            pack.total_bytes().saturating_add(size) < max_bytes
-                && pack.has_room(bound.saturating_add(ENTRY_METADATA_BYTES))
-                && (limits.node_max_entries == 0 || {
-                    let counts = node::counts(pack);
-                    counts.live.saturating_add(counts.deleted) < limits.node_max_entries
-                })
+        let fits = |node: &StreamNode| {
+            let (bytes, counts) = (node.listpack_bytes(), node.counts());
+            bytes + size < max_bytes
+                && bytes + bound + ENTRY_METADATA_BYTES <= MAX_BYTES
+                && (limits.node_max_entries == 0 || counts.live + counts.deleted < limits.node_max_entries)
         };
-        let last = inner.nodes.iter().next_back();
-        let last = last.and_then(|(first, pack)| fits(pack).then_some(first));
-        match last.and_then(|first| Some((first, inner.nodes.get_mut(&first)?))) {
-            Some((first, pack)) => node::push(pack, first, id, fields),
+        match inner.nodes.last_mut_if(fits) {
+            Some((first, node)) => node.push(first, id, fields),
             None => {
-                let mut pack = node::create(fields.clone().map(|(field, _)| field));
-                node::push(&mut pack, id, id, fields);
-                inner.nodes.insert(id, pack);
+                let mut node = StreamNode::new(fields.clone().map(|(field, _)| Item::Bytes(field)));
+                node.push(id, id, fields);
+                inner.nodes.insert(id, node);
             }
         }
         if inner.len == 0 {
@@ -267,10 +264,10 @@ impl Stream {
     /// Removes an entry without updating `max_deleted_id`.
     fn unlink(&mut self, id: StreamId) -> bool {
         let inner = &mut *self.0;
-        let Some((first, pack)) = inner.nodes.range(..=id).next_back() else {
+        let Some((first, node)) = inner.nodes.range(..=id).next_back() else {
             return false;
         };
-        let found = node::StreamNodeIter::new(first, pack)
+        let found = node::StreamNodeIter::new(first, node)
             // Skip deleted entries first, because their ids may be out of order. For example, after XDEL of 9-0 and
             // XSETID to 5-0, a new entry 6-0 is stored after 9-0.
             .filter(|raw| !raw.deleted)
@@ -278,11 +275,10 @@ impl Stream {
             .find(|raw| raw.entry.id == id)
             .map(|raw| raw.position);
         let Some(position) = found else { return false };
-        if node::counts(pack).live <= 1 {
+        if node.counts().live <= 1 {
             inner.nodes.remove(&first);
-        } else if let Some(pack) = inner.nodes.get_mut(&first) {
-            node::mark(pack, position);
-            node::count_deleted(pack, 1);
+        } else if let Some(node) = inner.nodes.get_mut(&first) {
+            node.mark_deleted(position);
         }
         inner.len -= 1;
         if id == inner.first_id {
@@ -358,8 +354,11 @@ impl Stream {
     // ---- encoding ----
 
     /// Iterates over the macro nodes as RDB stores them: the first entry's id and the listpack.
-    pub fn nodes(&self) -> impl Iterator<Item = (StreamId, &Listpack)> {
-        self.0.nodes.iter()
+    pub fn nodes(&self) -> impl Iterator<Item = (StreamId, Listpack)> {
+        self.0
+            .nodes
+            .iter()
+            .map(|(first, node)| (first, node.to_listpack()))
     }
 
     /// Returns the number of macro nodes.
@@ -377,9 +376,11 @@ impl Stream {
         let nodes = self.0.nodes.len();
         let looked = if samples == 0 { nodes } else { nodes.min(samples) };
         let bytes: usize = self
-            .nodes()
+            .0
+            .nodes
+            .iter()
             .take(looked)
-            .map(|(_, pack)| pack.total_bytes())
+            .map(|(_, node)| node.buffer.as_bytes().len())
             .sum();
         let packs = match looked {
             0 => 0,
@@ -404,7 +405,7 @@ impl Stream {
     /// Returns the number of nodes in the radix tree that Redis would use to index the macro nodes. Reported by XINFO
     /// STREAM.
     pub fn radix_tree_nodes(&self) -> usize {
-        let keys: Vec<[u8; 16]> = self.nodes().map(|(first, _)| first.to_bytes()).collect();
+        let keys: Vec<[u8; 16]> = self.0.nodes.iter().map(|(first, _)| first.to_bytes()).collect();
         match keys.as_slice() {
             [] => 1,
             keys => radix_nodes(keys, 0),

@@ -174,7 +174,7 @@ impl<'a> Encoded<'a> {
     }
 
     /// Returns the length of head and body.
-    fn data_len(&self) -> usize {
+    pub(super) fn data_len(&self) -> usize {
         usize::from(self.head_len) + self.body.len()
     }
 
@@ -194,6 +194,18 @@ impl<'a> Encoded<'a> {
         out[head_len..data_len].copy_from_slice(self.body);
         write_backlen(data_len, &mut out[data_len..]);
         self.span()
+    }
+
+    /// Appends the head and the body to `out`.
+    #[inline]
+    pub(super) fn append_data(&self, out: &mut Vec<u8>) {
+        out.push(self.head[0]);
+        if self.head_len > 1 {
+            out.extend_from_slice(&self.head[1..usize::from(self.head_len)]);
+        }
+        if !self.body.is_empty() {
+            out.extend_from_slice(self.body);
+        }
     }
 
     /// Returns the first byte of the head. Entries with different first bytes hold different values.
@@ -258,6 +270,15 @@ pub(super) fn span_at(buf: &[u8], pos: usize) -> usize {
             data_len + backlen_size(data_len)
         }
         span => usize::from(span),
+    }
+}
+
+/// Returns the length of the head and body of the valid entry at `pos`.
+#[inline]
+pub(super) fn data_len_at(buf: &[u8], pos: usize) -> usize {
+    match span_of_first(buf[pos]) {
+        Some(span) => span - 1,
+        None => long_string(buf, pos).map_or(0, |(head_len, body_len)| head_len + body_len),
     }
 }
 
@@ -355,7 +376,7 @@ pub(super) fn check_at(buf: &[u8], pos: usize, end: usize) -> Option<(usize, boo
 
 /// Returns the size of the `backlen` field for an entry whose head and body take `data_len` bytes. The thresholds match
 /// Redis, even where Redis wastes a byte. For example, 16383 would fit in 2 bytes but takes 3.
-const fn backlen_size(data_len: usize) -> usize {
+pub(super) const fn backlen_size(data_len: usize) -> usize {
     match data_len {
         0..=0x7F => 1,
         0x80..0x3FFF => 2,

@@ -2,16 +2,15 @@
 
 use super::Nodes;
 use super::id::StreamId;
-use super::node::{StreamEntry, StreamNodeIter};
+use super::node::{StreamEntry, StreamNode, StreamNodeIter};
 use crate::encoding::block_map::BlockMapIter;
-use crate::encoding::listpack::Listpack;
 
 /// An iterator over the live entries between two ids.
 #[derive(Clone, Debug)]
 pub struct Range<'a> {
     from: StreamId,
     to: StreamId,
-    nodes: BlockMapIter<'a, StreamId, Listpack>,
+    nodes: BlockMapIter<'a, StreamId, StreamNode>,
     front: Option<StreamNodeIter<'a>>,
     back: Option<StreamNodeIter<'a>>,
 }
@@ -55,9 +54,9 @@ impl<'a> Iterator for Range<'a> {
     fn next(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             if self.front.is_none()
-                && let Some((first, pack)) = self.nodes.next()
+                && let Some((first, node)) = self.nodes.next()
             {
-                self.front = Some(StreamNodeIter::new(first, pack));
+                self.front = Some(StreamNodeIter::new(first, node));
             }
             // If all other nodes are exhausted, continue in the node that reverse iteration (`next_back`) has partly
             // read.
@@ -76,9 +75,9 @@ impl<'a> DoubleEndedIterator for Range<'a> {
     fn next_back(&mut self) -> Option<StreamEntry<'a>> {
         loop {
             if self.back.is_none()
-                && let Some((first, pack)) = self.nodes.next_back()
+                && let Some((first, node)) = self.nodes.next_back()
             {
-                self.back = Some(StreamNodeIter::new(first, pack));
+                self.back = Some(StreamNodeIter::new(first, node));
             }
             let node = self.back.as_mut().or(self.front.as_mut())?;
             match node.rfind(|raw| !raw.deleted && raw.entry.id <= self.to) {

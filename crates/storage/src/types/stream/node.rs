@@ -1,6 +1,6 @@
-//! A stream macro node: a listpack of entries. Ids are stored as deltas from the node's first id. The node starts with
+//! A stream macro node: a sequence of entries. Ids are stored as deltas from the node's first id. The node starts with
 //! a master entry, which holds the field names of the first entry. Entries with the same field names store only their
-//! values. The layout matches Redis 5 to 7.2, so RDB files store it verbatim.
+//! values. RDB files store a node as this listpack:
 //!
 //! ```text
 //!   master     | live | deleted | fields n | field 1 | ... | field n | 0 |
@@ -11,11 +11,13 @@
 //! In `flags`, 1 marks a deleted entry, and 2 means that the field names match the master entry. The last listpack item
 //! of each entry is the number of other items in that entry, which allows backward iteration. A deleted entry remains
 //! stored until the whole node is removed.
-
-use smallvec::SmallVec;
+//!
+//! In memory, the field names and the entries are stored in a `RecordBuffer`, with one record per entry. The counts
+//! are struct fields, and an entry's last item is omitted.
 
 use super::id::StreamId;
-use crate::encoding::listpack::{Item, Listpack, ListpackIter, Position};
+use crate::encoding::listpack::records::{self, RecordBuffer, RecordItems, listpack_bytes_of};
+use crate::encoding::listpack::{EMPTY_BYTES, Item, Listpack};
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
@@ -27,9 +29,6 @@ const FIXED_ITEMS: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("stream node is damaged")]
 pub struct DamagedNode;
-
-/// A buffer for the listpack items of the stream entry being written.
-type Items<'a> = SmallVec<[Item<'a>; 16]>;
 
 /// A decoded stream entry.
 #[derive(Clone, Debug)]
@@ -44,8 +43,8 @@ pub struct StreamEntry<'a> {
 #[derive(Clone, Debug)]
 pub struct StreamFields<'a> {
     /// The master entry's field names, if this entry shares them.
-    names: Option<ListpackIter<'a>>,
-    items: ListpackIter<'a>,
+    names: Option<RecordItems<'a>>,
+    items: RecordItems<'a>,
     left: usize,
 }
 
@@ -79,81 +78,137 @@ pub(super) struct MasterEntryCounts {
     pub(super) deleted: u64,
 }
 
-/// Creates a node that contains only a master entry. `fields` are the field names of the first entry to be added.
-pub(super) fn create<'f>(fields: impl Iterator<Item = &'f [u8]>) -> Listpack {
-    let mut items: Items<'_> = SmallVec::new();
-    items.extend([Item::Int(0), Item::Int(0), Item::Int(0)]);
-    items.extend(fields.map(Item::Bytes));
-    items[2] = Item::Int(items.len() as i64 - 3);
-    items.push(Item::Int(0));
-    let mut pack = Listpack::new();
-    pack.extend(&items);
-    pack
+/// A macro node. Its sizes and counts fit in 32 bits, because the size of a listpack does.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StreamNode {
+    pub(super) buffer: RecordBuffer,
+    live: u32,
+    deleted: u32,
+    name_count: u32,
+    /// Offset of the first entry, after the field names.
+    entries_start: u32,
+    /// Size that the field names and the entries have in a listpack.
+    content_bytes: u32,
 }
 
-/// Reads the entry counts from the master entry. They are never negative in a valid node.
-pub(super) fn counts(pack: &Listpack) -> MasterEntryCounts {
-    let mut items = pack.iter();
-    MasterEntryCounts {
-        live: unsigned(items.next()),
-        deleted: unsigned(items.next()),
+impl StreamNode {
+    /// Creates a node without entries. `names` are the field names of the first entry to be added.
+    pub(super) fn new<'f>(names: impl Iterator<Item = Item<'f>>) -> Self {
+        let mut node = Self::default();
+        for name in names {
+            node.push_item(name);
+            node.name_count += 1;
+        }
+        node.entries_start = node.buffer.as_bytes().len() as u32;
+        node
     }
-}
 
-/// Appends an entry to the node that starts at `first`. `id` must be greater than all other ids in the node.
-pub(super) fn push<'f>(
-    pack: &mut Listpack,
-    first: StreamId,
-    id: StreamId,
-    fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone,
-) {
-    let mut master = pack.iter();
-    let live = unsigned(master.next());
-    master.pass(1);
-    let names = unsigned(master.next()) as usize;
-    let same = names == fields.len()
-        && fields
-            .clone()
-            .zip(master)
-            .all(|((field, _), name)| name.eq_bytes(field));
-    let mut items: Items<'_> = SmallVec::new();
-    items.extend([
-        Item::Int(if same { SAME_FIELDS } else { 0 }),
-        Item::Int(id.ms.wrapping_sub(first.ms) as i64),
-        Item::Int(id.seq.wrapping_sub(first.seq) as i64),
-    ]);
-    if same {
-        items.extend(fields.map(|(_, value)| Item::Bytes(value)));
-    } else {
-        items.push(Item::Int(fields.len() as i64));
-        for (field, value) in fields {
-            items.push(Item::Bytes(field));
-            items.push(Item::Bytes(value));
+    /// Converts a listpack that has passed [`check`].
+    pub(super) fn from_listpack(pack: &Listpack) -> Self {
+        let mut items = pack.iter();
+        let [live, deleted, names] = [(); 3].map(|()| unsigned(items.next()) as usize);
+        let mut node = Self::new(items.by_ref().take(names));
+        (node.live, node.deleted) = (live as u32, deleted as u32);
+        // Each round skips the last item of the previous entry.
+        while let Some(flags) = items.nth(1) {
+            let count = if signed(Some(flags)) & SAME_FIELDS != 0 {
+                FIXED_ITEMS + names
+            } else {
+                FIXED_ITEMS + 1 + 2 * unsigned(items.clone().nth(2)) as usize
+            };
+            let start = node.buffer.as_bytes().len();
+            node.push_item(flags);
+            items
+                .by_ref()
+                .take(count - 1)
+                .for_each(|item| node.push_item(item));
+            node.end_entry(start, count);
+        }
+        node
+    }
+
+    /// Returns the node as RDB files store it.
+    pub(super) fn to_listpack(&self) -> Listpack {
+        let counts = [self.live, self.deleted, self.name_count].map(|count| Item::Int(count.into()));
+        let master = counts.into_iter().chain(self.names()).chain([Item::Int(0)]);
+        let entries = StreamNodeIter::new(StreamId::ZERO, self).flat_map(|raw| {
+            let count = item_count(raw.entry.fields.names.is_some(), raw.entry.fields.len());
+            RecordItems(&self.buffer.as_bytes()[raw.position..])
+                .take(count)
+                .chain([Item::Int(count as i64)])
+        });
+        Listpack::from_items(self.listpack_bytes(), master.chain(entries))
+    }
+
+    /// Returns the size of [`StreamNode::to_listpack`]. Node limits apply to this size, so that approximate trimming
+    /// removes the same entries as in Redis.
+    #[inline]
+    pub(super) fn listpack_bytes(&self) -> usize {
+        let bytes = |count: u32| listpack_bytes_of(count as usize);
+        let master = bytes(self.live) + bytes(self.deleted) + bytes(self.name_count) + bytes(0);
+        EMPTY_BYTES + master + self.content_bytes as usize
+    }
+
+    pub(super) fn counts(&self) -> MasterEntryCounts {
+        MasterEntryCounts {
+            live: self.live.into(),
+            deleted: self.deleted.into(),
         }
     }
-    items.push(Item::Int(items.len() as i64));
-    pack.extend(&items);
-    set_count(pack, 0, live + 1);
+
+    /// Appends an entry. `first` is the node's first id. `id` must be greater than all live ids in the node.
+    pub(super) fn push<'f>(
+        &mut self,
+        first: StreamId,
+        id: StreamId,
+        fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])> + Clone,
+    ) {
+        let (start, field_count) = (self.buffer.as_bytes().len(), fields.len());
+        let same = self.name_count as usize == field_count
+            && fields
+                .clone()
+                .zip(self.names())
+                .all(|((field, _), name)| name.eq_bytes(field));
+        self.push_item(Item::Int(if same { SAME_FIELDS } else { 0 }));
+        self.push_item(Item::Int(id.ms.wrapping_sub(first.ms) as i64));
+        self.push_item(Item::Int(id.seq.wrapping_sub(first.seq) as i64));
+        if !same {
+            self.push_item(Item::Int(field_count as i64));
+        }
+        for (field, value) in fields {
+            if !same {
+                self.push_item(Item::Bytes(field));
+            }
+            self.push_item(Item::Bytes(value));
+        }
+        self.end_entry(start, item_count(same, field_count));
+        self.live += 1;
+    }
+
+    /// Marks the live entry at `position` as deleted.
+    pub(super) fn mark_deleted(&mut self, position: usize) {
+        self.buffer.set_bits(position, DELETED as u8);
+        self.live -= 1;
+        self.deleted += 1;
+    }
+
+    fn names(&self) -> RecordItems<'_> {
+        RecordItems(&self.buffer.as_bytes()[..self.entries_start as usize])
+    }
+
+    fn push_item(&mut self, item: Item<'_>) {
+        self.content_bytes += self.buffer.push(item) as u32;
+    }
+
+    fn end_entry(&mut self, start: usize, item_count: usize) {
+        self.buffer.end_record(start);
+        self.content_bytes += listpack_bytes_of(item_count) as u32;
+    }
 }
 
-/// Marks the entry whose flags are at `position` as deleted. The caller must update the node's counts.
-pub(super) fn mark(pack: &mut Listpack, position: Position) {
-    let flags = signed(Some(pack.at(position)));
-    pack.replace_int(position, flags | DELETED);
-}
-
-/// Subtracts `marked` from the node's count of live entries, and adds it to the count of deleted entries.
-pub(super) fn count_deleted(pack: &mut Listpack, marked: u64) {
-    let counts = counts(pack);
-    set_count(pack, 1, counts.deleted + marked);
-    set_count(pack, 0, counts.live.saturating_sub(marked));
-}
-
-fn set_count(pack: &mut Listpack, which: i64, count: u64) {
-    let position = pack
-        .seek(which)
-        .expect("a node begins with the two numbers of its entries");
-    pack.replace_int(position, i64::try_from(count).unwrap_or(i64::MAX));
+/// Returns the number of items in an entry's record.
+fn item_count(has_same_names: bool, fields: usize) -> usize {
+    FIXED_ITEMS + if has_same_names { fields } else { 1 + 2 * fields }
 }
 
 /// An entry as stored in the node, possibly deleted.
@@ -162,36 +217,35 @@ pub(super) struct RawEntry<'a> {
     pub(super) entry: StreamEntry<'a>,
     pub(super) deleted: bool,
     /// Position of the entry's flags.
-    pub(super) position: Position,
+    pub(super) position: usize,
 }
 
 /// A double-ended iterator over a node's entries, including deleted ones.
 #[derive(Clone, Debug)]
 pub(super) struct StreamNodeIter<'a> {
     first: StreamId,
-    names: ListpackIter<'a>,
+    names: RecordItems<'a>,
     name_count: usize,
-    entries: ListpackIter<'a>,
+    /// The node's buffer, up to the end of the last remaining entry.
+    bytes: &'a [u8],
+    /// Offset of the first remaining entry.
+    front: usize,
 }
 
 impl<'a> StreamNodeIter<'a> {
-    pub(super) fn new(first: StreamId, pack: &'a Listpack) -> Self {
-        let mut items = pack.iter();
-        items.pass(2);
-        let name_count = unsigned(items.next()) as usize;
-        let names = items.clone();
-        items.pass(name_count.saturating_add(1));
+    pub(super) fn new(first: StreamId, node: &'a StreamNode) -> Self {
         Self {
             first,
-            names,
-            name_count,
-            entries: items,
+            names: node.names(),
+            name_count: node.name_count as usize,
+            bytes: node.buffer.as_bytes(),
+            front: node.entries_start as usize,
         }
     }
 
-    /// Reads and consumes the entry at the front of `items`. Returns `None` if there is no entry.
-    fn read(&self, items: &mut ListpackIter<'a>) -> Option<RawEntry<'a>> {
-        let position = ListpackIter::position(items)?;
+    /// Reads the entry at `position`.
+    fn read(&self, position: usize) -> RawEntry<'a> {
+        let mut items = RecordItems(&self.bytes[position..]);
         let flags = signed(items.next());
         let id = StreamId {
             ms: self.first.ms.wrapping_add(signed(items.next()) as u64),
@@ -202,18 +256,12 @@ impl<'a> StreamNodeIter<'a> {
         } else {
             (None, unsigned(items.next()) as usize)
         };
-        let fields = StreamFields {
-            items: items.clone(),
-            left,
-            names,
-        };
-        let each = if fields.names.is_some() { 1 } else { 2 };
-        items.pass(left.saturating_mul(each).saturating_add(1));
-        Some(RawEntry {
+        let fields = StreamFields { items, left, names };
+        RawEntry {
             entry: StreamEntry { id, fields },
             deleted: flags & DELETED != 0,
             position,
-        })
+        }
     }
 }
 
@@ -222,19 +270,30 @@ impl<'a> Iterator for StreamNodeIter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<RawEntry<'a>> {
-        let mut items = self.entries.clone();
-        let entry = self.read(&mut items)?;
-        self.entries = items;
-        Some(entry)
+        if self.front == self.bytes.len() {
+            return None;
+        }
+        let raw = self.read(self.front);
+        let StreamFields {
+            names,
+            mut items,
+            left,
+        } = raw.entry.fields.clone();
+        items.skip_items(if names.is_some() { left } else { 2 * left });
+        self.front += records::record_bytes(self.bytes.len() - items.0.len() - self.front);
+        Some(raw)
     }
 }
 
 impl DoubleEndedIterator for StreamNodeIter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        let count = unsigned(Some(self.entries.next_back()?)) as usize;
-        let mut items = self.entries.rewind(count)?;
-        self.read(&mut items)
+        if self.front == self.bytes.len() {
+            return None;
+        }
+        let raw = self.read(records::last_record(self.bytes));
+        self.bytes = &self.bytes[..raw.position];
+        Some(raw)
     }
 }
 

@@ -56,7 +56,7 @@ impl Stream {
         }
         inner.last_id = last;
         inner.len += counts.live;
-        inner.nodes.insert(first, pack);
+        inner.nodes.insert(first, node::StreamNode::from_listpack(&pack));
         Ok(())
     }
 

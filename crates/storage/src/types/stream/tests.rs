@@ -105,6 +105,32 @@ fn ids_ascend() {
     assert_eq!(stream.last_entry_id(), StreamId::MAX);
 }
 
+#[test]
+fn counts_and_lengths_of_several_bytes_survive_a_save() {
+    let unlimited = StreamLimits {
+        node_max_bytes: 0,
+        node_max_entries: 0,
+    };
+    let mut model: Vec<(StreamId, Pairs)> = (1..300)
+        .map(|n| {
+            let mut fields = vec![(b"f".to_vec(), b"-5000".to_vec()); n / 2];
+            fields.push((b"g".to_vec(), vec![b'v'; n * n / 4]));
+            (id((n as u64).pow(7), 300 - n as u64), fields)
+        })
+        .collect();
+    let mut stream = Stream::new();
+    for (id, fields) in &model {
+        let fields = fields.iter().map(|(field, value)| (&field[..], &value[..]));
+        stream.append(*id, fields, &unlimited).unwrap();
+    }
+    assert!(model.drain(20..160).all(|(id, _)| stream.remove(id)));
+    let (first, pack) = stream.nodes().next().unwrap();
+    let mut copy = Stream::new();
+    copy.restore_node(first, pack.as_bytes()).unwrap();
+    assert!(copy.iter().map(pairs).eq(model.iter().cloned()));
+    assert!(copy.iter().rev().map(pairs).eq(model.into_iter().rev()));
+}
+
 /// Uses XSETID to lower the last id below the id of a deleted entry. The deleted entry is still stored in its node, so
 /// the ids in that node are then out of order.
 #[test]
@@ -386,6 +412,7 @@ proptest! {
         })
         .unwrap();
         prop_assert!(copy.iter().map(pairs).eq(stream.iter().map(pairs)));
+        prop_assert!(copy.nodes().eq(stream.nodes()));
     }
 
     /// Arbitrary bytes are either rejected or produce a stream that can be iterated and modified.
@@ -403,6 +430,7 @@ proptest! {
         if copy.restore_node(first, &bytes).is_ok() {
             let all: Vec<_> = copy.iter().map(pairs).collect();
             prop_assert_eq!(all.len() as u64, copy.len());
+            prop_assert_eq!(copy.nodes().next().unwrap().1, Listpack::from_bytes(&bytes).unwrap());
             prop_assert!(copy.iter().rev().map(pairs).eq(all.iter().rev().cloned()));
             for (id, _) in all {
                 prop_assert!(copy.remove(id));

@@ -57,13 +57,13 @@ impl Stream {
         let want_ids = trim.references == References::Delete;
         let inner = &mut *self.0;
         let mut removed = 0_u64;
-        while let Some((first, pack)) = inner.nodes.iter().next() {
+        while let Some((first, node)) = inner.nodes.iter().next() {
             if let Bound::MaxLen(max) = trim.bound
                 && inner.len <= max
             {
                 break;
             }
-            let live = node::counts(pack).live;
+            let live = node.counts().live;
             if trim
                 .limit
                 .is_some_and(|limit| removed.saturating_add(live) > limit)
@@ -72,13 +72,13 @@ impl Stream {
             }
             let whole = match trim.bound {
                 Bound::MaxLen(max) => inner.len.saturating_sub(live) >= max,
-                Bound::MinId(id) => node::StreamNodeIter::new(first, pack)
+                Bound::MinId(id) => node::StreamNodeIter::new(first, node)
                     .next_back()
                     .is_none_or(|last| last.entry.id < id),
             };
             if whole {
                 if want_ids {
-                    node::StreamNodeIter::new(first, pack)
+                    node::StreamNodeIter::new(first, node)
                         .filter(|raw| !raw.deleted)
                         .for_each(|raw| on_removed(raw.entry.id));
                 }
@@ -109,13 +109,13 @@ impl Stream {
             Bound::MinId(min) => id < min,
         };
         let mut ids: Vec<StreamId> = Vec::new();
-        for (first, pack) in self.nodes().take_while(|(first, _)| *first <= last_read) {
-            let with_node = ids.len() as u64 + node::counts(pack).live;
+        for (first, node) in self.0.nodes.iter().take_while(|(first, _)| *first <= last_read) {
+            let with_node = ids.len() as u64 + node.counts().live;
             if trim.limit.is_some_and(|limit| with_node > limit) {
                 break;
             }
             let mut last = first;
-            for raw in node::StreamNodeIter::new(first, pack).filter(|raw| !raw.deleted) {
+            for raw in node::StreamNodeIter::new(first, node).filter(|raw| !raw.deleted) {
                 last = raw.entry.id;
                 if is_excess(last, ids.len() as u64) && self.is_acknowledged(last) {
                     ids.push(last);
@@ -144,11 +144,11 @@ fn trim_inside(
         Bound::MaxLen(max) => inner.len.saturating_sub(max),
         Bound::MinId(_) => u64::MAX,
     };
-    let Some(pack) = inner.nodes.get_mut(&first) else {
+    let Some(node) = inner.nodes.get_mut(&first) else {
         return 0;
     };
     let mut marks = Vec::new();
-    for raw in node::StreamNodeIter::new(first, pack).filter(|raw| !raw.deleted) {
+    for raw in node::StreamNodeIter::new(first, node).filter(|raw| !raw.deleted) {
         let stays = match bound {
             Bound::MaxLen(_) => marks.len() as u64 >= surplus,
             Bound::MinId(id) => raw.entry.id >= id,
@@ -160,14 +160,11 @@ fn trim_inside(
         marks.push(raw.position);
     }
     for position in &marks {
-        node::mark(pack, *position);
+        node.mark_deleted(*position);
     }
     let marked = marks.len() as u64;
     // The node can end up with no live entries if its last entry was already deleted. As in Redis, a later trim removes
     // such a node.
-    if marked > 0 {
-        node::count_deleted(pack, marked);
-    }
     inner.len -= marked;
     marked
 }
