@@ -16,6 +16,7 @@
 //! Every entry uses the canonical encoding of its value (see [`entry`]), so a search can compare bytes without decoding
 //! them.
 
+pub(crate) mod dense;
 mod entry;
 pub(crate) mod records;
 mod reverse;

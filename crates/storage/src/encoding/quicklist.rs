@@ -29,6 +29,9 @@ pub use node::{ListLimits, ListNode, NodeRef, remove_equal};
 
 use super::listpack::{self, Item, Listpack};
 
+/// Number of nodes at each end that are not converted to the dense form. Short queues therefore pay for no conversion.
+const UNCOMPACTED_END_NODES: usize = 2;
+
 /// Which end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListEnd {
@@ -58,7 +61,9 @@ impl Quicklist {
     pub fn from_nodes(nodes: impl IntoIterator<Item = ListNode>) -> Self {
         let nodes: VecDeque<ListNode> = nodes.into_iter().filter(|node| node.count() > 0).collect();
         let len = nodes.iter().map(ListNode::count).sum();
-        Self { nodes, len }
+        let mut list = Self { nodes, len };
+        (0..list.nodes.len()).for_each(|n| list.compact_inner_node(n));
+        list
     }
 
     /// Returns a copy of the list that shares its nodes copy-on-write.
@@ -184,8 +189,19 @@ impl Quicklist {
                 }
                 ListEnd::Back => self.nodes.push_back(ListNode::of_value(value, limits)),
             }
+            self.compact_inner_node(match end {
+                ListEnd::Front => UNCOMPACTED_END_NODES,
+                ListEnd::Back => self.nodes.len().saturating_sub(UNCOMPACTED_END_NODES + 1),
+            });
         }
         self.len += 1;
+    }
+
+    /// Compacts node `n`, unless it is near an end of the list.
+    fn compact_inner_node(&mut self, n: usize) {
+        if n >= UNCOMPACTED_END_NODES && n + UNCOMPACTED_END_NODES < self.nodes.len() {
+            self.nodes[n].compact();
+        }
     }
 
     /// Removes the element at one end, if there is one.

@@ -329,6 +329,23 @@ pub(super) fn item_at(buf: &[u8], pos: usize) -> Item<'_> {
     }
 }
 
+/// Returns the value of an integer or a short string, given its first byte and the rest of its head and body.
+#[inline]
+pub(super) fn item_from_parts(first: u8, rest: &[u8]) -> Item<'_> {
+    let int = |high: i8, low: &[u8]| {
+        Item::Int(
+            low.iter()
+                .rfold(high.into(), |int, &byte| int << 8 | i64::from(byte)),
+        )
+    };
+    match (first, rest) {
+        (HEAD_STR6..HEAD_INT13, _) => Item::Bytes(rest),
+        (HEAD_INT13..HEAD_STR12, _) => int((first << 3) as i8 >> 3, rest),
+        (_, [low @ .., high]) => int(*high as i8, low),
+        (_, []) => Item::Int(first.into()),
+    }
+}
+
 /// Returns the start of the entry that ends right before `end` in a valid listpack.
 #[inline]
 pub(super) fn start_before(buf: &[u8], end: usize) -> usize {

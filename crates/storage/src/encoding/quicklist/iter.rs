@@ -3,6 +3,7 @@
 use std::collections::vec_deque;
 
 use super::{ListEnd, ListNode};
+use crate::encoding::listpack::dense::DenseIter;
 use crate::encoding::listpack::{self, Item, Needle};
 
 /// The remaining elements of the current node.
@@ -11,6 +12,7 @@ pub(super) enum ListNodeIter<'a> {
     Packed(listpack::ListpackIter<'a>),
     /// A node stored in reverse order.
     Reversed(listpack::ListpackIter<'a>),
+    Dense(DenseIter<'a>),
     Plain(&'a [u8]),
     Done,
 }
@@ -52,6 +54,10 @@ impl<'a> QuicklistIter<'a> {
             ListNodeIter::Reversed(pack) => match self.end {
                 ListEnd::Front => pack.next_back(),
                 ListEnd::Back => pack.next(),
+            },
+            ListNodeIter::Dense(pack) => match self.end {
+                ListEnd::Front => pack.next(),
+                ListEnd::Back => pack.next_back(),
             },
             ListNodeIter::Plain(element) => {
                 let item = Item::Bytes(element);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::ListEnd;
 use super::iter::ListNodeIter;
+use crate::encoding::listpack::dense::DensePack;
 use crate::encoding::listpack::{Item, Listpack, Position};
 
 /// Maximum node size in bytes when the configured limit is an entry count.
@@ -76,6 +77,8 @@ pub(super) enum ListNodeStorage {
     /// A listpack shared with a snapshot. It is copied on the first change.
     SharedPacked(Arc<Listpack>),
     SharedPlain(Arc<Box<[u8]>>),
+    /// An inner node of short elements. The first change converts it back to a listpack.
+    Dense(Arc<DensePack>),
 }
 
 impl ListNodeStorage {
@@ -85,6 +88,7 @@ impl ListNodeStorage {
             Self::Reversed(pack) => *self = Self::Packed(pack.reversed()),
             Self::SharedPacked(pack) => *self = Self::Packed(Listpack::clone(pack)),
             Self::SharedPlain(element) => *self = Self::Plain(Box::clone(element)),
+            Self::Dense(pack) => *self = Self::Packed(pack.to_listpack()),
             Self::Packed(_) | Self::Plain(_) => {}
         }
         self
@@ -104,6 +108,7 @@ pub enum NodeRef<'a> {
 enum ListNodeContent<'a> {
     Packed(&'a Listpack),
     Reversed(&'a Listpack),
+    Dense(&'a DensePack),
     Plain(&'a [u8]),
 }
 
@@ -144,11 +149,12 @@ impl ListNode {
         node
     }
 
-    /// Returns the node's content in normal order. This makes a copy if the node is reversed.
+    /// Returns the node's content in normal order. This makes a copy if the node is reversed or dense.
     pub fn view(&self) -> NodeRef<'_> {
         match &self.inner {
             ListNodeStorage::Packed(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
             ListNodeStorage::Reversed(pack) => NodeRef::Packed(Cow::Owned(pack.reversed())),
+            ListNodeStorage::Dense(pack) => NodeRef::Packed(Cow::Owned(pack.to_listpack())),
             ListNodeStorage::Plain(element) => NodeRef::Plain(element),
             ListNodeStorage::SharedPacked(pack) => NodeRef::Packed(Cow::Borrowed(pack)),
             ListNodeStorage::SharedPlain(element) => NodeRef::Plain(element),
@@ -162,6 +168,15 @@ impl ListNode {
         }
     }
 
+    /// Converts the node to the dense form if that saves memory.
+    pub(super) fn compact(&mut self) {
+        if let ListNodeStorage::Packed(pack) = &self.inner
+            && let Some(dense) = DensePack::new(pack)
+        {
+            self.inner = ListNodeStorage::Dense(Arc::new(dense));
+        }
+    }
+
     /// Returns a copy of the node that shares its content copy-on-write.
     pub(super) fn fork(&mut self) -> Self {
         self.restore_order();
@@ -169,6 +184,7 @@ impl ListNode {
             ListNodeStorage::Packed(pack) => self.inner = ListNodeStorage::SharedPacked(Arc::new(pack)),
             ListNodeStorage::Plain(element) => self.inner = ListNodeStorage::SharedPlain(Arc::new(element)),
             shared @ (ListNodeStorage::Reversed(_)
+            | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
             | ListNodeStorage::SharedPlain(_)) => self.inner = shared,
         }
@@ -183,6 +199,7 @@ impl ListNode {
     pub(super) fn bytes(&self) -> usize {
         match self.content() {
             ListNodeContent::Packed(pack) | ListNodeContent::Reversed(pack) => pack.total_bytes(),
+            ListNodeContent::Dense(pack) => pack.listpack_bytes(),
             ListNodeContent::Plain(element) => element.len(),
         }
     }
@@ -191,6 +208,7 @@ impl ListNode {
         match self.content() {
             ListNodeContent::Packed(pack) => pack.get(entry as i64),
             ListNodeContent::Reversed(pack) => pack.get(-1 - entry as i64),
+            ListNodeContent::Dense(pack) => pack.iter_from(entry).next(),
             ListNodeContent::Plain(element) => (entry == 0).then_some(Item::Bytes(element)),
         }
     }
@@ -207,6 +225,7 @@ impl ListNode {
                 Some(pos) => ListNodeIter::Reversed(pack.iter_before(pos)),
                 None => ListNodeIter::Done,
             },
+            ListNodeContent::Dense(pack) => ListNodeIter::Dense(pack.iter_from(entry)),
             ListNodeContent::Plain(_) => ListNodeIter::Done,
         }
     }
@@ -215,6 +234,7 @@ impl ListNode {
         match self.content() {
             ListNodeContent::Packed(pack) => ListNodeIter::Packed(pack.iter()),
             ListNodeContent::Reversed(pack) => ListNodeIter::Reversed(pack.iter()),
+            ListNodeContent::Dense(pack) => ListNodeIter::Dense(pack.iter_from(0)),
             ListNodeContent::Plain(element) => ListNodeIter::Plain(element),
         }
     }
@@ -223,6 +243,7 @@ impl ListNode {
         match &self.inner {
             ListNodeStorage::Packed(pack) => ListNodeContent::Packed(pack),
             ListNodeStorage::Reversed(pack) => ListNodeContent::Reversed(pack),
+            ListNodeStorage::Dense(pack) => ListNodeContent::Dense(pack),
             ListNodeStorage::Plain(element) => ListNodeContent::Plain(element),
             ListNodeStorage::SharedPacked(pack) => ListNodeContent::Packed(pack),
             ListNodeStorage::SharedPlain(element) => ListNodeContent::Plain(element),
@@ -242,6 +263,7 @@ impl ListNode {
                 ListNodeStorage::Packed(pack) => (pack, false),
                 ListNodeStorage::Plain(_)
                 | ListNodeStorage::Reversed(_)
+                | ListNodeStorage::Dense(_)
                 | ListNodeStorage::SharedPacked(_)
                 | ListNodeStorage::SharedPlain(_) => {
                     return false;
@@ -281,6 +303,7 @@ impl ListNode {
             }
             ListNodeStorage::Plain(_)
             | ListNodeStorage::Reversed(_)
+            | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
             | ListNodeStorage::SharedPlain(_) => *self = Self::packed(Listpack::new()),
         }
@@ -304,13 +327,13 @@ impl ListNode {
     /// Nodes are merged only if the result fills at most three quarters of the size limit. Otherwise, the next insert
     /// could split it again.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
-        let (NodeRef::Packed(pack), NodeRef::Packed(tail)) = (self.view(), next.view()) else {
-            return Some(next);
-        };
-        let bytes = pack.total_bytes() + tail.total_bytes();
+        let bytes = self.bytes() + next.bytes();
         if !limits.allows(bytes + limits.max_bytes() / 4, (self.count + next.count) as usize) {
             return Some(next);
         }
+        let (NodeRef::Packed(_), NodeRef::Packed(tail)) = (self.view(), next.view()) else {
+            return Some(next);
+        };
         if let ListNodeStorage::Packed(pack) = self.inner.own() {
             pack.append(&tail);
         }
@@ -334,6 +357,11 @@ impl ListNode {
 
     /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
     pub(super) fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize) -> usize {
+        if let ListNodeStorage::Dense(pack) = &self.inner
+            && !pack.iter_from(0).any(|item| item.eq_bytes(value))
+        {
+            return 0;
+        }
         if let ListNodeStorage::SharedPacked(pack) = &self.inner
             && !pack.iter().any(|item| item.eq_bytes(value))
         {
@@ -352,6 +380,7 @@ impl ListNode {
             }
             ListNodeStorage::Plain(_)
             | ListNodeStorage::Reversed(_)
+            | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
             | ListNodeStorage::SharedPlain(_) => 0,
         }

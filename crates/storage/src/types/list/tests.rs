@@ -395,3 +395,47 @@ fn manual_list_speed() {
         }
     });
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_list_with_dense_nodes_behaves_as_a_vector(steps in prop::collection::vec((0..6, 0..1000_usize), 1..40)) {
+        let limits = ListLimits { max_listpack_size: 200 };
+        let mut model: Vec<Vec<u8>> = (0..3000).map(|n| (n % 700).to_string().into_bytes()).collect();
+        let mut list = list_of(&model, &limits);
+        let (fork, original) = (list.fork(), model.clone());
+        for (kind, n) in steps {
+            let at = n * model.len() / 1000;
+            let value = model[at].clone();
+            prop_assert!(list.get(at as i64).unwrap().eq_bytes(&value));
+            match kind {
+                0 => {
+                    list.set(at as i64, b"set", &limits);
+                    model[at] = b"set".to_vec();
+                }
+                1 => {
+                    list.insert(Side::Before, &value, b"new", &limits);
+                    model.insert(model.iter().position(|v| *v == value).unwrap(), b"new".to_vec());
+                }
+                2 => {
+                    list.remove(0, &value, &limits);
+                    model.retain(|v| *v != value);
+                }
+                3 => {
+                    list.trim(at as i64 / 4, -1, &limits);
+                    model.drain(..at / 4);
+                }
+                _ => {
+                    for _ in 0..at {
+                        let last = list.pop_back(&limits).unwrap();
+                        list.push_front(&last, &limits);
+                    }
+                    model.rotate_right(at);
+                }
+            }
+        }
+        prop_assert!(list.iter_rev().map(|item| item.to_vec()).eq(model.iter().rev().cloned()));
+        prop_assert_eq!((contents(&list), contents(&fork)), (model, original));
+    }
+}
