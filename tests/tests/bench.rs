@@ -63,7 +63,7 @@ fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
         "| | Holdfast | Redis 8.8 | Valkey 9.1 |",
         "smaller than their names say",
     ] {
-        assert_eq!(text.matches(part).count(), 4, "{text}");
+        assert_eq!(text.matches(part).count(), 5, "{text}");
     }
     assert_eq!(text.rsplit("-->").next(), original.rsplit("-->").next());
     Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::ask;
+use holdfast_tests::bench::churn::{CHURNS, Churn, ENABLE_DEFRAG, Footprint, TARGET_RATIO};
 use holdfast_tests::client::Client;
 use holdfast_tests::replication::{follow, wait_for_sync};
 use holdfast_tests::reply::Reply;
@@ -236,5 +237,85 @@ fn unauthenticated_client_that_does_not_read_is_disconnected() -> Result<()> {
     assert!(client.pipeline(&bad)?.iter().all(Reply::is_error));
     ensure!(client.command("AUTH secret")?.text() == Some("OK"));
     client.command("PING")?.text().context("it has logged in")?;
+    Ok(())
+}
+
+#[test]
+fn defragmentation_releases_memory_after_churn() -> Result<()> {
+    let server = start("noeviction")?;
+    let (mut first, mut client) = connect_to_different_workers(&server)?;
+    // Warm up first, so that code pages and buffers do not count as growth.
+    CHURNS[0].run(&mut first, 4000)?;
+    CHURNS[1].run(&mut client, 4000)?;
+    client.command("FLUSHALL SYNC")?;
+    let empty = Footprint::read(&server, &mut client)?;
+    CHURNS[0].run(&mut first, 60_000)?;
+    CHURNS[1].run(&mut client, 60_000)?;
+    let before = Footprint::read(&server, &mut client)?.ratio_since(empty);
+    assert!(before > 1.5, "{before}");
+    assert_eq!(ask::number(&mut client, "stats", "active_defrag_hits")?, 0);
+
+    ask::text(&mut client, ENABLE_DEFRAG)?;
+    wait_until("resident memory is close to used memory", || {
+        Ok(Footprint::read(&server, &mut client)?.ratio_since(empty) < TARGET_RATIO)
+    })?;
+    client.command("CONFIG SET activedefrag no")?;
+    wait_until("the pass stops", || {
+        Ok(ask::number(&mut client, "memory", "active_defrag_running")? == 0)
+    })?;
+    assert!(ask::number(&mut client, "stats", "total_active_defrag_time")? > 0);
+    client.command("CONFIG RESETSTAT")?;
+    assert_eq!(ask::number(&mut client, "stats", "active_defrag_hits")?, 0);
+    Ok(())
+}
+
+#[test]
+fn defragmentation_is_invisible_to_watchers_snapshots_and_replicas() -> Result<()> {
+    let (server, replica) = (start("noeviction")?, start("noeviction")?);
+    let mut client = server.connect()?;
+    let others = [
+        ("SADD set:# $", "DEL set:#"),
+        ("SADD ints:# #", "DEL ints:#"),
+        ("ZADD zset:# # $", "DEL zset:#"),
+        ("XADD stream:# * f $", "DEL stream:#"),
+        ("HSETEX timed:# EX 9999 FIELDS 1 f $", "DEL timed:#"),
+    ];
+    let others = others.map(|(write, delete)| Churn {
+        name: write,
+        write,
+        delete,
+    });
+    for churn in CHURNS.iter().chain(&others) {
+        churn.run(&mut client, 2000)?;
+    }
+    let digest = ask::digest(&mut client)?;
+    for n in 0..100 {
+        client.command(&format!("WATCH hash key:{n} list:{n}"))?;
+    }
+    ask::text(
+        &mut client,
+        "CONFIG SET rdb-key-save-delay 100000 repl-diskless-sync-delay 0",
+    )?;
+    follow(&replica, server.address())?;
+    wait_until("the snapshot starts", || {
+        Ok(ask::persistence(&mut client, "rdb_bgsave_in_progress")? == "1")
+    })?;
+    let changes = ask::persistence(&mut client, "rdb_changes_since_last_save")?;
+
+    ask::text(&mut client, ENABLE_DEFRAG)?;
+    wait_until("many keys have moved", || {
+        Ok(ask::number(&mut client, "stats", "active_defrag_key_hits")? > 2000)
+    })?;
+    assert_eq!(
+        ask::persistence(&mut client, "rdb_changes_since_last_save")?,
+        changes
+    );
+    assert_eq!(ask::persistence(&mut client, "rdb_bgsave_in_progress")?, "1");
+    client.command("CONFIG SET rdb-key-save-delay 0")?;
+    wait_for_sync(&server, &replica)?;
+    assert_eq!(ask::digest(&mut client)?, digest);
+    assert_eq!(ask::digest(&mut replica.connect()?)?, digest);
+    client.pipeline(&[vec!["MULTI"], vec!["SET", "committed", "1"], vec!["EXEC"]])?;
+    assert_eq!(client.command("EXISTS committed")?.integer(), Some(1));
     Ok(())
 }

@@ -162,7 +162,10 @@ const UNPROBED_DIRECTIVES: &[&str] = &[
 
 /// Directives for which Holdfast replies differently from the reference redis-server, with the reason.
 const KNOWN_REPLY_DIFFERENCES: &[(&str, &str)] = &[
-    ("activedefrag", "our text names no modified allocator"),
+    (
+        "activedefrag",
+        "a Redis built with the system jemalloc cannot enable it",
+    ),
     (
         "maxmemory-clients",
         "Redis takes an amount beyond 63 bits for a percentage",

@@ -47,7 +47,6 @@ const MEMORY_U64: DirectiveKind = DirectiveKind::Memory {
 };
 
 const NO_CHILD: &str = "there is no child process";
-const NO_DEFRAG: &str = "the allocator offers no active defragmentation";
 const NO_SLICES: &str = "arrays choose their memory layout automatically";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
@@ -110,23 +109,23 @@ table! {
         "File that defines ACL users, one per line. If empty, users are defined in the configuration file.").fixed();
     AcllogMaxLen => Directive::new("acllog-max-len", int(0, LONG_MAX), "128", "Maximum entries in ACL LOG.");
     ActiveDefragCycleMax => Directive::new("active-defrag-cycle-max", int(1, 99), "25",
-        "Maximum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
+        "Maximum CPU percentage for defragmentation.");
     ActiveDefragCycleMin => Directive::new("active-defrag-cycle-min", int(1, 99), "1",
-        "Minimum CPU percentage for defragmentation.").ignored(NO_DEFRAG);
+        "Minimum CPU percentage for defragmentation.");
     ActiveDefragCycleUs => Directive::new("active-defrag-cycle-us", int(0, 100_000), "500",
-        "Microseconds per defragmentation step.").ignored(NO_DEFRAG);
+        "Microseconds after which defragmentation unlocks a shard.");
     ActiveDefragIgnoreBytes => Directive::new("active-defrag-ignore-bytes", memory(1), "104857600",
-        "Minimum wasted bytes to start defragmentation.").ignored(NO_DEFRAG);
+        "Minimum wasted bytes to start defragmentation.");
     ActiveDefragMaxScanFields => Directive::new("active-defrag-max-scan-fields", int(1, LONG_MAX), "1000",
-        "Size of a collection above which it is defragmented in steps.").ignored(NO_DEFRAG);
+        "Number of allocations in a value above which it is defragmented in steps.");
     ActiveDefragThresholdLower => Directive::new("active-defrag-threshold-lower", int(0, 1000), "10",
-        "Fragmentation, in percent, at which defragmentation starts.").ignored(NO_DEFRAG);
+        "Fragmentation, in percent, at which defragmentation starts.");
     ActiveDefragThresholdUpper => Directive::new("active-defrag-threshold-upper", int(0, 1000), "100",
-        "Fragmentation, in percent, at which defragmentation uses maximum effort.").ignored(NO_DEFRAG);
+        "Fragmentation, in percent, at which defragmentation uses maximum effort.");
     ActiveExpireEffort => Directive::new("active-expire-effort", int(1, 10), "1",
         "Effort spent on background expiry. Higher values use more CPU and free expired keys sooner.");
     Activedefrag => Directive::new("activedefrag", Bool, "no",
-        "Defragment memory while the server runs.").ignored(NO_DEFRAG).check_set(no_defrag);
+        "Defragment memory while the server runs.");
     Activerehashing => Directive::new("activerehashing", Bool, "yes",
         "Rehash the main tables in the background.").ignored(NO_REHASH);
     AdminBind => Directive::new("admin-bind", DirectiveKind::Words { max: 16 }, "127.0.0.1",
@@ -369,8 +368,7 @@ table! {
     IoThreadsDoReads => Directive::new("io-threads-do-reads", Bool, "no",
         "Let I/O threads read as well.").fixed().ignored("every worker reads, runs and writes");
     JemallocBgThread => Directive::new("jemalloc-bg-thread", Bool, "yes",
-        "Let the allocator release memory in a background thread.")
-        .ignored("the allocator's background thread cannot be switched");
+        "Let the allocator release memory in a background thread.");
     KeyLoadDelay => Directive::new("key-load-delay", int(i32::MIN as i64, INT_MAX), "0",
         "For tests: microseconds to wait after loading each key; -N waits one microsecond per N keys.").hidden();
     KeyMemoryHistograms => Directive::new("key-memory-histograms", Bool, "no",

@@ -31,8 +31,6 @@ pub struct Directive {
     pub reread: bool,
     /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,
-    /// An additional validator for CONFIG SET. It rejects values that are allowed only in the configuration file.
-    pub check_set: Option<Rule>,
     /// Our own description of the directive, for the sample file.
     pub doc: &'static str,
 }
@@ -204,7 +202,6 @@ impl Directive {
             status: Status::Used,
             reread: false,
             check: None,
-            check_set: None,
             doc,
         }
     }
@@ -255,12 +252,6 @@ impl Directive {
     /// Adds a validator.
     pub const fn check(mut self, rule: Rule) -> Self {
         self.check = Some(rule);
-        self
-    }
-
-    /// Adds a validator that applies only to CONFIG SET.
-    pub const fn check_set(mut self, rule: Rule) -> Self {
-        self.check_set = Some(rule);
         self
     }
 

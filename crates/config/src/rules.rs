@@ -10,15 +10,6 @@ pub fn cores() -> String {
         .to_string()
 }
 
-/// Rejects `activedefrag yes`, as Redis does when its allocator cannot defragment. Scripts rely on this error to detect
-/// that the feature is unavailable.
-pub fn no_defrag(value: &[u8]) -> Result<(), &'static str> {
-    match value {
-        b"1" => Err("Active defragmentation cannot be enabled: the allocator offers none"),
-        _ => Ok(()),
-    }
-}
-
 fn is_path(value: &[u8]) -> bool {
     value.contains(&b'/')
 }

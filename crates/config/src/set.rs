@@ -113,9 +113,7 @@ impl Config {
             let current = earlier.map_or_else(|| self.value(param), |(_, value)| value.clone());
             let row = param.row();
             let args: Vec<&[u8]> = split_argument(row.kind.takes_multiple_args(), text);
-            let new = value::parse(row, &args, &current)
-                .and_then(|new| value::check_set(row, &new).map(|()| new))
-                .map_err(|reason| SetError::failed(name, reason))?;
+            let new = value::parse(row, &args, &current).map_err(|reason| SetError::failed(name, reason))?;
             before.push((param, self.value(param)));
             after.push((param, new));
         }

@@ -99,11 +99,6 @@ pub fn parse(row: &Directive, args: &[&[u8]], current: &ConfigValue) -> Result<C
     Ok(value)
 }
 
-/// Runs the directive's CONFIG SET validator, if it has one.
-pub fn check_set(row: &Directive, value: &ConfigValue) -> Result<(), ValueError> {
-    row.check_set.map_or(Ok(()), |rule| run_rule(rule, value))
-}
-
 fn run_rule(rule: Rule, value: &ConfigValue) -> Result<(), ValueError> {
     let text: Cow<'_, [u8]> = match value {
         ConfigValue::Int(int) => int.to_string().into_bytes().into(),

@@ -2,7 +2,7 @@
 
 pub use holdfast_threads::memory::{note_unsent, publish, unsent, used};
 use parking_lot::Mutex;
-use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats, stats_print};
+use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
 
 /// Allocator statistics.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +63,15 @@ pub fn purge() -> bool {
         }
     }
     done
+}
+
+/// Starts or stops the allocator's threads that release unused pages. Without them, an idle server releases none.
+pub fn set_background_purge(enabled: bool) {
+    if background_thread::read() == Ok(!enabled)
+        && let Err(error) = background_thread::write(enabled)
+    {
+        tracing::debug!(%error, "cannot apply jemalloc-bg-thread");
+    }
 }
 
 /// Returns the allocator's statistics report.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use crate::defrag::DefragStats;
 use crate::observe::histogram::{Distribution, Histogram};
 use crate::registry::Registry;
 
@@ -157,6 +158,8 @@ pub struct Stats {
     pub expire_us: AtomicU64,
     /// Number of active expiry cycles that hit their time limit.
     pub expire_caps: AtomicU64,
+    /// Progress of active defragmentation.
+    pub defrag: DefragStats,
     /// Total time that memory use was over `maxmemory`, in ms. A period that is still ongoing is not included.
     exceeded_ms: AtomicU64,
     /// Monotonic time when memory use exceeded `maxmemory`, in ms, or 0 if it is within the limit.
@@ -183,6 +186,7 @@ impl Stats {
             errors_off: AtomicBool::new(false),
             expire_us: AtomicU64::new(0),
             expire_caps: AtomicU64::new(0),
+            defrag: DefragStats::default(),
             exceeded_ms: AtomicU64::new(0),
             exceeded_since_ms: AtomicI64::new(0),
             peak_memory: AtomicU64::new(0),
@@ -309,6 +313,7 @@ impl Stats {
     /// Resets the statistics (CONFIG RESETSTAT).
     pub fn reset(&self) {
         self.rows.iter().for_each(Row::reset);
+        self.defrag.reset();
         let cells = self.commands.iter().flatten().flat_map(CommandRow::cells);
         for cell in cells.chain([&self.expire_us, &self.expire_caps, &self.exceeded_ms]) {
             cell.store(0, Ordering::Relaxed);

@@ -8,6 +8,7 @@ use holdfast_cluster::{convert, form, react, wide};
 use holdfast_config::Param;
 use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::crash::{self, PanicPhase};
+use holdfast_engine::defrag::DefragJob;
 use holdfast_engine::execute::{self, ChunkState};
 use holdfast_engine::observe::latency::LatencyEvent;
 use holdfast_engine::stats::Counters;
@@ -27,6 +28,10 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("active-expire", 1, active_expire),
     ("expire-fields", 1, expire_fields),
     ("evict", 1, evict),
+    ("defrag", 1, defragment),
+    ("background-purge", 0, |_, w| {
+        memory::set_background_purge(w.engine.config.flag(Param::JemallocBgThread))
+    }),
     ("clients", 0, clients),
     ("blocked-clients", 1, |_, w| blocking::cron(w)),
     ("save", 0, |cron, _| saving::cron(&cron.server.persistence)),
@@ -70,6 +75,7 @@ struct Cron {
     /// Shard at which the search for expired hash fields resumes.
     fields_shard: usize,
     fields_pace: TimeBudget,
+    defrag: DefragJob,
     last_rates: Option<(Instant, Counters)>,
     last_repl_out: u64,
     last_repl_in: u64,
@@ -83,6 +89,7 @@ impl Cron {
             expire_pace: TimeBudget::default(),
             fields_shard: 0,
             fields_pace: TimeBudget::default(),
+            defrag: DefragJob::default(),
             last_rates: None,
             last_repl_out: 0,
             last_repl_in: 0,
@@ -296,6 +303,16 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     if w.maxmemory > 0 && w.policy != EvictionPolicy::NoEviction {
         engine.make_room(w);
     }
+}
+
+fn defragment(cron: &mut Cron, w: &mut Worker) {
+    let engine = &w.engine;
+    cron.defrag.tick(
+        &engine.keyspace,
+        &engine.config,
+        &engine.stats.defrag,
+        period(engine),
+    );
 }
 
 /// Disconnects clients that have been idle for `timeout`, or whose output has been over its soft limit for too long.

@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod data;
+pub mod defrag;
 pub mod effects;
 pub mod encoding;
 pub mod evict;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::encoding::relocate::Relocator;
+use crate::encoding::size_class::MAX_SLAB_CLASS_BYTES;
 use crate::encoding::undo::{UndoOrigin, Undoable};
 use crate::encoding::walked_str::WalkedStr;
 use crate::snapshot::Element;
@@ -84,6 +86,19 @@ impl HeapStr {
             Self::Shared(b) => b.clone(),
             Self::Owned(v) => Bytes::copy_from_slice(v),
             Self::Walked(walked) => walked.text.to_bytes(),
+        }
+    }
+
+    /// Offers the buffer to the relocator, unless a reply or a snapshot shares it.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        match self {
+            Self::Owned(buffer) => relocator.vec(buffer),
+            Self::Shared(bytes) if bytes.is_unique() && bytes.len() <= MAX_SLAB_CLASS_BYTES => {
+                let mut buffer = Vec::from(std::mem::take(bytes));
+                relocator.vec(&mut buffer);
+                *bytes = buffer.into();
+            }
+            Self::Shared(_) | Self::Walked(_) => {}
         }
     }
 }

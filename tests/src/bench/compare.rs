@@ -7,7 +7,7 @@ use super::load::Load;
 use super::probe::{self, Access};
 use super::rows::{ROWS, Row};
 use super::samples::{Detail, Product, Samples};
-use super::{Cores, Effort, cpu, is_selected, memory, persistence, report, start, waits};
+use super::{Cores, Effort, churn, cpu, is_selected, memory, persistence, report, start, waits};
 
 /// The workloads whose throughput and CPU time appear in the summary.
 const SUMMARY_ROWS: [&str; 3] = ["GET, no pipeline", "GET, pipeline 16", "SET, pipeline 16"];
@@ -21,6 +21,8 @@ pub enum Table {
     Cpu,
     /// Memory per item.
     Memory,
+    /// Resident memory after churn.
+    Churn,
     /// The longest wait of other clients during slow commands.
     Waits,
 }
@@ -32,6 +34,7 @@ impl Table {
             Table::Summary => "summary",
             Table::Cpu => "cpu",
             Table::Memory => "memory",
+            Table::Churn => "churn",
             Table::Waits => "waits",
         }
     }
@@ -46,6 +49,11 @@ impl Table {
                 .iter()
                 .filter_map(|shape| miss(shape.name, shape.target))
                 .collect(),
+            Table::Churn => churn::CHURNS
+                .iter()
+                .flat_map(churn::Churn::row_names)
+                .filter_map(|name| samples.miss(&name, churn::TARGET_RATIO, self.detail()))
+                .collect(),
             Table::Waits => waits::EVENTS
                 .iter()
                 .filter_map(|event| miss(event.name, event.target_ms))
@@ -55,7 +63,7 @@ impl Table {
 
     fn detail(self) -> Detail {
         match self {
-            Table::Summary | Table::Memory => Detail::None,
+            Table::Summary | Table::Memory | Table::Churn => Detail::None,
             Table::Cpu => Detail::Ratios,
             Table::Waits => Detail::Ranges,
         }
@@ -67,6 +75,7 @@ impl Table {
             Table::Summary => "Summary",
             Table::Cpu => "CPU time per command, µs",
             Table::Memory => "Memory per item, bytes",
+            Table::Churn => "Resident / used memory after churn",
             Table::Waits => "Longest wait of other clients, ms",
         }
     }
@@ -98,6 +107,7 @@ impl Comparison {
                 Table::Summary => self.summary(&order, &mut samples)?,
                 Table::Cpu => self.cpu(&order, &mut samples)?,
                 Table::Memory => self.memory(&order, &mut samples)?,
+                Table::Churn => self.churn(&order, &mut samples)?,
                 Table::Waits => self.waits(&order, &mut samples)?,
             }
             // Rotate the order of the servers in each round, so that gradual changes in machine speed affect all of
@@ -189,6 +199,21 @@ impl Comparison {
             for &product in order {
                 let bytes = memory::bytes_per_item(product.role(), shape, self.effort)?;
                 samples.record(shape.name, product, bytes.map_err(anyhow::Error::msg)?);
+            }
+        }
+        Ok(())
+    }
+
+    fn churn(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
+        for churn in churn::CHURNS
+            .iter()
+            .filter(|churn| is_selected(&self.rows, churn.name))
+        {
+            for &product in order {
+                let ratios = churn.measure(product.role(), self.effort)?;
+                for (name, ratio) in churn.row_names().iter().zip(ratios) {
+                    samples.record(name, product, ratio);
+                }
             }
         }
         Ok(())

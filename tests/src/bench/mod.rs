@@ -6,6 +6,7 @@
 //! - [`rows`]: the workloads
 //! - [`cpu`]: CPU time per command
 //! - [`memory`]: resident set size per item
+//! - [`churn`]: resident memory after overwrites and deletions
 //! - [`workers`]: one worker versus two
 //! - [`persistence`]: saving and loading
 //! - [`encryption`]: the cost of encryption
@@ -19,6 +20,7 @@
 
 pub mod acknowledged;
 pub mod aof;
+pub mod churn;
 pub mod compare;
 pub mod cpu;
 pub mod encryption;

@@ -80,7 +80,7 @@ struct CompareArguments {
     #[command(flatten)]
     scope: Scope,
     /// The tables to measure. --rows does not apply to the summary.
-    #[arg(long, value_delimiter = ',', default_value = "summary,cpu,memory,waits")]
+    #[arg(long, value_delimiter = ',', default_value = "summary,cpu,memory,churn,waits")]
     tables: Vec<Table>,
     /// The servers to measure.
     #[arg(long, value_delimiter = ',', default_value = "holdfast,redis,valkey")]

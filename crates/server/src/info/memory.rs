@@ -1,9 +1,11 @@
 //! `# Memory`. The threads' Lua states are included in `used_memory` and not reported separately.
 
+use std::sync::atomic::Ordering;
+
 use holdfast_config::Param;
 use holdfast_storage::numeric::bytes_human;
 
-use super::row::InfoUnit::{Bytes, Flag, Number, Percent, Ratio};
+use super::row::InfoUnit::{Bytes, Number, Percent, Ratio};
 use super::row::{InfoLines, InfoValue, counter, fixed2, gauge, text};
 use super::snapshot::{Snapshot, ratio};
 
@@ -155,7 +157,12 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge("mem_cluster_links", Bytes, 0).help("Always 0: not measured."),
         gauge("mem_aof_buffer", Bytes, 0).help("Always 0: the AOF is written from the replication log."),
         text("mem_allocator", holdfast_engine::memory::ALLOCATOR).help("Memory allocator."),
-        gauge("active_defrag_running", Flag, 0).help("Always 0: there is no active defragmentation."),
+        gauge(
+            "active_defrag_running",
+            Number,
+            s.server.engine.stats.defrag.cpu_percent.load(Ordering::Relaxed),
+        )
+        .help("Target CPU percentage of the running defragmentation pass, or 0."),
         gauge(
             "lazyfree_pending_objects",
             Number,

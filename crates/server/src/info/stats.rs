@@ -127,14 +127,42 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge("migrate_cached_sockets", Number, migrate::open_connections())
             .help("Connections kept open for MIGRATE."),
         gauge("slave_expires_tracked_keys", Number, 0).help("Always 0: not measured."),
-        counter("active_defrag_hits", Number, 0).help("Always 0: there is no active defragmentation."),
-        counter("active_defrag_misses", Number, 0).help("Always 0: there is no active defragmentation."),
-        counter("active_defrag_key_hits", Number, 0).help("Always 0: there is no active defragmentation."),
-        counter("active_defrag_key_misses", Number, 0).help("Always 0: there is no active defragmentation."),
-        counter("total_active_defrag_time", Milliseconds, 0)
-            .help("Always 0: there is no active defragmentation."),
-        gauge("current_active_defrag_time", Milliseconds, 0)
-            .help("Always 0: there is no active defragmentation."),
+        counter(
+            "active_defrag_hits",
+            Number,
+            s.server.engine.stats.defrag.hits.load(Ordering::Relaxed),
+        )
+        .help("Allocations moved by defragmentation."),
+        counter(
+            "active_defrag_misses",
+            Number,
+            s.server.engine.stats.defrag.misses.load(Ordering::Relaxed),
+        )
+        .help("Allocations that defragmentation left in place."),
+        counter(
+            "active_defrag_key_hits",
+            Number,
+            s.server.engine.stats.defrag.key_hits.load(Ordering::Relaxed),
+        )
+        .help("Keys that defragmentation moved at least in part."),
+        counter(
+            "active_defrag_key_misses",
+            Number,
+            s.server.engine.stats.defrag.key_misses.load(Ordering::Relaxed),
+        )
+        .help("Keys that defragmentation left in place."),
+        counter(
+            "total_active_defrag_time",
+            Milliseconds,
+            s.server.engine.stats.defrag.total_ms.load(Ordering::Relaxed),
+        )
+        .help("Elapsed time of all defragmentation passes."),
+        gauge(
+            "current_active_defrag_time",
+            Milliseconds,
+            s.server.engine.stats.defrag.current_ms.load(Ordering::Relaxed),
+        )
+        .help("Elapsed time of the running defragmentation pass."),
         gauge(
             "tracking_total_keys",
             Number,

@@ -12,6 +12,7 @@ use std::ops::Range;
 use super::member_index::MemberIndex;
 use super::member_slab::{MemberId, MemberSlab};
 use super::prefetch::PrefetchStage;
+use super::relocate::{Defragment, Relocator};
 use super::score_tree::{ById, ByScore, ScoreEntry, ScoreTree, TreeIter, TreeSearch};
 use super::undo::{UndoSlot, weight};
 
@@ -294,6 +295,14 @@ impl BigZset {
         self.tree.remove_run(rank, 1, |_| ());
         let entry = ScoreEntry { score, id: old.id };
         self.tree.insert(entry, place_of(&self.slab, entry, member));
+    }
+}
+
+impl Defragment for BigZset {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        self.slab.defragment(step, relocator)
+            | self.index.defragment(step, relocator)
+            | self.tree.defragment(step, relocator)
     }
 }
 

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, btree_map};
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use super::relocate::Relocator;
+
 type Block<K, V> = Arc<Vec<(K, V)>>;
 
 /// An ordered map made of copy-on-write blocks of at most `N` entries.
@@ -155,6 +157,22 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
             front: [].iter(),
             back: [].iter(),
         }
+    }
+
+    /// Offers block number `step` to the relocator, unless it is shared. Returns `true` if more blocks follow.
+    pub(crate) fn relocate_block(
+        &mut self,
+        step: usize,
+        relocator: &mut Relocator,
+        relocate_value: impl Fn(&mut V, &mut Relocator),
+    ) -> bool {
+        if let Some(block) = self.blocks.values_mut().nth(step).and_then(Arc::get_mut) {
+            relocator.vec(block);
+            block
+                .iter_mut()
+                .for_each(|(_, value)| relocate_value(value, relocator));
+        }
+        step + 1 < self.blocks.len()
     }
 }
 

@@ -7,6 +7,8 @@
 
 use std::ops::{Index, IndexMut};
 
+use super::relocate::{Defragment, Relocator};
+
 /// Number of elements per chunk. It is a power of two, so that indexing needs only a shift and a mask.
 /// A chunk of 64-byte elements must fit a slab of the allocator (see `size_class`).
 pub(crate) const CHUNK: usize = 128;
@@ -71,6 +73,18 @@ impl<T> Chunked<T> {
         let first = self.chunks.first().map_or(0, Vec::capacity);
         let others = self.chunks.len().saturating_sub(1) * CHUNK;
         (first + others) * size_of::<T>() + self.chunks.capacity() * size_of::<Vec<T>>()
+    }
+}
+
+impl<T> Defragment for Chunked<T> {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.vec(&mut self.chunks);
+        }
+        if let Some(chunk) = self.chunks.get_mut(step) {
+            relocator.vec(chunk);
+        }
+        step + 1 < self.chunks.len()
     }
 }
 

@@ -23,6 +23,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use super::relocate::{Defragment, Relocator};
 use super::size_class;
 use crate::features::DataFeatures;
 use crate::types::extension::Extension;
@@ -573,6 +574,28 @@ impl Entry {
             self.0.as_ptr().write(P_INT);
             word.cast::<u64>().write(0);
             Some(value)
+        }
+    }
+}
+
+impl Defragment for Entry {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            // SAFETY: the entry owns an allocation with this layout, and nothing else points into it.
+            self.0 = unsafe { relocator.raw(self.0, self.shape().layout()) };
+        }
+        match self.value_mut() {
+            ValueMut::Int(_) | ValueMut::Str(_) | ValueMut::Extension(_) => false,
+            ValueMut::Heap(text) => {
+                relocator.boxed(text);
+                text.relocate(relocator);
+                false
+            }
+            ValueMut::List(list) => list.defragment(step, relocator),
+            ValueMut::Set(set) => set.defragment(step, relocator),
+            ValueMut::Hash(hash) => hash.defragment(step, relocator),
+            ValueMut::Zset(zset) => zset.defragment(step, relocator),
+            ValueMut::Stream(stream) => stream.defragment(step, relocator),
         }
     }
 }

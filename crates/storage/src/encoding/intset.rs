@@ -16,6 +16,7 @@ use std::fmt;
 
 use rand::Rng;
 
+use super::relocate::Relocator;
 use super::thin::{ThinBuf, ThinFormat};
 
 /// Header size in bytes.
@@ -231,6 +232,11 @@ impl Intset {
             bytes: self.0.bytes(),
             range: 0..self.len(),
         }
+    }
+
+    /// Offers the allocation to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        self.0.relocate(relocator);
     }
 }
 

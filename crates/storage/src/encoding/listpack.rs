@@ -29,6 +29,7 @@ use entry::{END, Encoded, check_at, item_at, span_at, span_of_first, start_befor
 pub use entry::{Item, Needle};
 
 use super::integer::MAX_INTEGER_TEXT_BYTES;
+use super::relocate::Relocator;
 use super::thin::{ThinBuf, ThinFormat};
 
 /// Header size in bytes.
@@ -500,6 +501,11 @@ impl Listpack {
             self.0.body_mut().copy_within(from..from + tail, to);
         }
         &mut self.0.body_mut()[at - ListpackFormat::LEAD..]
+    }
+
+    /// Offers the allocation to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        self.0.relocate(relocator);
     }
 }
 

@@ -8,6 +8,7 @@
 use super::chunked::Chunked;
 use super::member_slab::MemberId;
 use super::prefetch::prefetch;
+use super::relocate::{Defragment, Relocator};
 
 /// Number of entries per bucket. With 12 tags, 12 ids and an overflow link, a bucket takes exactly 64 bytes.
 const SLOTS: usize = 12;
@@ -309,6 +310,12 @@ impl MemberIndex {
             overflow: head,
             ..IndexBucket::EMPTY
         };
+    }
+}
+
+impl Defragment for MemberIndex {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        self.buckets.defragment(step, relocator) | self.overflow.defragment(step, relocator)
     }
 }
 

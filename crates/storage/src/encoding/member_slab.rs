@@ -8,6 +8,7 @@
 
 use super::chunked::Chunked;
 use super::prefetch::prefetch;
+use super::relocate::{Defragment, Relocator};
 use super::size_class;
 
 /// Maximum number of pages that 32-bit ids can address. This is enough for at least 469 million members, which would be
@@ -265,6 +266,19 @@ impl MemberSlab {
     }
 }
 
+impl Defragment for MemberSlab {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.boxed(&mut self.open);
+        }
+        self.pages.defragment(step, relocator);
+        if step < self.pages.len() {
+            self.pages[step].body.relocate(relocator);
+        }
+        step + 1 < self.pages.len()
+    }
+}
+
 impl Clone for MemberSlab {
     /// Clones page by page. Cloned buffers have no spare capacity, so the byte count is recomputed.
     fn clone(&self) -> Self {
@@ -364,6 +378,21 @@ impl SlabBody {
         match self {
             SlabBody::Small { buffer, .. } => buffer.capacity(),
             SlabBody::Large(slots) => slots.capacity() * size_of::<LargeSlot>(),
+        }
+    }
+
+    /// Offers the allocations to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        match self {
+            SlabBody::Small { buffer, .. } => relocator.vec(buffer),
+            SlabBody::Large(slots) => {
+                relocator.vec(slots);
+                for slot in slots {
+                    if let LargeSlot::Held { member, .. } = slot {
+                        relocator.bytes(member);
+                    }
+                }
+            }
         }
     }
 }

@@ -32,6 +32,7 @@ use rand::Rng;
 pub use bucket::Entry;
 
 use super::prefetch::{PrefetchStage, prefetch};
+use super::relocate::{Defragment, Relocator};
 use super::sample::select;
 use super::undo::{OldEntry, UndoSlot, weight};
 use bucket::{BucketPosition, BucketPositions, BucketView, PackedBucket, Sizes};
@@ -492,6 +493,22 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         let low = top_bit(self.buckets);
         let split = self.buckets - low;
         low.trailing_zeros() + u32::from(index >= low || index < split)
+    }
+}
+
+impl<const VALUES: bool> Defragment for PackedTable<VALUES> {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.vec(&mut self.chunks);
+        }
+        if step < self.buckets {
+            let chunk = &mut self.chunks[step / CHUNK];
+            if step.is_multiple_of(CHUNK) {
+                relocator.vec(chunk);
+            }
+            chunk[step % CHUNK].relocate(relocator);
+        }
+        step + 1 < self.buckets
     }
 }
 

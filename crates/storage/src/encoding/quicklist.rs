@@ -28,6 +28,7 @@ use node::ListNodeStorage;
 pub use node::{ListLimits, ListNode, NodeRef, remove_equal};
 
 use super::listpack::{self, Item, Listpack};
+use super::relocate::{Defragment, Relocator};
 
 /// Number of nodes at each end that are not converted to the dense form. Short queues therefore pay for no conversion.
 const UNCOMPACTED_END_NODES: usize = 2;
@@ -417,6 +418,15 @@ impl Quicklist {
             },
             None => QuicklistIter::from_pack(listpack::ListpackIter::default(), 0, ListEnd::Front),
         }
+    }
+}
+
+impl Defragment for Quicklist {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if let Some(node) = self.nodes.get_mut(step) {
+            node.relocate(relocator);
+        }
+        step + 1 < self.nodes.len()
     }
 }
 

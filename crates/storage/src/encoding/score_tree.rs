@@ -11,6 +11,7 @@ mod search;
 mod tests;
 
 use super::member_slab::MemberId;
+use super::relocate::{Defragment, Relocator};
 use node::{Edge, Leaf, NodeCounts, TreeNode};
 pub(crate) use search::{ById, ByScore, TreeSearch};
 use std::ops::Range;
@@ -154,6 +155,15 @@ impl ScoreTree {
                 }
             }
         }
+    }
+}
+
+impl Defragment for ScoreTree {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        const RANKS_PER_STEP: usize = 512;
+        let ranks = step * RANKS_PER_STEP..(step + 1) * RANKS_PER_STEP;
+        self.root.relocate(0, &ranks, relocator);
+        ranks.end < self.len
     }
 }
 

@@ -3,7 +3,7 @@
 
 /// The largest class that jemalloc packs into slabs, in bytes. A larger allocation starts at a random offset in its
 /// first page, so it occupies an extra 4 KiB of resident memory.
-pub(super) const MAX_SLAB_CLASS_BYTES: usize = 14 << 10;
+pub(crate) const MAX_SLAB_CLASS_BYTES: usize = 14 << 10;
 
 /// Returns the smallest class that holds `size` bytes.
 #[inline]

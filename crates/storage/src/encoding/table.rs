@@ -16,6 +16,7 @@
 use rand::Rng;
 
 use super::entry::Entry;
+use super::relocate::{Defragment, Relocator};
 
 const SLOTS: usize = 7;
 const CHUNK: usize = 64;
@@ -608,6 +609,19 @@ impl KeyTable {
             }
         }
         entry
+    }
+}
+
+impl Defragment for KeyTable {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.vec(&mut self.chunks);
+        }
+        if let Some(chunk) = self.chunks.get_mut(step) {
+            relocator.vec(&mut chunk.buckets);
+            relocator.vec(&mut chunk.stash);
+        }
+        step + 1 < self.chunks.len()
     }
 }
 

@@ -16,6 +16,7 @@
 //! directly as a reference to the variant.
 #![allow(unsafe_code)]
 
+use std::alloc::Layout;
 use std::fmt;
 use std::marker::PhantomData;
 use std::mem::{ManuallyDrop, transmute_copy};
@@ -24,6 +25,7 @@ use std::ptr::NonNull;
 use super::intset::Intset;
 use super::listpack::Listpack;
 use super::packed_table::HashTable;
+use super::relocate::Relocator;
 use crate::types::hash::HashFields;
 
 /// Mask for the pointer bits that hold the tag.
@@ -124,6 +126,16 @@ impl<T> MarkedBox<T> {
             .as_ptr()
             .map_addr(|address| address & !TAG_MASK)
             .cast::<T>()
+    }
+
+    /// Offers the allocation to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        // SAFETY: `self` owns the allocation of a `Box<T>` (invariant), which starts `MARK` bytes before `word`.
+        self.word = unsafe {
+            relocator
+                .raw(self.word.byte_sub(MARK), Layout::new::<T>())
+                .byte_add(MARK)
+        };
     }
 }
 

@@ -20,6 +20,7 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::slice;
 
+use super::relocate::Relocator;
 use super::size_class;
 
 /// Alignment of every thin allocation, in bytes. It leaves two low bits free for a tag. It is also below the
@@ -148,6 +149,16 @@ impl<F: ThinFormat> ThinBuf<F> {
         unsafe { base.copy_from_nonoverlapping(NonNull::from(lead).cast(), F::LEAD) };
         // SAFETY: `base + TAG` lies inside the allocation, because `TAG < ALIGN = 4 <= LEAD`.
         self.ptr = unsafe { base.byte_add(F::TAG) };
+    }
+
+    /// Offers the allocation to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        // SAFETY: the buffer owns an allocation with this layout (invariant), and `TAG` is an offset inside it.
+        self.ptr = unsafe {
+            relocator
+                .raw(self.base(), layout::<F>(self.size()))
+                .byte_add(F::TAG)
+        };
     }
 }
 

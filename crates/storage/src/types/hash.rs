@@ -24,6 +24,7 @@ use rand::Rng;
 use crate::encoding::listpack::{Item, Listpack};
 use crate::encoding::packed_table::HashTable;
 use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{MarkedBox, OneOf2, Tagged2};
 use crate::encoding::undo::{UndoOrigin, Undoable};
@@ -470,6 +471,20 @@ impl Hash {
         {
             let fields = std::mem::take(&mut timed.fields);
             *self = fields.into();
+        }
+    }
+}
+
+impl Defragment for Hash {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        match self.0.as_mut() {
+            OneOf2::A(fields) => fields.defragment(step, relocator),
+            OneOf2::B(timed) => {
+                if step == 0 {
+                    timed.relocate(relocator);
+                }
+                timed.fields.defragment(step, relocator) | timed.times.defragment(step, relocator)
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ use std::ops::Range;
 use crate::encoding::listpack::{Item, Listpack};
 pub use crate::encoding::quicklist::{ListEnd, ListLimits, ListNode, NodeRef, QuicklistIter};
 use crate::encoding::quicklist::{Quicklist, remove_equal};
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
 /// A list of byte strings. The handle is 8 bytes.
@@ -380,6 +381,16 @@ impl List {
         {
             self.0 = Tagged2::from_a(pack);
         }
+    }
+}
+
+impl Defragment for List {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        match self.0.as_mut() {
+            OneOf2::A(pack) => pack.relocate(relocator),
+            OneOf2::B(list) => return list.defragment(step, relocator),
+        }
+        false
     }
 }
 

@@ -12,6 +12,7 @@ use crate::encoding::intset::{self, Intset};
 use crate::encoding::listpack::{self, Item, Listpack};
 use crate::encoding::packed_table::{self, SetTable};
 use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf3, Tagged3};
 
@@ -382,6 +383,17 @@ impl Set {
             OneOf3::C(table) => table,
             OneOf3::A(_) | OneOf3::B(_) => unreachable!("made a table above"),
         }
+    }
+}
+
+impl Defragment for Set {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        match self.0.as_mut() {
+            OneOf3::A(ints) => ints.relocate(relocator),
+            OneOf3::B(pack) => pack.relocate(relocator),
+            OneOf3::C(table) => return table.defragment(step, relocator),
+        }
+        false
     }
 }
 

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use crate::encoding::block_map::BlockMap;
 use crate::encoding::listpack::{Item, Listpack, MAX_BYTES};
+use crate::encoding::relocate::{Defragment, Relocator};
 
 mod cursor;
 mod dedup;
@@ -410,6 +411,17 @@ impl Stream {
             [] => 1,
             keys => radix_nodes(keys, 0),
         }
+    }
+}
+
+impl Defragment for Stream {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.boxed(&mut self.0);
+        }
+        self.0
+            .nodes
+            .relocate_block(step, relocator, |node, relocator| node.buffer.relocate(relocator))
     }
 }
 

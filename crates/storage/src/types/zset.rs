@@ -17,6 +17,7 @@ use rand::seq::index;
 use crate::encoding::big_zset::{BigIter, BigZset};
 use crate::encoding::listpack::{Item, Listpack};
 use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::tagged::{OneOf2, Tagged2};
 use packed::PackedIter;
 pub use range::{LexBound, ScoreRange};
@@ -418,6 +419,16 @@ impl Zset {
             OneOf2::A(_) => 1,
             OneOf2::B(big) => 1 + big.allocations(),
         }
+    }
+}
+
+impl Defragment for Zset {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        match self.0.as_mut() {
+            OneOf2::A(pack) => pack.relocate(relocator),
+            OneOf2::B(big) => return big.defragment(step, relocator),
+        }
+        false
     }
 }
 

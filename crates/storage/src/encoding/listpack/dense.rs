@@ -12,6 +12,7 @@
 
 use super::entry::{item_from_parts, span_of_first};
 use super::{EMPTY_BYTES, HEADER, Item, Listpack};
+use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class;
 
 /// The entries of a listpack without their trailing lengths.
@@ -79,6 +80,12 @@ impl DensePack {
             main: &self.main[in_main..],
             rest: &rest[offset - in_main..],
         }
+    }
+
+    /// Offers the allocations to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        relocator.bytes(&mut self.main);
+        relocator.bytes(&mut self.rest);
     }
 }
 

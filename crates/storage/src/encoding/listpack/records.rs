@@ -9,6 +9,7 @@
 
 use super::entry::{Encoded, backlen_size, data_len_at, item_at, start_before, write_backlen};
 use super::{HEADER, Item, Listpack};
+use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class;
 
 /// The encoded records.
@@ -59,6 +60,11 @@ impl RecordBuffer {
         if len + extra > self.0.capacity() {
             self.0.reserve_exact(size_class::round_up(len + extra) - len);
         }
+    }
+
+    /// Offers the allocation to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        relocator.vec(&mut self.0);
     }
 }
 

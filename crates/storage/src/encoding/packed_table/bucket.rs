@@ -19,6 +19,7 @@
 use std::hint::black_box;
 
 use super::super::prefetch::prefetch;
+use crate::encoding::relocate::Relocator;
 
 use smallvec::SmallVec;
 
@@ -292,6 +293,19 @@ impl PackedBucket {
         match self {
             PackedBucket::Packed(blob) => blob,
             PackedBucket::Mixed(mixed) => &mut mixed.blob,
+        }
+    }
+
+    /// Offers the allocations to the relocator.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        match self {
+            PackedBucket::Packed(blob) => relocator.bytes(blob),
+            PackedBucket::Mixed(mixed) => {
+                relocator.boxed(mixed);
+                relocator.bytes(&mut mixed.blob);
+                relocator.vec(&mut mixed.large);
+                mixed.large.iter_mut().for_each(|entry| relocator.bytes(entry));
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ use super::ListEnd;
 use super::iter::ListNodeIter;
 use crate::encoding::listpack::dense::DensePack;
 use crate::encoding::listpack::{Item, Listpack, Position};
+use crate::encoding::relocate::Relocator;
 
 /// Maximum node size in bytes when the configured limit is an entry count.
 const SAFETY_BYTES: usize = 8 * 1024;
@@ -383,6 +384,29 @@ impl ListNode {
             | ListNodeStorage::Dense(_)
             | ListNodeStorage::SharedPacked(_)
             | ListNodeStorage::SharedPlain(_) => 0,
+        }
+    }
+
+    /// Offers the content to the relocator, unless a snapshot shares it.
+    pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
+        match &mut self.inner {
+            ListNodeStorage::Packed(pack) | ListNodeStorage::Reversed(pack) => pack.relocate(relocator),
+            ListNodeStorage::Plain(element) => relocator.bytes(element),
+            ListNodeStorage::SharedPacked(pack) => {
+                if let Some(pack) = Arc::get_mut(pack) {
+                    pack.relocate(relocator);
+                }
+            }
+            ListNodeStorage::SharedPlain(element) => {
+                if let Some(element) = Arc::get_mut(element) {
+                    relocator.bytes(element);
+                }
+            }
+            ListNodeStorage::Dense(pack) => {
+                if let Some(pack) = Arc::get_mut(pack) {
+                    pack.relocate(relocator);
+                }
+            }
         }
     }
 }

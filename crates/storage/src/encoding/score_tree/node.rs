@@ -5,8 +5,11 @@
 //!
 //! Must not know: ranks outside a node's own subtree.
 
+use std::ops::Range;
+
 use super::search::SCORES_PER_LINE;
 use super::{ScoreEntry, TreeSearch};
+use crate::encoding::relocate::Relocator;
 
 /// Maximum number of entries per leaf, chosen so that a leaf fills the allocator's 768-byte size class. A leaf takes 12
 /// bytes per entry, plus one unused score slot and a length field.
@@ -169,6 +172,27 @@ impl TreeNode {
         match self {
             TreeNode::Leaf(leaf) => leaf.len() < LEAF_CAPACITY / 4,
             TreeNode::Inner(inner) => inner.len() < INNER_CAPACITY / 4,
+        }
+    }
+
+    /// Offers the nodes that start within `ranks` to the relocator. This subtree starts at `first_rank`.
+    pub(crate) fn relocate(&mut self, first_rank: usize, ranks: &Range<usize>, relocator: &mut Relocator) {
+        match self {
+            TreeNode::Leaf(leaf) if ranks.contains(&first_rank) => relocator.boxed(leaf),
+            TreeNode::Leaf(_) => {}
+            TreeNode::Inner(inner) => {
+                if ranks.contains(&first_rank) {
+                    relocator.boxed(inner);
+                }
+                let mut start = first_rank;
+                for at in 0..inner.len() {
+                    let end = start + inner.counts[at] as usize;
+                    if start < ranks.end && ranks.start < end {
+                        inner.child_mut(at).relocate(start, ranks, relocator);
+                    }
+                    start = end;
+                }
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use rand::Rng;
 use crate::encoding::listpack::{self, Item, Listpack, Position};
 use crate::encoding::packed_table::{self, HashTable};
 use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::encoding::sample::select;
 use crate::encoding::tagged::{OneOf2, Tagged2};
 
@@ -270,6 +271,16 @@ impl HashFields {
             OneOf2::B(table) => table,
             OneOf2::A(_) => unreachable!("made a table above"),
         }
+    }
+}
+
+impl Defragment for HashFields {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        match self.0.as_mut() {
+            OneOf2::A(pack) => pack.relocate(relocator),
+            OneOf2::B(table) => return table.defragment(step, relocator),
+        }
+        false
     }
 }
 

@@ -4,6 +4,7 @@
 //!
 //! Must not know: field values, the clock.
 
+use crate::encoding::relocate::{Defragment, Relocator};
 use crate::types::zset::{ScoreRange, Zset, ZsetLimits};
 
 /// The expiry times of one hash's fields.
@@ -115,5 +116,11 @@ impl FieldTimes {
     /// Returns the number of allocations to free.
     pub(super) fn free_effort(&self) -> usize {
         self.by_time.free_effort()
+    }
+}
+
+impl Defragment for FieldTimes {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        self.by_time.defragment(step, relocator)
     }
 }

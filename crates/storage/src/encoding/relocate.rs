@@ -1,0 +1,206 @@
+//! Moves allocations out of sparsely used jemalloc slabs, so that those slabs can be released (ADR 0040).
+//!
+//! Must not know: what the allocations contain.
+#![allow(unsafe_code)]
+
+use std::alloc::Layout;
+use std::ffi::{CStr, c_uint};
+use std::hint::black_box;
+use std::mem::ManuallyDrop;
+use std::ptr::{self, NonNull};
+
+use tikv_jemalloc_sys as jemalloc;
+
+use super::size_class::MAX_SLAB_CLASS_BYTES;
+
+/// A structure whose allocations can be moved in small steps.
+pub(crate) trait Defragment {
+    /// Offers the allocations of part number `step` to the relocator. Returns `true` if more parts follow.
+    ///
+    /// Any step is valid. If the structure changes between steps, a part may be skipped or offered twice.
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool;
+}
+
+impl<T: Defragment> Defragment for Box<T> {
+    fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
+        if step == 0 {
+            relocator.boxed(self);
+        }
+        T::defragment(self, step, relocator)
+    }
+}
+
+/// Decides which allocations to move, and moves them.
+#[derive(Debug)]
+pub struct Relocator {
+    /// Number of allocations moved.
+    pub(crate) hits: u64,
+    /// Number of allocations left in place.
+    pub(crate) misses: u64,
+    usage_query: PointerQuery<3>,
+    arena_query: PointerQuery<2>,
+    #[cfg(test)]
+    pub(crate) moves_all: bool,
+}
+
+impl Relocator {
+    /// Returns `None` unless jemalloc is the global allocator and supports the required queries.
+    pub fn new() -> Option<Self> {
+        let before = thread_allocated_bytes();
+        drop(black_box(Box::new(0_u64)));
+        if thread_allocated_bytes() == before {
+            return None;
+        }
+        Some(Self {
+            hits: 0,
+            misses: 0,
+            usage_query: PointerQuery::new(c"experimental.utilization.query")?,
+            arena_query: PointerQuery::new(c"arenas.lookup")?,
+            #[cfg(test)]
+            moves_all: false,
+        })
+    }
+
+    /// Offers the allocation of a box.
+    pub(crate) fn boxed<T>(&mut self, boxed: &mut Box<T>) {
+        // SAFETY: a box owns a global allocation with the layout of `T`. `raw` does not panic, so the box that was
+        // read is always overwritten.
+        unsafe {
+            let old = NonNull::new_unchecked(Box::into_raw(ptr::read(boxed)));
+            ptr::write(boxed, Box::from_raw(self.raw(old, Layout::new::<T>()).as_ptr()));
+        }
+    }
+
+    /// Offers the buffer of a vector. Its capacity does not change.
+    pub(crate) fn vec<T>(&mut self, vec: &mut Vec<T>) {
+        let Ok(layout) = Layout::array::<T>(vec.capacity()) else {
+            return;
+        };
+        let mut old = ManuallyDrop::new(std::mem::take(vec));
+        // SAFETY: a vector owns a global allocation with this layout. The new vector takes it over from `old`, which
+        // is not dropped.
+        unsafe {
+            let start = self.raw(NonNull::new_unchecked(old.as_mut_ptr()), layout);
+            *vec = Vec::from_raw_parts(start.as_ptr(), old.len(), old.capacity());
+        }
+    }
+
+    /// Offers the allocation of a byte string.
+    pub(crate) fn bytes(&mut self, bytes: &mut Box<[u8]>) {
+        let mut vec = std::mem::take(bytes).into_vec();
+        self.vec(&mut vec);
+        *bytes = vec.into_boxed_slice();
+    }
+
+    /// Moves an allocation if its slab is sparse, and returns its current address.
+    ///
+    /// # Safety
+    ///
+    /// Unless the size is 0, `old` must come from the global allocator with `layout`. The caller must own it
+    /// exclusively, and must use only the returned pointer afterwards.
+    pub(super) unsafe fn raw<T>(&mut self, old: NonNull<T>, layout: Layout) -> NonNull<T> {
+        if !(1..=MAX_SLAB_CLASS_BYTES).contains(&layout.size()) {
+            return old;
+        }
+        // SAFETY: the size is not 0, and the caller guarantees the rest.
+        let moved = unsafe { self.try_move(old.cast(), layout) };
+        self.hits += u64::from(moved.is_some());
+        self.misses += u64::from(moved.is_none());
+        moved.map_or(old, NonNull::cast)
+    }
+
+    /// # Safety
+    ///
+    /// The requirements of [`Relocator::raw`] apply, and the size must not be 0.
+    unsafe fn try_move(&self, old: NonNull<u8>, layout: Layout) -> Option<NonNull<u8>> {
+        // SAFETY: `old` is live, and `new` checked that the global allocator is jemalloc.
+        let usage: SlabUsage = unsafe { self.usage_query.run(old) }?;
+        let should_move = usage.should_vacate(old.addr().get());
+        #[cfg(test)]
+        let should_move = should_move || self.moves_all;
+        if !should_move {
+            return None;
+        }
+        // The thread cache is bypassed, because it would hand out the slots that were just vacated.
+        let flags = jemalloc::MALLOCX_ALIGN(layout.align()) | jemalloc::MALLOCX_TCACHE_NONE;
+        // SAFETY: `old` is a live jemalloc allocation that the caller gives up. The new one has the same layout, so
+        // the global allocator can resize and free it.
+        unsafe {
+            let arena: c_uint = self.arena_query.run(old)?;
+            let new = jemalloc::mallocx(layout.size(), flags | jemalloc::MALLOCX_ARENA(arena as usize));
+            let new = NonNull::new(new.cast::<u8>())?;
+            new.copy_from_nonoverlapping(old, layout.size());
+            jemalloc::sdallocx(old.as_ptr().cast(), layout.size(), flags);
+            Some(new)
+        }
+    }
+}
+
+/// The result of `experimental.utilization.query`. A bin consists of one arena's slabs of one size class.
+#[derive(Default)]
+#[repr(C)]
+struct SlabUsage {
+    /// Address of the slab that serves the bin's next allocation.
+    current_slab: usize,
+    free_slots: usize,
+    slots: usize,
+    slab_bytes: usize,
+    bin_free_slots: usize,
+    bin_slots: usize,
+}
+
+impl SlabUsage {
+    /// Returns `true` if the bin can spare a slab, and this slab is not much fuller than the average. The margin of one
+    /// eighth ensures progress when all slabs are equally full.
+    fn should_vacate(&self, address: usize) -> bool {
+        let is_current = address.wrapping_sub(self.current_slab) < self.slab_bytes;
+        let free = self.free_slots as f64 / self.slots as f64;
+        let average_free = self.bin_free_slots as f64 / self.bin_slots as f64;
+        !is_current
+            && self.free_slots > 0
+            && self.bin_free_slots >= self.slots
+            && free + 0.125 >= average_free
+    }
+}
+
+/// A `mallctl` operation that takes a pointer. Its name has `N` parts and is resolved once.
+#[derive(Debug)]
+struct PointerQuery<const N: usize>([usize; N]);
+
+impl<const N: usize> PointerQuery<N> {
+    fn new(name: &CStr) -> Option<Self> {
+        let (mut mib, mut len) = ([0; N], N);
+        // SAFETY: `mib` has room for `len` parts.
+        let status = unsafe { jemalloc::mallctlnametomib(name.as_ptr(), mib.as_mut_ptr(), &raw mut len) };
+        (status == 0).then_some(Self(mib))
+    }
+
+    /// # Safety
+    ///
+    /// `allocation` must be a live jemalloc allocation, and every bit pattern must be a valid `T`.
+    unsafe fn run<T: Default>(&self, mut allocation: NonNull<u8>) -> Option<T> {
+        let (mut result, mut len) = (T::default(), size_of::<T>());
+        let (output, input) = ((&raw mut result).cast(), (&raw mut allocation).cast());
+        // SAFETY: both buffers have the given sizes. jemalloc fails if it expects other sizes.
+        let status = unsafe {
+            jemalloc::mallctlbymib(
+                self.0.as_ptr(),
+                N,
+                output,
+                &raw mut len,
+                input,
+                size_of::<usize>(),
+            )
+        };
+        (status == 0).then_some(result)
+    }
+}
+
+/// Returns the bytes that this thread has ever allocated from jemalloc, or 0 if jemalloc does not count them.
+fn thread_allocated_bytes() -> u64 {
+    let (mut bytes, mut len) = (0_u64, size_of::<u64>());
+    let name = c"thread.allocated".as_ptr();
+    // SAFETY: the output buffer has `len` bytes, and there is no input.
+    unsafe { jemalloc::mallctl(name, (&raw mut bytes).cast(), &raw mut len, ptr::null_mut(), 0) };
+    bytes
+}
