@@ -319,3 +319,22 @@ fn defragmentation_is_invisible_to_watchers_snapshots_and_replicas() -> Result<(
     assert_eq!(client.command("EXISTS committed")?.integer(), Some(1));
     Ok(())
 }
+
+/// Each large value displaces about a hundred small keys, which takes longer than eviction's time limit.
+#[test]
+fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
+    let server = start("allkeys-lru")?;
+    let mut client = server.connect()?;
+    ask::text(&mut client, "DEBUG POPULATE 60000 small 300")?;
+    let limit = ask::number(&mut client, "memory", "used_memory")?;
+    ask::text(
+        &mut client,
+        &format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 1"),
+    )?;
+    for n in 0..40 {
+        fill(&mut client, &format!("large:{n}"), 40_000)?;
+        let used = ask::number(&mut client, "memory", "used_memory")?;
+        assert!(used.abs_diff(limit) < limit / 100, "{used} after {n} writes");
+    }
+    Ok(())
+}

@@ -141,8 +141,16 @@ pub struct Engine {
     holds: AtomicU8,
     attack_logged_ms: AtomicI64,
     evicting: AtomicBool,
+    eviction_low: Mutex<Option<EvictionLow>>,
     /// True while the total pending output of all clients is too large. Updated by a periodic job.
     pub output_crowded: AtomicBool,
+}
+
+/// The lowest memory use at which eviction has reached its time limit.
+#[derive(Clone, Copy, Debug)]
+struct EvictionLow {
+    config_version: u64,
+    used: u64,
 }
 
 impl Engine {
@@ -201,6 +209,7 @@ impl Engine {
             holds: AtomicU8::new(0),
             attack_logged_ms: AtomicI64::new(0),
             evicting: AtomicBool::new(false),
+            eviction_low: Mutex::new(None),
             output_crowded: AtomicBool::new(false),
             config,
         };

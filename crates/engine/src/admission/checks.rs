@@ -152,7 +152,7 @@ pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) ->
         None => entry.is(Flags::DENYOOM),
     };
     deny_if(
-        w.maxmemory > 0 && !session.engine.make_room(w) && needs_memory(),
+        w.maxmemory > 0 && !session.engine.make_room(w, &needs_memory) && needs_memory(),
         OOM,
     )
 }
@@ -188,7 +188,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
             true => w.engine.is_over(w.maxmemory),
-            false => !w.engine_handle().make_room(w),
+            false => !w.engine_handle().make_room(w, &|| true),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
     if declares_writes(script) {

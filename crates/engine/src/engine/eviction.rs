@@ -8,8 +8,8 @@ use std::time::Instant;
 use holdfast_config::Param;
 use holdfast_storage::evict::EvictionPolicy;
 
-use super::Engine;
 use super::output::TOTAL_OUTPUT_HIGH_BYTES;
+use super::{Engine, EvictionLow};
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
@@ -60,7 +60,9 @@ impl Engine {
 
     /// Evicts keys until memory use is within the limit. Returns `false` if that is impossible. The caller must hold no
     /// locks.
-    pub fn make_room(&self, w: &mut Worker) -> bool {
+    ///
+    /// Eviction has a time limit. If `needs_memory` returns `true`, the limit applies only while eviction keeps up.
+    pub fn make_room(&self, w: &mut Worker, needs_memory: &dyn Fn() -> bool) -> bool {
         memory::publish();
         if !self.is_over(w.maxmemory) {
             return true;
@@ -88,7 +90,9 @@ impl Engine {
                 done = true;
                 break;
             }
-            if round.is_multiple_of(16) && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us)
+            if round.is_multiple_of(16)
+                && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us)
+                && (self.eviction_keeps_up(w.maxmemory) || !needs_memory())
             {
                 // The time limit for eviction is reached. Let this command run, and continue evicting before the next
                 // command.
@@ -105,6 +109,20 @@ impl Engine {
             .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
         w.meter.skip(); // eviction does not count toward the command's duration
         done
+    }
+
+    /// Returns `true` if memory use is within 0.5% of the limit, or at its lowest since the last configuration change.
+    /// The second case lets writes continue after `maxmemory` has been lowered.
+    #[cold]
+    fn eviction_keeps_up(&self, maxmemory: u64) -> bool {
+        let used = memory::used().saturating_sub(self.uncounted_bytes());
+        let config_version = self.config.version();
+        let mut low = self.eviction_low.lock();
+        if low.is_none_or(|low| low.config_version != config_version || used <= low.used) {
+            *low = Some(EvictionLow { config_version, used });
+            return true;
+        }
+        used.saturating_sub(maxmemory) <= maxmemory / 200
     }
 
     fn evict_one(&self, w: &mut Worker, samples: usize) -> bool {
