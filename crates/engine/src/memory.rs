@@ -57,8 +57,9 @@ pub fn purge() -> bool {
         for arena in 0..arenas as usize {
             mib[1] = arena;
             // This fails for an arena that was never used, which has nothing to release anyway.
-            if let Ok(before) = Access::<isize>::update(&mib, 0) {
-                done |= mib.write(before).is_ok();
+            // `Access::update` cannot be used: it shares one buffer for both values, so it writes the old value back.
+            if let Ok(before) = Access::<isize>::read(&mib) {
+                done |= mib.write(0_isize).is_ok() && mib.write(before).is_ok();
             }
         }
     }

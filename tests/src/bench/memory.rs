@@ -171,8 +171,11 @@ pub(super) fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Resul
         return Ok(Err(format!("{reply:?}")));
     }
     let items = effort.scale(ITEMS);
+    // Pages that are free since startup would otherwise hide a part of the growth.
+    client.command("MEMORY PURGE")?;
     let before = server.resident_bytes()?;
     fill(&mut client, items / shape.per_command, shape.command)?;
+    client.command("MEMORY PURGE")?;
     let grown = server.resident_bytes()?.saturating_sub(before);
     Ok(Ok(grown as f64 / items as f64))
 }
