@@ -5,33 +5,22 @@
 
 use crate::floattext::{self, Scanned};
 
-/// Maximum length of a 64-bit integer as text, including the sign.
-const MAX_I64_TEXT_BYTES: usize = 20;
+/// Maximum number of digits of an `i64`. Any number with this many digits fits in a `u64`.
+const MAX_I64_DIGITS: usize = 19;
 
 /// Parses a signed 64-bit integer in canonical form: decimal digits with an optional minus sign. Like Redis, rejects a
 /// plus sign, leading zeros, spaces and `-0`.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
-    if text.is_empty() || text.len() > MAX_I64_TEXT_BYTES {
-        return None;
-    }
     let (negative, digits) = match text {
-        [b'0'] => return Some(0),
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),
     };
-    let (&first, rest) = digits.split_first()?;
-    if !(b'1'..=b'9').contains(&first) {
-        return None;
-    }
-    let mut magnitude = u64::from(first - b'0');
-    for byte in rest {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            return None;
-        }
-        magnitude = magnitude.checked_mul(10)?.checked_add(u64::from(digit))?;
-    }
+    let magnitude = match digits {
+        [b'0'] if !negative => return Some(0),
+        [b'1'..=b'9', ..] if digits.len() <= MAX_I64_DIGITS => parse_digits(digits)?,
+        _ => return None,
+    };
     if negative {
         0i64.checked_sub_unsigned(magnitude)
     } else {
@@ -79,6 +68,12 @@ fn parse_short_integer(text: &[u8]) -> Option<f64> {
     if text.is_empty() || text.len() > 15 {
         return None;
     }
+    parse_digits(text).map(|value| value as f64)
+}
+
+/// Parses decimal digits. The caller must pass at most [`MAX_I64_DIGITS`] bytes.
+#[inline]
+fn parse_digits(text: &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for byte in text {
         let digit = byte.wrapping_sub(b'0');
@@ -87,7 +82,7 @@ fn parse_short_integer(text: &[u8]) -> Option<f64> {
         }
         value = value * 10 + u64::from(digit);
     }
-    Some(value as f64)
+    Some(value)
 }
 
 fn to_f64(text: &[u8], scanned: &Scanned<'_>) -> f64 {

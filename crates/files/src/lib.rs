@@ -18,6 +18,3 @@ pub enum Fsync {
     /// Whenever the OS chooses.
     No,
 }
-
-/// The range of Redis RDB versions supported for reading.
-pub const RDB_VERSIONS: std::ops::RangeInclusive<u32> = 1..=12;
