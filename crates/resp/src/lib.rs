@@ -11,13 +11,14 @@
 //! | encoding replies | [`Reply`], [`Proto`] |
 //! | encoding commands for the replication log and AOF | [`encode_command`] |
 //! | formatting and parsing numbers | [`format_double`], [`parse_i64`] |
-//! | quoting rules of inline commands and config files | [`split_args`] |
+//! | quoting rules of inline commands and config files | [`split_args`], [`escape()`] |
 //! | decoding replies, for tests and tools | [`RespValue`], [`decode_value`] |
 
 #![forbid(unsafe_code)]
 
 mod decode;
 mod encode;
+mod escape;
 mod number;
 mod value;
 
@@ -25,5 +26,6 @@ pub use decode::{
     BigRead, CommandDecoder, DecodeLimits, DecodeScratch, Frame, OwnedFrame, ProtocolError, split_args,
 };
 pub use encode::{Deferred, Proto, Reply, ReplyMark, encode_command};
+pub use escape::escape;
 pub use number::{format_double, parse_i64};
 pub use value::{MAX_DEPTH, RespValue, RespValueError, decode_value};

@@ -58,7 +58,7 @@ impl Monitors {
         let mut text = Vec::new();
         for i in 0..frame.len() {
             text.extend_from_slice(b" \"");
-            escape(secrets.show(frame, i), &mut text);
+            holdfast_resp::escape(secrets.show(frame, i), &mut text);
             text.push(b'"');
         }
         text.extend_from_slice(b"\r\n");
@@ -86,38 +86,5 @@ fn origin(source: MonitorSource<'_>) -> String {
             format!("unix:{path}")
         }
         MonitorSource::Client(client) => client.addr.clone(),
-    }
-}
-
-/// Appends bytes with C string escapes.
-fn escape(bytes: &[u8], out: &mut Vec<u8>) {
-    for &byte in bytes {
-        match byte {
-            b'\\' | b'"' => out.extend_from_slice(&[b'\\', byte]),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            7 => out.extend_from_slice(b"\\a"),
-            8 => out.extend_from_slice(b"\\b"),
-            b' '..=b'~' => out.push(byte),
-            _ => {
-                const HEX: &[u8; 16] = b"0123456789abcdef";
-                let digits = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]];
-                out.extend_from_slice(b"\\x");
-                out.extend_from_slice(&digits);
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_escaped() {
-        let mut out = Vec::new();
-        escape(b"a\x00\xff\n\r\"q'\t\x07\x08\\ ~\x7f", &mut out);
-        assert_eq!(out, br#"a\x00\xff\n\r\"q'\t\a\b\\ ~\x7f"#);
     }
 }

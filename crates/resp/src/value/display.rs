@@ -112,18 +112,7 @@ fn digits(count: usize) -> usize {
 }
 
 fn write_quoted(bytes: &[u8], f: &mut Formatter<'_>) -> fmt::Result {
-    f.write_char('"')?;
-    for byte in bytes {
-        match byte {
-            b'\\' | b'"' => write!(f, "\\{}", char::from(*byte))?,
-            b'\n' => f.write_str("\\n")?,
-            b'\r' => f.write_str("\\r")?,
-            b'\t' => f.write_str("\\t")?,
-            0x07 => f.write_str("\\a")?,
-            0x08 => f.write_str("\\b")?,
-            b' '..=b'~' => f.write_char(char::from(*byte))?,
-            _ => write!(f, "\\x{byte:02x}")?,
-        }
-    }
-    f.write_char('"')
+    let mut escaped = Vec::with_capacity(bytes.len());
+    crate::escape(bytes, &mut escaped);
+    write!(f, "\"{}\"", String::from_utf8_lossy(&escaped))
 }

@@ -299,10 +299,9 @@ fn write_string(bytes: &[u8], out: &mut Vec<u8>) {
             12 => out.extend_from_slice(b"\\f"),
             b'\r' => out.extend_from_slice(b"\\r"),
             byte => {
-                const DIGITS: &[u8; 16] = b"0123456789abcdef";
-                out.extend_from_slice(b"\\u00");
-                out.push(DIGITS[usize::from(byte >> 4)]);
-                out.push(DIGITS[usize::from(byte & 15)]);
+                let mut escape = *b"\\u0000";
+                hex::encode_to_slice([byte], &mut escape[4..]).expect("a byte has two hex digits");
+                out.extend_from_slice(&escape);
             }
         }
         rest = &rest[plain + 1..];
