@@ -76,7 +76,7 @@ macro_rules! bit_set {
 
 bit_set! {
     /// Command flags. Combine them with `flags!(Flags: WRITE, FAST)`.
-    Flags: u32 {
+    Flags: u64 {
         /// May change data.
         WRITE = 0, "write";
         /// Only reads data.
@@ -138,6 +138,26 @@ bit_set! {
         /// The command is not a data command, but is allowed in the AOF, the replication stream and slot migrations.
         /// This flag is specific to Holdfast and has no Redis name.
         LOGGED = 26, "";
+        /// Runs immediately inside MULTI instead of being queued.
+        NOT_QUEUED = 27, "";
+        /// Runs the commands that MULTI has queued, so admission also depends on their flags.
+        RUNS_QUEUE = 28, "";
+        /// Allowed on a RESP2 connection that has subscriptions.
+        ALLOW_SUBSCRIBED = 29, "";
+        /// Allowed during CLIENT PAUSE ALL.
+        ALLOW_PAUSED = 30, "";
+        /// Publishes a Pub/Sub message.
+        PUBLISHES = 31, "";
+        /// Takes channel names that hash to slots like keys.
+        SHARDED_PUBSUB = 32, "";
+        /// Ends a subscription or changes the protocol in which Pub/Sub messages are delivered.
+        CHANGES_DELIVERY = 33, "";
+        /// Fails if its key is deleted while the client is blocked, instead of continuing to wait.
+        NEEDS_KEY = 34, "";
+        /// A server command that has no effect outside the calling script, so the script can be restarted after it.
+        REPEATABLE = 35, "";
+        /// Fails like a write after a disk error or data loss, so that monitoring notices the problem.
+        HEALTH_CHECK = 36, "";
     }
 }
 

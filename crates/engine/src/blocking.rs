@@ -180,7 +180,7 @@ impl Blocking {
             return 0;
         }
         let waiters: Vec<_> = waiting_for_keys(clients)
-            .filter(|waiter| needs_key(waiter.entry) && !waiter.is_done())
+            .filter(|waiter| waiter.entry.is(Flags::NEEDS_KEY) && !waiter.is_done())
             .collect();
         let keys = waiters
             .iter()
@@ -346,15 +346,10 @@ fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,
         Some(Kind::Zset) => 1,
-        Some(_) | None if needs_key(entry) => 2,
+        Some(_) | None if entry.is(Flags::NEEDS_KEY) => 2,
         Some(_) | None => 3,
     };
     needs << 2 | kind
-}
-
-/// Returns `true` if the command fails when its key is deleted, instead of continuing to wait.
-fn needs_key(entry: &CommandEntry) -> bool {
-    entry.spec.name == "xreadgroup"
 }
 
 /// Returns the type that a blocking command waits for.

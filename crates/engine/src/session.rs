@@ -12,7 +12,6 @@ mod run;
 mod watched;
 
 pub use multi::Multi;
-pub(crate) use multi::runs_inside_multi;
 pub use request::{ServerCommands, ServerError, ServerRequest, ServerResult};
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,7 +22,7 @@ pub(crate) const XREADGROUP: Command = Command {
     spec: &Spec {
         name: "xreadgroup",
         arity: -7,
-        flags: flags!(Flags: WRITE, BLOCKING, MOVABLEKEYS),
+        flags: flags!(Flags: WRITE, BLOCKING, MOVABLEKEYS, NEEDS_KEY),
         acl: flags!(Acl: STREAM),
         keys: &[KeySpec {
             notes: "",

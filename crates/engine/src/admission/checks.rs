@@ -11,7 +11,7 @@ use crate::blocking::Waiter;
 use crate::registry::CommandEntry;
 use crate::routing::route::Redirect;
 use crate::routing::{check, waiters};
-use crate::session::{Session, runs_inside_multi};
+use crate::session::Session;
 use crate::worker::{Source, Worker};
 use crate::{READONLY, STALE, observe};
 
@@ -122,7 +122,7 @@ pub(super) fn slot(
         //
         // An ASK now could send the whole transaction to the target while some of its keys are still here. MIGRATE
         // would later overwrite the client's changes to those keys.
-        Err(Redirect::Ask(..)) if session.multi.is_some() && !runs_inside_multi(entry) => Ok(()),
+        Err(Redirect::Ask(..)) if session.multi.is_some() && !entry.is(Flags::NOT_QUEUED) => Ok(()),
         routed => Ok(routed?),
     }
 }
@@ -137,7 +137,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
             .and_then(|routing| routing.outbox())
             .is_some_and(|outbox| outbox.is_full())
     };
-    if w.router.is_some() && session.multi.is_none() && publishes(entry) && is_full() {
+    if w.router.is_some() && session.multi.is_none() && entry.is(Flags::PUBLISHES) && is_full() {
         return Err(Denial::Wait);
     }
     Ok(())
@@ -147,8 +147,8 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
 #[inline]
 pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     let needs_memory = || match &session.multi {
-        Some(multi) if entry.spec.name == "exec" => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
-        Some(_) => !runs_inside_multi(entry),
+        Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
+        Some(_) => !entry.is(Flags::NOT_QUEUED),
         None => entry.is(Flags::DENYOOM),
     };
     deny_if(
@@ -225,7 +225,7 @@ pub(super) fn server_state_until_first_write(
 /// Limits a subscribed RESP2 client to the subscription commands.
 #[inline]
 pub(super) fn subscriber_mode(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    if session.proto == Proto::Resp2 && session.subscriptions() > 0 && !allowed_when_subscribed(entry) {
+    if session.proto == Proto::Resp2 && session.subscriptions() > 0 && !entry.is(Flags::ALLOW_SUBSCRIBED) {
         let name = String::from_utf8_lossy(frame.name()).to_lowercase();
         let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
         return Err(format!("ERR Can't execute '{name}': only {allowed} are allowed in this context").into());
@@ -266,7 +266,7 @@ pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &CommandEntry
 #[inline]
 pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
-        session.multi.is_some() && entry.is(Flags::NO_MULTI) && !runs_inside_multi(entry),
+        session.multi.is_some() && entry.is(Flags::NO_MULTI) && !entry.is(Flags::NOT_QUEUED),
         "ERR Command not allowed inside a transaction",
     )
 }
@@ -357,33 +357,14 @@ fn accepts_writes(w: &Worker) -> Checked {
     }
 }
 
-fn publishes(entry: &CommandEntry) -> bool {
-    matches!(entry.spec.name, "publish" | "spublish")
-}
-
 /// Returns `true` for commands that Redis refuses on a replica's connection. Redis treats monitors as replicas too.
 fn uses_keyspace(entry: &CommandEntry) -> bool {
     entry
         .spec
         .flags
         .any(Flags::READONLY.or(Flags::WRITE).or(Flags::MAY_REPLICATE))
-        || publishes(entry)
+        || entry.is(Flags::PUBLISHES)
         || observe::runs_script(entry)
-}
-
-fn allowed_when_subscribed(entry: &CommandEntry) -> bool {
-    matches!(
-        entry.spec.name,
-        "subscribe"
-            | "unsubscribe"
-            | "psubscribe"
-            | "punsubscribe"
-            | "ssubscribe"
-            | "sunsubscribe"
-            | "ping"
-            | "quit"
-            | "reset"
-    )
 }
 
 fn protected_text(entry: &CommandEntry) -> String {

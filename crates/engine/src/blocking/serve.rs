@@ -26,7 +26,7 @@ use holdfast_storage::keyspace::{Locked, WaitQueue, WaitTicket};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
 
-use super::{Key, WaitState, Waiter, awaited_kind, needs_key};
+use super::{Key, WaitState, Waiter, awaited_kind};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::client::flag;
 use crate::execute::{self, Caller};
@@ -123,7 +123,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     // The client keeps waiting if the key was deleted or has another type. The exception is XREADGROUP, which fails
     // because its consumer group is gone.
     let kind = kind_at(locked, key);
-    if !needs_key(waiter.entry) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
+    if !waiter.entry.is(Flags::NEEDS_KEY) && (kind.is_none() || kind != awaited_kind(waiter.entry)) {
         return ServeOutcome::StillBlocked(None);
     }
     let Some(frame) = waiter.frame.frame() else {

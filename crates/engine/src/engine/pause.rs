@@ -136,10 +136,10 @@ impl Engine {
     fn must_wait(&self, paused: bool, entry: &CommandEntry, multi: Option<&Multi>) -> bool {
         let writes = |e: &CommandEntry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
         if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
-            return !matches!(entry.spec.name, "client|unpause" | "client|pause");
+            return !entry.is(Flags::ALLOW_PAUSED);
         }
         // Queuing a command in MULTI is not throttled, because nothing is written until EXEC.
         (writes(entry) && (paused || multi.is_none()))
-            || (entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
+            || (entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
     }
 }

@@ -198,8 +198,8 @@ impl Engine {
     ) -> Option<Cow<'static, str>> {
         let writes = || {
             entry.is(Flags::WRITE)
-                || entry.spec.name == "ping"
-                || (entry.spec.name == "exec"
+                || entry.is(Flags::HEALTH_CHECK)
+                || (entry.is(Flags::RUNS_QUEUE)
                     && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| e.is(Flags::WRITE))))
         };
         if self.has_lost_data() && (!entry.is(Flags::STALE) || writes()) {
@@ -210,12 +210,12 @@ impl Engine {
         {
             return Some(text);
         }
-        if bits & refuse::DEPOSED != 0 && writes() && entry.spec.name != "ping" && self.is_deposed() {
+        if bits & refuse::DEPOSED != 0 && writes() && !entry.is(Flags::HEALTH_CHECK) && self.is_deposed() {
             return Some(Cow::Borrowed(READONLY));
         }
         if let Some(text) = self.too_few_replicas()
             && writes()
-            && entry.spec.name != "ping"
+            && !entry.is(Flags::HEALTH_CHECK)
         {
             return Some(Cow::Borrowed(text));
         }
@@ -262,7 +262,7 @@ impl Engine {
     /// Returns the error reply if this replica refuses the command.
     fn replica_refusal(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<&'static str> {
         let queued = |wanted: &dyn Fn(&CommandEntry) -> bool| {
-            entry.spec.name == "exec" && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
+            entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| wanted(e)))
         };
         // In a cluster, even a read-only replica accepts FUNCTION commands that change libraries. These changes are
         // committed through Raft and apply to all nodes.

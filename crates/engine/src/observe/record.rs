@@ -70,7 +70,7 @@ pub fn feed_monitors_early(w: &mut Worker, ended: &CommandEnd<'_>) {
 /// Returns `true` for commands that run a script, such as EVAL. Returns `false` for EXEC, because MONITOR shows EXEC
 /// after the queued commands.
 pub fn runs_script(entry: &CommandEntry) -> bool {
-    entry.is(Flags::SKIP_MONITOR) && entry.spec.name != "exec"
+    entry.is(Flags::SKIP_MONITOR)
 }
 
 #[cold]
@@ -144,7 +144,7 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
 /// Adds a command's cost to its keys and their slot. EXEC and scripts are skipped, because their inner commands are
 /// counted.
 fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
-    if ended.entry.spec.name == "exec" || runs_script(ended.entry) {
+    if ended.entry.is(Flags::RUNS_QUEUE) || runs_script(ended.entry) {
         return;
     }
     let frame = ended.args.frame();

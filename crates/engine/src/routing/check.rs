@@ -146,7 +146,7 @@ pub fn command(
     hash: &mut Option<KeyHash>,
 ) -> Result<(), Redirect> {
     if entry.spec.keys.is_empty() {
-        if entry.spec.name == "exec" {
+        if entry.is(Flags::RUNS_QUEUE) {
             return transaction(session, w, None);
         }
         return keyless_command(w, entry);

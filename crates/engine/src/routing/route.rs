@@ -159,7 +159,7 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.implies_asking |= entry.is(Flags::ASKING);
         self.migrate |= !in_transaction && entry.spec.name == "migrate";
         self.cursor |= entry.spec.name == "clusterscan";
-        self.pubsub |= !in_transaction && is_sharded_pubsub(entry);
+        self.pubsub |= !in_transaction && entry.is(Flags::SHARDED_PUBSUB);
     }
 
     /// Adds a key and its slot. `exists` is called only if the key's existence affects routing.
@@ -299,9 +299,4 @@ fn is_open(route: Route<'_>) -> bool {
         Route::Mine { migrating_to } => migrating_to.is_some(),
         Route::Elsewhere { importing, .. } | Route::Unassigned { importing } => importing,
     }
-}
-
-/// Returns `true` for sharded Pub/Sub commands, whose channel names hash to slots like keys.
-pub fn is_sharded_pubsub(entry: &CommandEntry) -> bool {
-    matches!(entry.spec.name, "ssubscribe" | "sunsubscribe" | "spublish")
 }

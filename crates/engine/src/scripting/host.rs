@@ -127,7 +127,7 @@ impl ScriptHost<'_, '_> {
                 }
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
-                self.seen.has_output |= !matches!(entry.spec.name, "ping" | "echo" | "select" | "time");
+                self.seen.has_output |= !entry.is(Flags::REPEATABLE);
                 self.w.counters.commands += 1;
                 self.session
                     .run_server(entry, handler, args, self.w, Some(&mut *self.locked));

@@ -2,9 +2,9 @@
 //!
 //! Must not know: how a command runs.
 
+use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
 
-use super::multi::runs_inside_multi;
 use super::{Arrival, Flow, Plan, Session};
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::registry::{CommandEntry, LookupError};
@@ -52,7 +52,7 @@ impl Session {
         ) {
             return self.deny(entry, frame, denial, w);
         }
-        if self.multi.is_some() && !runs_inside_multi(entry) {
+        if self.multi.is_some() && !entry.is(Flags::NOT_QUEUED) {
             return self.enqueue(entry, frame, w);
         }
         self.run(entry, frame, plan.hash, w)
@@ -87,7 +87,7 @@ impl Session {
     /// Rejects a known command with an error. A rejected EXEC discards its transaction.
     pub(super) fn refuse(&mut self, entry: &CommandEntry, w: &mut Worker, text: &str) -> Flow {
         w.engine.stats.command(w.id, entry.id).reject();
-        if entry.spec.name != "exec" {
+        if !entry.is(Flags::RUNS_QUEUE) {
             return self.reject(w, text);
         }
         self.discard();
@@ -117,7 +117,7 @@ impl Session {
         }
 
         w.engine.stats.command(w.id, entry.id).reject();
-        if entry.spec.name == "exec" && self.multi.is_some() {
+        if entry.is(Flags::RUNS_QUEUE) && self.multi.is_some() {
             self.discard();
         }
         self.reject(w, redirect.text())

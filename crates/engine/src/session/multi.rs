@@ -54,10 +54,3 @@ impl Session {
         self.unwatch();
     }
 }
-
-pub(crate) fn runs_inside_multi(entry: &CommandEntry) -> bool {
-    matches!(
-        entry.spec.name,
-        "exec" | "discard" | "multi" | "watch" | "quit" | "reset"
-    )
-}

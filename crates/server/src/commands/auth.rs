@@ -39,7 +39,7 @@ const HELLO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hello",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, CHANGES_DELIVERY),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -68,7 +68,7 @@ const RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "reset",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",
@@ -83,7 +83,7 @@ const QUIT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "quit",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Closes the connection.",

@@ -20,7 +20,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|pause",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.9.50",
@@ -64,7 +64,7 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|unpause",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",

@@ -17,7 +17,7 @@ const PING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ping",
         arity: -1,
-        flags: flags!(Flags: FAST),
+        flags: flags!(Flags: FAST, ALLOW_SUBSCRIBED, REPEATABLE, HEALTH_CHECK),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Answers PONG or the given text.",
@@ -33,7 +33,7 @@ const ECHO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "echo",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, FAST),
+        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Returns the given text.",
@@ -48,7 +48,7 @@ const SELECT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "select",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED),
+        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED, REPEATABLE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Chooses the database of this connection.",

@@ -46,7 +46,7 @@ const TIME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "time",
         arity: 1,
-        flags: flags!(Flags: LOADING, STALE, FAST),
+        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE),
         group: CommandGroup::Server,
         since: "2.6.0",
         summary: "Returns the server's clock.",

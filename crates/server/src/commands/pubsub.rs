@@ -35,7 +35,7 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "subscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to channels.",
@@ -50,7 +50,7 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to the channels that match patterns.",
@@ -65,7 +65,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to channels.",
@@ -80,7 +80,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "punsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to patterns.",
@@ -95,7 +95,7 @@ const PUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "publish",
         arity: 3,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Sends a message to a channel.",

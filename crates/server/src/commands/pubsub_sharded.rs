@@ -30,7 +30,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ssubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",
@@ -60,7 +60,7 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "sunsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, CHANGES_DELIVERY),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",
@@ -76,7 +76,7 @@ const SPUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "spublish",
         arity: 3,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, SHARDED_PUBSUB),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",

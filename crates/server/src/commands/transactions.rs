@@ -13,7 +13,7 @@ use holdfast_engine::admission::{self, Moment, Requester, admit};
 use holdfast_engine::client::flag;
 use holdfast_engine::execute::{self, Caller};
 use holdfast_engine::observe;
-use holdfast_engine::registry::{CommandEntry, Run};
+use holdfast_engine::registry::Run;
 use holdfast_engine::routing::check;
 use holdfast_engine::session::{Flow, Multi};
 use holdfast_engine::worker::Transaction;
@@ -29,7 +29,7 @@ const MULTI: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "multi",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "1.2.0",
@@ -44,7 +44,7 @@ const EXEC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "exec",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, SKIP_SLOWLOG, LOGGED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, SKIP_SLOWLOG, LOGGED, NOT_QUEUED, RUNS_QUEUE),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "1.2.0",
@@ -59,7 +59,7 @@ const DISCARD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "discard",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "2.0.0",
@@ -74,7 +74,7 @@ const WATCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "watch",
         arity: -2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
         group: CommandGroup::Transactions,
@@ -229,13 +229,11 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
         }
     }
-    let ends_subscription = |e: &CommandEntry| {
-        matches!(
-            e.spec.name,
-            "unsubscribe" | "punsubscribe" | "sunsubscribe" | "hello"
-        )
-    };
-    if multi.queue.iter().any(|(entry, _)| ends_subscription(entry)) {
+    if multi
+        .queue
+        .iter()
+        .any(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY))
+    {
         // Deliver pending push messages before the EXEC reply, unless the client uses CLIENT TRACKING. A pending
         // invalidation must arrive after the values that EXEC read. Otherwise the client would cache stale values.
         if !call.session.tracks {

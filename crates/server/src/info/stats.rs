@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use holdfast_commands::spec::Flags;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::throttle::Cause;
@@ -249,7 +250,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
 fn command_nanos(s: &Snapshot<'_>) -> u64 {
     let counted = Registry::get()
         .all()
-        .filter(|entry| entry.spec.name != "exec" && !runs_script(entry));
+        .filter(|entry| !entry.is(Flags::RUNS_QUEUE) && !runs_script(entry));
     counted
         .map(|entry| s.server.engine.stats.command_total(entry.id).nanos)
         .sum()

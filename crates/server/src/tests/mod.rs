@@ -7,6 +7,7 @@ mod clients;
 mod clocks;
 mod cluster;
 mod crowds;
+mod declarations;
 mod gone_streams;
 mod key_use;
 mod listeners;
