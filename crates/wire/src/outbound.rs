@@ -1,6 +1,9 @@
-//! Outgoing connections to another server, opened by a replica or a migration source. They use blocking I/O.
+//! Outgoing connections to another server. Replicas and slot migrations have their own threads and use the blocking
+//! [`PeerStream`]. MIGRATE runs on a worker and uses [`AsyncPeerStream`].
 //!
 //! Must not know: the protocol spoken on them.
+
+mod asynchronous;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
@@ -10,6 +13,7 @@ use holdfast_config::{Config, Param};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
+pub use self::asynchronous::{AsyncPeerStream, PeerConnectError};
 use crate::tls::{Tls, explain};
 
 type TlsStream = StreamOwned<ClientConnection, TcpStream>;
@@ -140,8 +144,7 @@ pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Re
 fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::Result<TlsStream> {
     let missing = || io::Error::other("tls-replication is on, but no CA certificates are configured");
     let config = tls.current().client.ok_or_else(missing)?;
-    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;
+    let mut session = ClientConnection::new(config, server_name(host)?).map_err(io::Error::other)?;
     tcp.set_read_timeout(Some(within))?;
     while session.is_handshaking() {
         session
@@ -162,4 +165,8 @@ fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
         tls.conn.read_tls(&mut tls.sock)?;
         tls.conn.process_new_packets().map_err(io::Error::other)?;
     }
+}
+
+fn server_name(host: &str) -> io::Result<ServerName<'static>> {
+    ServerName::try_from(host.to_owned()).map_err(io::Error::other)
 }

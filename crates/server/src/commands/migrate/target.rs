@@ -10,14 +10,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use holdfast_rdb::RdbFormat;
 use holdfast_resp::encode_command;
+use holdfast_wire::outbound::{AsyncPeerStream, PeerConnectError};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_util::either::Either;
 
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -96,10 +91,20 @@ pub enum TargetError {
     Refused(String),
 }
 
+impl From<PeerConnectError> for TargetError {
+    fn from(error: PeerConnectError) -> Self {
+        match error {
+            PeerConnectError::Resolve(_) | PeerConnectError::Tls(_) => Self::Connect,
+            // Redis connects without blocking, so it reports a failed connection attempt as a write error.
+            PeerConnectError::Tcp(_) => Self::Write,
+        }
+    }
+}
+
 /// An open connection.
 #[derive(Debug)]
 pub struct MigrateTarget {
-    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    stream: AsyncPeerStream,
     time_limit: Duration,
     asking: bool,
     /// True while replies are outstanding.
@@ -116,22 +121,9 @@ impl MigrateTarget {
     pub async fn open(address: &Address) -> Result<Self, TargetError> {
         let time_limit = address.time_limit;
         let port: u16 = address.port.parse().map_err(|_| TargetError::Connect)?;
-        let places = timeout(time_limit, tokio::net::lookup_host((&*address.host, port)));
-        let places: Vec<_> = match places.await {
-            Ok(Ok(places)) => places.collect(),
-            Ok(Err(_)) | Err(_) => return Err(TargetError::Connect),
-        };
-        // Report a failed connection attempt as a write error, to match Redis. Redis connects without blocking, so it
-        // notices the failure only when it writes.
-        let stream = timeout(time_limit, TcpStream::connect(&places[..]));
-        let stream = stream.await.map_err(|_| TargetError::Write)?;
-        let stream = stream.map_err(|_| TargetError::Write)?;
-        let _best_effort = stream.set_nodelay(true);
+        let stream = AsyncPeerStream::connect(&address.host, port, address.tls.clone(), time_limit).await?;
         let mut target = Self {
-            stream: match &address.tls {
-                None => Either::Left(stream),
-                Some(config) => Either::Right(over_tls(address, config, stream).await?),
-            },
+            stream,
             time_limit,
             asking: address.asking,
             busy: false,
@@ -160,23 +152,16 @@ impl MigrateTarget {
     /// Prepares the connection for reuse. Returns `None` if replies are still outstanding, or if the target has closed
     /// the connection or sent unexpected data.
     pub fn again(mut self, time_limit: Duration) -> Option<Self> {
-        let silent = self.tcp().peek(&mut [0]).now_or_never().is_none();
+        let silent = self.stream.tcp().peek(&mut [0]).now_or_never().is_none();
         (self.time_limit, self.is_old) = (time_limit, true);
         (silent && !self.busy && self.taken == self.input.len()).then_some(self)
     }
 
     /// Returns the target's address if it is on this machine.
     pub fn local_target_address(&self) -> Option<SocketAddr> {
-        let stream = self.tcp();
+        let stream = self.stream.tcp();
         let (theirs, mine) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
         (theirs.ip() == mine.ip()).then_some(theirs)
-    }
-
-    fn tcp(&self) -> &TcpStream {
-        match &self.stream {
-            Either::Left(stream) => stream,
-            Either::Right(stream) => stream.get_ref().0,
-        }
     }
 
     /// Returns `true` if the connection came from the cache. The target may have closed such a connection before this
@@ -241,17 +226,8 @@ impl MigrateTarget {
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), TargetError> {
-        for part in bytes.chunks(64 << 10) {
-            match timeout(self.time_limit, self.stream.write_all(part)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return Err(TargetError::Write),
-            }
-        }
-        // TLS buffers data until it is flushed.
-        match timeout(self.time_limit, self.stream.flush()).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(TargetError::Write),
-        }
+        let sent = self.stream.send(bytes, self.time_limit).await;
+        sent.map_err(|_| TargetError::Write)
     }
 
     /// Reads the next single-line reply. The inner result holds the message of an error reply.
@@ -284,18 +260,5 @@ impl MigrateTarget {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-    }
-}
-
-async fn over_tls(
-    address: &Address,
-    config: &Arc<ClientConfig>,
-    stream: TcpStream,
-) -> Result<Box<TlsStream<TcpStream>>, TargetError> {
-    let name = ServerName::try_from(address.host.clone()).map_err(|_| TargetError::Connect)?;
-    let stream = TlsConnector::from(Arc::clone(config)).connect(name, stream);
-    match timeout(address.time_limit, stream).await {
-        Ok(Ok(stream)) => Ok(Box::new(stream)),
-        Ok(Err(_)) | Err(_) => Err(TargetError::Connect),
     }
 }
