@@ -8,6 +8,7 @@ mod clocks;
 mod cluster;
 mod crowds;
 mod declarations;
+mod expired_keys;
 mod gone_streams;
 mod key_use;
 mod listeners;

@@ -1,0 +1,42 @@
+//! Tests whether a command removes an expired key, hides it, or ignores its expiry time.
+
+use holdfast_storage::keyspace::ShardSet;
+
+use super::Desk;
+
+#[test]
+fn the_server_state_decides_what_happens_to_an_expired_key() {
+    // The replies to the command and to DBSIZE.
+    const REMOVED: &str = ":0 :0 ";
+    const HIDDEN: &str = ":0 :1 ";
+    const IGNORED: &str = ":1 :1 ";
+    const IMPORT_SOURCE: &str = "CONFIG SET import-mode yes\nCLIENT IMPORT-SOURCE ON";
+    for (is_replica, setup, command, expected) in [
+        (false, "PING", "EXISTS k", REMOVED),
+        (false, "PING", "PERSIST k", REMOVED),
+        (false, "CLIENT PAUSE 9000000 WRITE", "EXISTS k", HIDDEN),
+        (false, "CONFIG SET import-mode yes", "EXISTS k", HIDDEN),
+        (false, "CONFIG SET import-mode yes", "PERSIST k", REMOVED),
+        (false, IMPORT_SOURCE, "EXISTS k", IGNORED),
+        (false, IMPORT_SOURCE, "PERSIST k", IGNORED),
+        (true, "PING", "EXISTS k", HIDDEN),
+        (true, "CONFIG SET replica-read-only no", "PERSIST k", REMOVED),
+    ] {
+        let mut desk = Desk::new();
+        let mut s = desk.session();
+        assert_eq!(desk.run(&mut s, "SET k v EX 1000"), "+OK ");
+        if is_replica {
+            let all = desk.server.engine.keyspace.lock(&ShardSet::All);
+            desk.server
+                .replication
+                .become_replica(&all, "primary".into(), 1, None);
+        }
+        desk.run(&mut s, setup);
+        desk.later(2_000_000);
+        let replies = desk.run(&mut s, &format!("{command}\nDBSIZE"));
+        assert_eq!(
+            replies, expected,
+            "{command} after {setup}, replica: {is_replica}"
+        );
+    }
+}
