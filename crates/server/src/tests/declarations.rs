@@ -3,11 +3,11 @@
 use holdfast_commands::cost::TRAVERSALS;
 use holdfast_engine::registry::Registry;
 
-use super::Desk;
+use super::ServerFixture;
 
 #[test]
 fn every_slow_command_exists_and_has_its_traversal() {
-    let _installs_registry = Desk::new();
+    let _installs_registry = ServerFixture::new();
     for (traversal, names) in TRAVERSALS {
         for name in names.split(' ') {
             let entry = Registry::get().find(name.as_bytes());

@@ -2,7 +2,7 @@
 
 use holdfast_storage::keyspace::ShardSet;
 
-use super::Desk;
+use super::ServerFixture;
 
 #[test]
 fn the_server_state_decides_what_happens_to_an_expired_key() {
@@ -22,18 +22,19 @@ fn the_server_state_decides_what_happens_to_an_expired_key() {
         (true, "PING", "EXISTS k", HIDDEN),
         (true, "CONFIG SET replica-read-only no", "PERSIST k", REMOVED),
     ] {
-        let mut desk = Desk::new();
-        let mut s = desk.session();
-        assert_eq!(desk.run(&mut s, "SET k v EX 1000"), "+OK ");
+        let mut fixture = ServerFixture::new();
+        let mut s = fixture.session();
+        assert_eq!(fixture.run(&mut s, "SET k v EX 1000"), "+OK ");
         if is_replica {
-            let all = desk.server.engine.keyspace.lock(&ShardSet::All);
-            desk.server
+            let all = fixture.server.engine.keyspace.lock(&ShardSet::All);
+            fixture
+                .server
                 .replication
                 .become_replica(&all, "primary".into(), 1, None);
         }
-        desk.run(&mut s, setup);
-        desk.later(2_000_000);
-        let replies = desk.run(&mut s, &format!("{command}\nDBSIZE"));
+        fixture.run(&mut s, setup);
+        fixture.later(2_000_000);
+        let replies = fixture.run(&mut s, &format!("{command}\nDBSIZE"));
         assert_eq!(
             replies, expected,
             "{command} after {setup}, replica: {is_replica}"
