@@ -54,6 +54,7 @@ impl SlotSet {
     }
 
     /// Returns `true` if the slot is in the set. Always returns `false` for [`SLOTS`] and above.
+    #[inline]
     pub fn contains(&self, slot: u16) -> bool {
         self.words
             .get(usize::from(slot) / 64)

@@ -3,6 +3,7 @@
 //! Must not know: the time of day.
 
 /// Returns the milliseconds since boot, including time spent suspended.
+#[inline]
 pub fn monotonic_ms() -> u64 {
     #[cfg(target_os = "linux")]
     let clock = nix::time::ClockId::CLOCK_BOOTTIME;

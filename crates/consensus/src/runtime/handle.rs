@@ -106,6 +106,7 @@ impl ClusterHandle {
 
     /// Returns `true` if this node holds a valid lease as a primary. Use [`crate::state::View::may_serve`] to check
     /// which slots the lease covers.
+    #[inline]
     pub fn is_lease_valid(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }

@@ -230,6 +230,7 @@ impl ClusterState {
     }
 
     /// Returns the slot owner table: a node group number for each slot, or 0 if unassigned.
+    #[inline]
     pub fn owners(&self) -> &[u16] {
         &self.owners
     }

@@ -67,6 +67,7 @@ impl View {
     }
 
     /// Returns `true` if this node is the primary of its node group.
+    #[inline]
     pub fn is_primary(&self) -> bool {
         self.primary
     }
@@ -77,6 +78,7 @@ impl View {
     }
 
     /// Returns the route for a slot, which must be below [`SLOTS`].
+    #[inline]
     pub fn route(&self, slot: u16) -> Route<'_> {
         let owner = self.state.owners()[usize::from(slot % SLOTS)];
         let marks = if self.state.open_slots.is_empty() {
@@ -117,6 +119,7 @@ impl View {
 
     /// Returns `true` if the state allows this node to serve the slot as its primary. The caller must check the lease
     /// separately.
+    #[inline]
     pub fn may_serve(&self, slot: u16) -> bool {
         self.primary && self.group_owns(slot) && !(self.holds && self.held.contains(slot))
     }
@@ -172,6 +175,7 @@ pub struct ViewReader {
 
 impl ViewReader {
     /// Returns the current view.
+    #[inline]
     pub fn view(&mut self) -> &Arc<View> {
         let generation = self.cell.generation.load(Ordering::Acquire);
         if generation != self.generation {
@@ -182,11 +186,13 @@ impl ViewReader {
     }
 
     /// Returns the cached view without refreshing it.
+    #[inline]
     pub fn seen(&self) -> &Arc<View> {
         &self.view
     }
 
     /// Returns `true` if the cached view is still current.
+    #[inline]
     pub fn is_current(&self) -> bool {
         self.cell.generation.load(Ordering::Acquire) == self.generation
     }
