@@ -535,3 +535,22 @@ fn shutdown_waits_for_lagging_replicas() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn no_write_is_lost_when_the_first_replica_turns_the_log_on() -> Result<()> {
+    let primary = primary(Options::new().threads(2))?;
+    let replica = redis(Options::new())?;
+    let mut ours = primary.connect()?;
+    let writes: Vec<Vec<String>> = (0..64).map(|n| vec!["INCR".into(), n.to_string()]).collect();
+    ours.pipeline(&writes)?;
+    assert_eq!(number(&mut ours, "master_repl_offset")?, 1, "the log is skipped");
+    let mut theirs = std::thread::scope(|scope| {
+        let following = scope.spawn(|| follow(&replica, &primary));
+        while !following.is_finished() {
+            ours.pipeline(&writes)?;
+        }
+        following.join().expect("the thread does not panic")
+    })?;
+    ours.pipeline(&writes)?;
+    same(&mut ours, &mut theirs)
+}

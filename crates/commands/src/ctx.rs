@@ -100,17 +100,20 @@ impl Ctx<'_, '_> {
     /// Returns `true` if the command is replayed from the AOF or a primary's stream. Such a command has already
     /// succeeded once. The handler must reproduce its effect as closely as possible, even if that exceeds this server's
     /// limits.
+    #[inline]
     pub fn is_replaying(&self) -> bool {
         self.data.on_expired == OnExpired::Ignore
     }
 
     /// Replies with an integer and finishes the command.
+    #[inline]
     pub fn done_int(&mut self, n: i64) -> CmdResult {
         self.reply.int(n);
         Ok(Outcome::Done)
     }
 
     /// Replies OK and finishes the command.
+    #[inline]
     pub fn done_ok(&mut self) -> CmdResult {
         self.reply.ok();
         Ok(Outcome::Done)
@@ -130,13 +133,29 @@ pub struct Propagation {
     rewritten: Vec<u8>,
     count: usize,
     silent: bool,
+    is_disabled: bool,
 }
 
 impl Propagation {
     /// Logs `argv` instead of the original command. Each further call appends another command.
     pub fn rewrite(&mut self, argv: &[&[u8]]) {
-        encode_command(&mut self.rewritten, argv);
-        self.count += 1;
+        if self.is_enabled() {
+            encode_command(&mut self.rewritten, argv);
+            self.count += 1;
+        }
+    }
+
+    /// Suppresses logging and ignores all rewrites of this command. Used while the log is not needed.
+    #[inline]
+    pub fn disable(&mut self) {
+        self.silent = true;
+        self.is_disabled = true;
+    }
+
+    /// Returns `false` if rewrites are ignored, so that the handler need not prepare them.
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        !self.is_disabled
     }
 
     /// Suppresses logging even though the data changed.
@@ -146,11 +165,13 @@ impl Propagation {
 
     /// Returns the RESP-encoded commands to log instead of the original command, and their count. Returns `None` if the
     /// original command is logged verbatim.
+    #[inline]
     pub fn rewritten(&self) -> Option<(&[u8], usize)> {
         (self.silent || self.count > 0).then_some((&self.rewritten[..], self.count))
     }
 
     /// Frees the buffer if its capacity exceeds `bytes`. Call this between commands.
+    #[inline]
     pub fn shrink(&mut self, bytes: usize) {
         if self.rewritten.capacity() > bytes {
             *self = Self::default();
@@ -158,9 +179,11 @@ impl Propagation {
     }
 
     /// Resets the state for the next command.
+    #[inline]
     pub fn clear(&mut self) {
         self.rewritten.clear();
         self.count = 0;
         self.silent = false;
+        self.is_disabled = false;
     }
 }

@@ -164,6 +164,10 @@ impl Engine {
             Param::Databases
         }) as u32;
         let log = Arc::new(ReplicationLog::new(UNREAD_LOG_BYTES));
+        if config.flag(Param::ClusterEnabled) {
+            // Failovers and the in-sync set compare offsets even before a replica connects.
+            log.start_recording();
+        }
         let clock = Clock::default();
         let listeners = Listeners::default();
         let tracking = Arc::new(Tracking::new(listeners.key_interest()));

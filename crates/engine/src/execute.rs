@@ -82,6 +82,9 @@ pub fn run_locked(
     let began = observe::begin(w);
     let (mark, logged_before) = (w.reply.mark(), w.written_to);
     w.propagation.clear();
+    if w.engine.log.is_skipping() {
+        w.propagation.disable();
+    }
     if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
         denial.reply(w);
         let ended = CommandEnd {
@@ -286,7 +289,7 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
 fn append(w: &mut Worker, db: u32, count: usize) {
     // A replica's log must be an exact copy of its primary's log, so client writes on a writable replica are not
     // logged.
-    if w.source != Source::Clients || w.engine.role.is_replica() {
+    if w.source != Source::Clients || w.engine.role.is_replica() || w.engine.log.try_skip() {
         return;
     }
     match &mut w.transaction {

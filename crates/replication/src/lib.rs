@@ -391,7 +391,7 @@ impl HistoryKeeper for Replication {
             self.primary.record_no_replicas(self);
             // Loading may append key deletions to the log. Enable the backlog, so that replicas can receive these
             // deletions later.
-            self.primary.keep_backlog(self);
+            self.primary.prepare_backlog(self);
         }
     }
 

@@ -234,7 +234,8 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     } else {
         stream.finish(events::XADD, 1);
     }
-    if !matches!(parsed.wanted, RequestedId::Id(_)) || exact.is_some() || message.is_some() {
+    let needs_rewrite = !matches!(parsed.wanted, RequestedId::Id(_)) || exact.is_some() || message.is_some();
+    if needs_rewrite && ctx.log.is_enabled() {
         let message = message.as_ref().map(|(producer, name)| (*producer, &**name));
         log(ctx.log, args, &parsed, (id, message), exact.as_ref());
     }

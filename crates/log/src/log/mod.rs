@@ -16,8 +16,11 @@
 //! limit. The code that owns a reader must therefore limit that reader's lag.
 //!
 //! Appending does not wake readers. The writer calls [`ReplicationLog::notify`] after each batch of commands.
+//!
+//! A server that has never had an AOF or a replica does not need the log. See [`ReplicationLog::try_skip`].
 
 mod reader;
+mod skipping;
 #[cfg(test)]
 mod tests;
 
@@ -71,6 +74,10 @@ const MIN_OWN_BLOCK_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub struct ReplicationLog {
     inner: Mutex<LogBlocks>,
+    /// True once [`Self::start_recording`] has been called. Written only while `inner` is locked.
+    is_recording: AtomicBool,
+    /// True from the first skipped write until recording starts. Written only while `inner` is locked.
+    is_skipping: AtomicBool,
     end: AtomicU64,
     /// Offset just past the last data change.
     changed: AtomicU64,
@@ -126,6 +133,8 @@ impl ReplicationLog {
                 readers: Vec::new(),
                 generation: 0,
             }),
+            is_recording: AtomicBool::new(false),
+            is_skipping: AtomicBool::new(false),
             end: AtomicU64::new(0),
             changed: AtomicU64::new(0),
             holding: AtomicBool::new(false),
@@ -213,6 +222,7 @@ impl ReplicationLog {
     /// Discards the log's contents and restarts it at `offset`. Used when the contents belong to an obsolete
     /// replication ID. Existing readers get an error on their next read.
     pub fn start_at(&self, offset: u64) {
+        self.start_recording();
         let mut inner = self.inner.lock();
         inner.blocks.clear();
         inner.tail.clear();
@@ -275,6 +285,7 @@ impl ReplicationLog {
 
     /// Creates a reader starting at `offset`. Returns `None` if the offset is no longer retained or is past the end.
     pub fn reader(self: &Arc<Self>, offset: u64) -> Option<LogReader> {
+        self.start_recording();
         let mut inner = self.inner.lock();
         if offset < inner.first() || offset > inner.end() {
             return None;

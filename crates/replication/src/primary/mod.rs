@@ -123,6 +123,13 @@ impl Primary {
 
     /// Starts keeping a backlog for reconnecting replicas.
     pub fn keep_backlog(&self, replication: &Replication) {
+        // Record first, because a snapshot stores a resumable offset as soon as there is a backlog.
+        replication.engine.log.start_recording();
+        self.prepare_backlog(replication);
+    }
+
+    /// Sets up the backlog for loading a file. The log starts recording only if the file has a replication offset.
+    pub(crate) fn prepare_backlog(&self, replication: &Replication) {
         let _prevents_drop = self.replicas.read();
         replication.engine.role.set_backlog(true);
         replication

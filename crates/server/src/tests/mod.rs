@@ -66,6 +66,7 @@ impl ServerFixture {
             panic!("the command line starts no server");
         };
         let (server, garbage) = Server::new(*config, 1, disk(Arc::new(MemoryFs::new())));
+        server.engine.log.start_recording();
         prepare(&server);
         let w = Worker::new(Arc::clone(&server.engine), 0);
         Self {
