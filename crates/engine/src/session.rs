@@ -12,7 +12,7 @@ mod run;
 mod watched;
 
 pub use multi::Multi;
-pub use request::{ServerCommands, ServerError, ServerRequest, ServerResult};
+pub use request::{CommandRunner, ServerCommands, ServerError, ServerRequest, ServerResult};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -4,11 +4,10 @@ use std::ffi::OsString;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_commands::args::Args;
 use holdfast_config::{Invocation, parse_command_line};
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
-use holdfast_engine::session::{ServerCommands, ServerRequest, ServerResult};
+use holdfast_engine::session::{CommandRunner, ServerCommands};
 use holdfast_files::fs::Fs;
 
 use crate::{DiskOptions, Persistence};
@@ -40,7 +39,7 @@ pub fn persistence(fs: Arc<dyn Fs>, args: &[&str]) -> Arc<Persistence> {
 enum NoCommands {}
 
 impl ServerCommands for NoCommands {
-    fn run(self: Arc<Self>, _: u16, _: ServerRequest<'_, '_>, _: Args<'_>) -> ServerResult {
+    fn runner(self: Arc<Self>) -> Arc<dyn CommandRunner> {
         match *self {}
     }
 }

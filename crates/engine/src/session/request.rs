@@ -2,7 +2,7 @@
 //!
 //! Must not know: the handlers.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
@@ -15,11 +15,17 @@ use crate::worker::Worker;
 
 /// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
 pub trait ServerCommands: Send + Sync {
+    /// Creates a runner. Each thread keeps its own, so that threads do not contend for one reference count.
+    fn runner(self: Arc<Self>) -> Arc<dyn CommandRunner>;
+}
+
+/// One thread's handle to the [`ServerCommands`].
+pub trait CommandRunner: Debug + Send + Sync {
     /// Runs a server command. `handler` is the number stored in the command's [`crate::registry::Run::Server`].
     ///
     /// # Errors
     /// Returns the text of the error reply.
-    fn run(self: Arc<Self>, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult;
+    fn run(&self, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult;
 }
 
 /// One call of a server command.

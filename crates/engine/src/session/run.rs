@@ -328,7 +328,10 @@ impl Session {
         observe::feed_monitors_early(w, &ended);
         let in_script = w.meter.in_script;
         w.meter.in_script |= observe::runs_script(entry);
-        let commands = self.commands.upgrade();
+        if w.runner.is_none() {
+            w.runner = self.commands.upgrade().map(|commands| commands.runner());
+        }
+        let commands = w.runner.clone();
         let request = ServerRequest {
             session: self,
             w,

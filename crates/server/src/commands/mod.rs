@@ -45,7 +45,7 @@ use std::sync::{Arc, LazyLock};
 
 use holdfast_commands::args::Args;
 use holdfast_engine::registry::{Registry, Run};
-use holdfast_engine::session::{ServerCommands, ServerRequest};
+use holdfast_engine::session::{CommandRunner, ServerCommands, ServerRequest};
 
 use crate::extensions;
 use crate::server::Server;
@@ -74,7 +74,18 @@ pub fn registry() -> &'static Registry {
 }
 
 impl ServerCommands for Server {
-    fn run(self: Arc<Self>, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
+    fn runner(self: Arc<Self>) -> Arc<dyn CommandRunner> {
+        Arc::new(LocalServer(self))
+    }
+}
+
+/// One thread's reference to the server. The alignment gives its reference count a cache line of its own.
+#[repr(align(128))]
+#[derive(Debug)]
+struct LocalServer(Arc<Server>);
+
+impl CommandRunner for LocalServer {
+    fn run(&self, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
         let ServerRequest {
             session,
             w,
@@ -84,7 +95,7 @@ impl ServerCommands for Server {
         match TABLE[usize::from(handler)].run {
             Action::Server(handler) => handler(
                 &mut Call {
-                    server: &self,
+                    server: &self.0,
                     session,
                     w,
                     entry,

@@ -144,13 +144,13 @@ const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
 fn by_source(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerResult {
     let keys = number_of_keys(&args, NOT_A_NUMBER)?;
-    let server = Arc::clone(call.server);
+    let server = call.server;
     let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
     let source = args.get(1);
     let known = local.by_source(local.hash(source), source).cloned();
     let loaded = match known {
         Some(loaded) => Ok(loaded),
-        None => load(&server, &mut local, source, false, call.w.steady_ms),
+        None => load(server, &mut local, source, false, call.w.steady_ms),
     };
     let result = loaded.and_then(|loaded| run_loaded(call, &mut local, &loaded, args, keys, read_only));
     local.give_back();
@@ -161,7 +161,7 @@ fn by_sha(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerRes
     const NONE: &str = "NOSCRIPT No matching script. Please use EVAL.";
     let sha = parse_sha(args.get(1)).ok_or_else(|| ServerError::new(NONE))?;
     let keys = number_of_keys(&args, NOT_A_NUMBER)?;
-    let server = Arc::clone(call.server);
+    let server = call.server;
     let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
     let loaded = match local.by_sha(&sha).cloned() {
         Some(loaded) => Ok(loaded),
