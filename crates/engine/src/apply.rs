@@ -445,8 +445,8 @@ impl Applier {
         };
         let w = &mut self.w;
         w.counters.commands += 1;
-        w.client_id = 0;
-        w.tracker = None;
+        w.issuer.client_id = 0;
+        w.issuer.tracker = None;
         let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(frame), locked);
         self.check_reply(entry)
     }
@@ -490,8 +490,8 @@ impl Applier {
             return Ok(());
         };
         self.w.counters.commands += 1;
-        self.w.client_id = 0;
-        self.w.tracker = None;
+        self.w.issuer.client_id = 0;
+        self.w.issuer.tracker = None;
         let _its_own = self
             .session
             .run_server(entry, handler, Args::new(frame), &mut self.w, locked);

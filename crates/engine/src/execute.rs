@@ -156,7 +156,7 @@ pub fn run_locked(
         crash::end_change();
     }
     report_changes(w, locked);
-    if w.tracker.is_some() && entry.is(Flags::READONLY) {
+    if w.issuer.tracker.is_some() && entry.is(Flags::READONLY) {
         track_read(w, entry, &args.frame(), locked);
     }
     let ended = CommandEnd {
@@ -176,7 +176,7 @@ pub fn run_locked(
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send pending invalidations before tracking the keys of this read. Otherwise the client would get an invalidation
     // for an older change, and would discard a value that is up to date.
-    notify_listeners(w, locked, w.client_id);
+    notify_listeners(w, locked, w.issuer.client_id);
     let mut keys = KeyRefs::new();
     // Ignore the error, because the command has already reported its malformed arguments to the client. As in Redis,
     // the keys found before the error are still tracked.
@@ -191,7 +191,7 @@ fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &
 /// Records that the current client has read these keys, if the client has tracking enabled. The keys must still be
 /// locked.
 pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
-    if let Some(client) = w.tracker.as_deref().filter(|c| c.tracks_reads()) {
+    if let Some(client) = w.issuer.tracker.as_deref().filter(|c| c.tracks_reads()) {
         let engine = &w.engine;
         engine
             .tracking
@@ -582,7 +582,7 @@ fn remove_one(
 #[inline]
 pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
     if (!w.effects.touched.is_empty() || w.effects.flushed) && w.transaction.is_none() && !w.defers_changes {
-        notify_listeners(w, locked, w.client_id);
+        notify_listeners(w, locked, w.issuer.client_id);
     }
 }
 
@@ -635,7 +635,7 @@ pub fn add_shards_of_queue(
 /// Decides how the running command treats a key that has expired.
 #[inline]
 fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
-    if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.import_source) {
+    if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.issuer.import_source) {
         // The server that sent the command decides when keys expire.
         OnExpired::Ignore
     } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {

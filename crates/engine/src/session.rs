@@ -217,7 +217,7 @@ impl Session {
     /// Tells the worker whether to track this client's reads for client-side caching.
     #[inline]
     pub fn note_tracker(&self, w: &mut Worker) {
-        w.tracker = if self.tracks { self.client.tracker() } else { None };
+        w.issuer.tracker = if self.tracks { self.client.tracker() } else { None };
     }
 
     /// Ends CLIENT TRACKING.

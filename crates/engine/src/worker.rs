@@ -72,10 +72,6 @@ pub struct Worker {
     pub unlogged: bool,
     /// Buffer for encoding commands before they are logged.
     pub log_buf: Vec<u8>,
-    /// Id of the client whose command is running, or 0 for none.
-    pub client_id: u64,
-    /// The current client, if its reads are tracked.
-    pub tracker: Option<Arc<Client>>,
     /// The random number generator.
     pub rng: SmallRng,
     /// Scratch space for the decoder.
@@ -97,8 +93,6 @@ pub struct Worker {
     pub tracking_max_keys: usize,
     /// `import-mode`.
     pub import_mode: bool,
-    /// True if import mode is on and the current client has called CLIENT IMPORT-SOURCE.
-    pub import_source: bool,
     /// True if the running command comes from a slot migration. The source node then decides when keys expire.
     pub imports_slots: bool,
     /// Number of error replies since the thread started.
@@ -111,8 +105,8 @@ pub struct Worker {
     pub counters: Counters,
     /// The command timer.
     pub meter: Meter,
-    /// The client whose commands are running.
-    pub client: Option<Arc<Client>>,
+    /// The client on whose behalf the running command executes.
+    pub issuer: Issuer,
     /// The mapping from slots to nodes, in cluster mode.
     pub router: Option<Router>,
     settings_version: Option<u64>,
@@ -123,6 +117,21 @@ pub struct Worker {
     pub(crate) defers_changes: bool,
     /// Sequence number of the latest batch of commands.
     batches: u64,
+}
+
+/// The client of the running command. It is replaced as a whole while a blocked client's command runs.
+#[derive(Debug, Default)]
+pub struct Issuer {
+    /// The client, for SLOWLOG and MONITOR.
+    pub client: Option<Arc<Client>>,
+    /// The client id that changes are attributed to, or 0 for none.
+    pub client_id: u64,
+    /// The client, if its reads are tracked.
+    pub tracker: Option<Arc<Client>>,
+    /// True if import mode is on and the client has called CLIENT IMPORT-SOURCE.
+    pub import_source: bool,
+    /// True if the command was blocked and is now running again.
+    pub resumed: bool,
 }
 
 /// The log entries produced by the commands of an EXEC.
@@ -185,8 +194,6 @@ impl Worker {
             logged: false,
             unlogged: false,
             log_buf: Vec::new(),
-            client_id: 0,
-            tracker: None,
             rng: SmallRng::from_os_rng(),
             scratch: DecodeScratch::new(),
             now_ms: 0,
@@ -198,14 +205,13 @@ impl Worker {
             maxmemory: 0,
             tracking_max_keys: 0,
             import_mode: false,
-            import_source: false,
             imports_slots: false,
             errors: 0,
             policy: EvictionPolicy::NoEviction,
             pool: Pool::default(),
             counters: Counters::default(),
             meter: Meter::default(),
-            client: None,
+            issuer: Issuer::default(),
             router,
             settings_version: None,
             in_batch: false,
@@ -305,9 +311,8 @@ impl Worker {
         self.transaction = None;
         self.unlogged = false;
         self.defers_changes = false;
-        self.tracker = None;
+        self.issuer = Issuer::default();
         self.meter.in_script = false;
-        self.meter.resumed = false;
     }
 
     /// Makes the next command record which keys it changes, but only if a listener needs that information. The
@@ -353,8 +358,13 @@ impl Worker {
     /// Attributes subsequent commands to this client.
     #[inline]
     pub fn serve(&mut self, client: &Arc<Client>) {
-        if self.client.as_ref().is_none_or(|c| !Arc::ptr_eq(c, client)) {
-            self.client = Some(Arc::clone(client));
+        if self
+            .issuer
+            .client
+            .as_ref()
+            .is_none_or(|c| !Arc::ptr_eq(c, client))
+        {
+            self.issuer.client = Some(Arc::clone(client));
             self.engine.activity.note_client(self.id, client.id);
         }
     }

@@ -32,7 +32,7 @@ use crate::client::flag;
 use crate::execute::{self, Caller};
 use crate::observe;
 use crate::registry::Run;
-use crate::worker::Worker;
+use crate::worker::{Issuer, Worker};
 
 /// The blocked clients to try next, in order of arrival. If several clients wait for the same condition, only the first
 /// is included.
@@ -165,19 +165,22 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     // Build the waiter's reply in a separate buffer, because `w.reply` holds the reply to the command that changed the
     // key.
     let outer = std::mem::replace(&mut w.reply, Reply::new(Vec::new(), waiter.proto));
-    let tracker = std::mem::replace(&mut w.tracker, waiter.client.tracker());
-    let pusher = w.client.replace(Arc::clone(&waiter.client));
-    w.meter.resumed = true;
+    let issuer = Issuer {
+        client: Some(Arc::clone(&waiter.client)),
+        client_id: waiter.client.id,
+        tracker: waiter.client.tracker(),
+        import_source: w.import_mode && waiter.client.has_flag(flag::IMPORT_SOURCE),
+        resumed: true,
+    };
+    let pusher = std::mem::replace(&mut w.issuer, issuer);
     observe::locked(w);
     let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(frame), locked);
-    w.meter.resumed = false;
     if wait.is_none() && w.router.is_some() {
         let begin = Reply::new(Vec::new(), waiter.proto).mark();
         admission::confirm_reply(w, waiter.entry, &frame, begin, waiter.entry.is(Flags::WRITE));
     }
-    w.client = pusher;
+    w.issuer = pusher;
     let inner = std::mem::replace(&mut w.reply, outer);
-    w.tracker = tracker;
     if let Some(wait) = wait {
         return ServeOutcome::StillBlocked(wait.retry_ms);
     }

@@ -129,8 +129,6 @@ pub struct Meter {
     slots: bool,
     /// True while running commands called by a script.
     pub in_script: bool,
-    /// True if the current command was blocked and is being rerun.
-    pub resumed: bool,
 }
 
 /// If a command takes at least this long (in ns), the worker refreshes its cached time.
@@ -172,7 +170,6 @@ impl Default for Meter {
             watched: false,
             slots: false,
             in_script: false,
-            resumed: false,
         }
     }
 }

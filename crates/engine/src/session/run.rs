@@ -86,9 +86,9 @@ impl Session {
     /// Executes a command, and discards its reply if CLIENT REPLY has turned replies off.
     pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan, w: &mut Worker) -> Flow {
         let mark = w.reply.mark();
-        w.client_id = self.client.id;
+        w.issuer.client_id = self.client.id;
         self.note_tracker(w);
-        w.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
+        w.issuer.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
         let is_client = self.tracks
             && plan
                 .found
