@@ -1,5 +1,6 @@
 //! KEYS, RANDOMKEY and DBSIZE, which query a whole database. <https://redis.io/commands/keys>
 
+use holdfast_resp::OwnedFrame;
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::encoding::table::KeyTable;
@@ -75,6 +76,7 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let all = pattern == b"*";
     let deferred = ctx.reply.defer();
     let mut found = 0;
+    let mut names = OwnedFrame::default();
     let locked = ctx.data.locked();
     let hidden = &locked.keyspace().hidden;
     for shard in 0..locked.keyspace().shard_count() as u16 {
@@ -82,12 +84,17 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         for entry in locked.shard_ref(shard).dbs[db].table.iter() {
             let live = entry.expire_at_ms().is_none_or(|at| at > live_at);
             if live && !hidden.has(entry.key()) && (all || glob::matches(pattern, entry.key(), false)) {
-                ctx.reply.bulk(entry.key());
+                names.push(entry.key());
                 found += 1;
             }
         }
+        // Growing a large reply copies it, and so does inserting its length. Other clients must not wait for that.
+        if let Some(names) = names.frame() {
+            locked.unlocked(|| names.iter().for_each(|name| ctx.reply.bulk(name)));
+        }
+        names.clear();
     }
-    ctx.reply.finish_array(deferred, found);
+    locked.unlocked(|| ctx.reply.finish_array(deferred, found));
     Ok(Outcome::Done)
 }
 

@@ -313,6 +313,14 @@ impl<'k> Locked<'k> {
         }
     }
 
+    /// Releases the one locked shard while `work` runs. Keeps the locks if `self` holds several shards.
+    pub fn unlocked(&mut self, work: impl FnOnce()) {
+        match &mut self.guards {
+            Guards::One(_, guard) => MutexGuard::unlocked(guard, work),
+            Guards::Some(_) | Guards::All(_) => work(),
+        }
+    }
+
     /// Locks all remaining shards without releasing the current locks. Used when a script accesses an undeclared key.
     ///
     /// This breaks the lock order but cannot deadlock. If another thread holds some shards and is waiting for more, it
