@@ -62,7 +62,7 @@ impl Activity {
     pub fn note_command(&self, row: usize, entry: &CommandEntry, frame: &Frame<'_>) {
         let row = &self.rows[row];
         row.command.store(0, Relaxed);
-        let Some(key) = entry.first_key().and_then(|i| frame.get(i)) else {
+        let Some(key) = entry.likely_keys(frame.len()).next().and_then(|i| frame.get(i)) else {
             return;
         };
         row.len.store(key.len(), Relaxed);

@@ -27,13 +27,17 @@ use parking_lot::Mutex;
 pub use shard::{Db, Shard, WatchFlag};
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
-use crate::encoding::prefetch::PrefetchStage;
+use crate::encoding::prefetch::{PrefetchStage, prefetch};
 use crate::encoding::table::KeyTable;
 use crate::encoding::undo::UndoLedger;
 use crate::features::{DataFeature, DataFeatures, FeatureCounts};
 use crate::slot;
 use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
+
+/// Limits on the number of keys whose shards [`Keyspace::prefetch_keys`] locks together.
+const MIN_PREFETCH_GROUP: usize = 4;
+const MAX_PREFETCH_GROUP: usize = 16;
 
 /// A key's cluster slot and its hash for table lookups, cached so that they are computed only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +78,13 @@ pub struct Keyspace {
     /// Held during `Locked::extend_to_all`. Threads that had to release their shards wait on this mutex before they
     /// retry.
     extension: Mutex<()>,
+}
+
+/// Prefetches the first two cache lines of `value`.
+fn prefetch_start<T>(value: &T) {
+    let start = std::ptr::from_ref(value).cast::<u8>();
+    prefetch(start);
+    prefetch(start.wrapping_add(64));
 }
 
 impl Locked<'_> {
@@ -195,21 +206,40 @@ impl Keyspace {
         slot & (self.shards.len() - 1) as u16
     }
 
-    /// Prefetches the bucket of a key that will be looked up soon. This is only a hint and does nothing if the shard is
-    /// locked.
-    #[inline]
-    pub fn prefetch_bucket(&self, db: u32, key: KeyHash) {
-        if let Some(shard) = self.shards[self.shard_of(key.slot) as usize].0.try_lock() {
-            shard.dbs[db as usize].table.prefetch_bucket(key.hash);
+    /// Prefetches the entries of keys that will be looked up soon. Skips shards that another thread has locked.
+    ///
+    /// A lookup follows four pointers, and each may miss the cache. Each step is done for a group of keys at once, so
+    /// that their misses overlap. The group's shards stay locked meanwhile, because locking would end the overlap. Groups
+    /// are smaller if more `threads` compete for the locks.
+    pub fn prefetch_keys(&self, db: u32, keys: &[KeyHash], threads: usize) {
+        let lock_of = |key: &KeyHash| &self.shards[usize::from(self.shard_of(key.slot))].0;
+        for key in keys {
+            prefetch_start(lock_of(key));
         }
-    }
-
-    /// Prefetches a key's entry. This is the second step, after its bucket has been prefetched. Does nothing if the
-    /// shard is locked.
-    #[inline]
-    pub fn prefetch_entry(&self, db: u32, key: KeyHash) {
-        if let Some(shard) = self.shards[self.shard_of(key.slot) as usize].0.try_lock() {
-            shard.dbs[db as usize].table.prefetch_entry(key.hash);
+        let group_len = (2 * MAX_PREFETCH_GROUP / threads.max(2)).max(MIN_PREFETCH_GROUP);
+        for group in keys.chunks(group_len) {
+            let mut guards = [const { None }; MAX_PREFETCH_GROUP];
+            for (guard, key) in guards.iter_mut().zip(group) {
+                *guard = lock_of(key).try_lock();
+            }
+            let mut tables: [Option<&KeyTable>; MAX_PREFETCH_GROUP] = [None; MAX_PREFETCH_GROUP];
+            for (i, key) in group.iter().enumerate() {
+                // An earlier key with the same hash tag may have locked the shard.
+                let earlier = || guards[group.iter().position(|other| other.slot == key.slot)?].as_ref();
+                if let Some(shard) = guards[i].as_ref().or_else(earlier) {
+                    let db = &shard.dbs[db as usize];
+                    prefetch_start(db);
+                    tables[i] = Some(&db.table);
+                }
+            }
+            let lookups = tables
+                .iter()
+                .zip(group)
+                .filter_map(|(table, key)| Some(((*table)?, key.hash)));
+            lookups
+                .clone()
+                .for_each(|(table, hash)| table.prefetch_bucket(hash));
+            lookups.for_each(|(table, hash)| table.prefetch_entry(hash));
         }
     }
 

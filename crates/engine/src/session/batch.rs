@@ -12,6 +12,10 @@ use crate::worker::Worker;
 
 /// Maximum number of pipelined commands that are decoded and prefetched ahead of execution.
 pub(super) const LOOKAHEAD_COMMANDS: usize = 32;
+/// Number of prefetched keys in a batch after which the keys of multi-key commands are no longer added.
+const MAX_PREFETCHED_KEYS: usize = 320;
+
+type Plans = SmallVec<[Plan; LOOKAHEAD_COMMANDS]>;
 
 impl Session {
     /// Executes all fully received commands in `input`. All keys are hashed and prefetched first, so that the CPU can
@@ -26,35 +30,10 @@ impl Session {
         reply_budget: usize,
     ) -> Flow {
         let whole = *input;
-        let keyspace = &self.engine.keyspace;
-        let mut plans: SmallVec<[Plan; LOOKAHEAD_COMMANDS]> = SmallVec::new();
-        let mut prefetched: SmallVec<[KeyHash; LOOKAHEAD_COMMANDS]> = SmallVec::new();
-        for i in 0..count {
-            let frame = scratch.frame(whole, i).0;
-            let found = Registry::get().resolve(&frame);
-            let hash = match found {
-                Ok(CommandEntry {
-                    keys: KeyPlan::One(at),
-                    ..
-                }) => frame.get(*at as usize).map(|key| keyspace.hash(key)),
-                Ok(_) | Err(_) => None,
-            };
-            // For other commands, such as EVAL and DEL, prefetch the first key.
-            let first_key = || frame.get(found.as_ref().ok()?.first_key()?);
-            if let Some(hash) = hash.or_else(|| first_key().map(|key| keyspace.hash(key)))
-                && prefetched.last() != Some(&hash)
-            {
-                keyspace.prefetch_bucket(self.db, hash);
-                prefetched.push(hash);
-            }
-            plans.push(Plan { found, hash });
-        }
-        for &hash in &prefetched {
-            keyspace.prefetch_entry(self.db, hash);
-        }
-        self.prefetch_elements(&plans, |i| scratch.frame(whole, i).0);
+        let mut plans = Plans::new();
+        self.plan_and_prefetch(&mut plans, count, |i| scratch.frame(whole, i).0);
         w.meter.skip();
-        for (i, plan) in plans.into_iter().enumerate() {
+        for (i, plan) in plans.drain(..).enumerate() {
             let (frame, end) = scratch.frame(whole, i);
             *input = &whole[end..];
             match self.execute_planned(frame, plan, w) {
@@ -64,6 +43,50 @@ impl Session {
             }
         }
         Flow::Continue
+    }
+
+    /// Looks up `count` commands, appends them to `plans`, and prefetches their keys.
+    fn plan_and_prefetch<'f>(
+        &self,
+        plans: &mut Plans,
+        count: usize,
+        frame: impl Fn(usize) -> Frame<'f> + Copy,
+    ) {
+        let (keyspace, registry) = (&self.engine.keyspace, Registry::get());
+        let mut keys: SmallVec<[KeyHash; LOOKAHEAD_COMMANDS]> = SmallVec::new();
+        let mut previous = Default::default();
+        for frame in (0..count).map(frame) {
+            let found = registry.resolve_next(&frame, &mut previous);
+            let hash = match found {
+                Ok(CommandEntry {
+                    keys: KeyPlan::One(at),
+                    ..
+                }) => frame.get(*at as usize).map(|key| keyspace.hash(key)),
+                Ok(entry) => {
+                    let room = MAX_PREFETCHED_KEYS.saturating_sub(keys.len());
+                    keys.extend(
+                        entry
+                            .likely_keys(frame.len())
+                            .take(room)
+                            .map(|at| keyspace.hash(frame.arg(at))),
+                    );
+                    None
+                }
+                Err(_) => None,
+            };
+            if let Some(hash) = hash
+                && keys.last() != Some(&hash)
+            {
+                keys.push(hash);
+            }
+            plans.push(Plan { found, hash });
+        }
+        if keys.len() > 1 {
+            keyspace.prefetch_keys(self.db, &keys, self.engine.threads);
+        }
+        if count > 1 {
+            self.prefetch_elements(plans, frame);
+        }
     }
 
     /// Prefetches fields or members when consecutive commands access the same collection. Otherwise each lookup in a

@@ -42,7 +42,7 @@ impl Session {
             } else {
                 0
             };
-            let flow = if ahead > 1 {
+            let flow = if ahead > 0 {
                 self.execute_batch(input, &scratch, ahead, w, reply_budget)
             } else {
                 match decoder.next(input, &mut scratch, &limits) {

@@ -65,15 +65,12 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 /// The data protected by one lock: the keys of some hash slots in all databases, with their watchers and blocked
 /// clients.
 #[derive(Debug, Default)]
+#[repr(C)] // keeps the fields that every command uses next to the lock
 pub struct Shard {
     /// This shard's part of each database.
     pub dbs: Vec<Db>,
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
-    /// Keys that are being watched for changes.
-    watched: KeyMap<KeyWatchers>,
-    /// Queues of blocked clients, indexed by database and key. A queue is removed when it becomes empty.
-    awaited: BTreeMap<u32, Queues>,
     /// The running snapshot, if it has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
     /// Snapshot generation number, incremented when a snapshot starts. The snapshot copies this number into each entry
@@ -81,6 +78,10 @@ pub struct Shard {
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,
+    /// Keys that are being watched for changes.
+    watched: KeyMap<KeyWatchers>,
+    /// Queues of blocked clients, indexed by database and key. A queue is removed when it becomes empty.
+    awaited: BTreeMap<u32, Queues>,
     /// The keys that a slow command is using. [`Shard::split_off`] has temporarily moved them out of this shard. Empty
     /// at all other times.
     pub(super) reserved: BTreeSet<Box<[u8]>>,
