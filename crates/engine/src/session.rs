@@ -94,7 +94,9 @@ pub enum Arrival {
 
 /// Lookup results computed before a command runs.
 #[derive(Debug)]
-struct Plan {
+struct Plan<'e> {
+    /// The engine. It is borrowed once per batch, which saves two atomic operations per command.
+    engine: &'e Engine,
     found: Result<&'static CommandEntry, LookupError>,
     /// The key's hash, for a single-key command.
     hash: Option<KeyHash>,

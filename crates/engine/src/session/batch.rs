@@ -7,6 +7,7 @@ use holdfast_storage::keyspace::KeyHash;
 use smallvec::SmallVec;
 
 use super::{Flow, Plan, Session};
+use crate::Engine;
 use crate::registry::{CommandEntry, KeyPlan, Registry};
 use crate::worker::Worker;
 
@@ -15,7 +16,7 @@ pub(super) const LOOKAHEAD_COMMANDS: usize = 32;
 /// Number of prefetched keys in a batch after which the keys of multi-key commands are no longer added.
 const MAX_PREFETCHED_KEYS: usize = 320;
 
-type Plans = SmallVec<[Plan; LOOKAHEAD_COMMANDS]>;
+type Plans<'e> = SmallVec<[Plan<'e>; LOOKAHEAD_COMMANDS]>;
 
 impl Session {
     /// Executes all fully received commands in `input`. All keys are hashed and prefetched first, so that the CPU can
@@ -30,8 +31,9 @@ impl Session {
         reply_budget: usize,
     ) -> Flow {
         let whole = *input;
+        let engine = w.engine_handle();
         let mut plans = Plans::new();
-        self.plan_and_prefetch(&mut plans, count, |i| scratch.frame(whole, i).0);
+        self.plan_and_prefetch(&engine, &mut plans, count, |i| scratch.frame(whole, i).0);
         w.meter.skip();
         for (i, plan) in plans.drain(..).enumerate() {
             let (frame, end) = scratch.frame(whole, i);
@@ -46,13 +48,14 @@ impl Session {
     }
 
     /// Looks up `count` commands, appends them to `plans`, and prefetches their keys.
-    fn plan_and_prefetch<'f>(
+    fn plan_and_prefetch<'e, 'f>(
         &self,
-        plans: &mut Plans,
+        engine: &'e Engine,
+        plans: &mut Plans<'e>,
         count: usize,
         frame: impl Fn(usize) -> Frame<'f> + Copy,
     ) {
-        let (keyspace, registry) = (&self.engine.keyspace, Registry::get());
+        let (keyspace, registry) = (&engine.keyspace, Registry::get());
         let mut keys: SmallVec<[KeyHash; LOOKAHEAD_COMMANDS]> = SmallVec::new();
         let mut previous = Default::default();
         for frame in (0..count).map(frame) {
@@ -79,10 +82,10 @@ impl Session {
             {
                 keys.push(hash);
             }
-            plans.push(Plan { found, hash });
+            plans.push(Plan { engine, found, hash });
         }
         if keys.len() > 1 {
-            keyspace.prefetch_keys(self.db, &keys, self.engine.threads);
+            keyspace.prefetch_keys(self.db, &keys, engine.threads);
         }
         if count > 1 {
             self.prefetch_elements(plans, frame);
@@ -91,7 +94,7 @@ impl Session {
 
     /// Prefetches fields or members when consecutive commands access the same collection. Otherwise each lookup in a
     /// large hash would wait for two cache misses, one after the other.
-    fn prefetch_elements<'f>(&self, plans: &[Plan], frame: impl Fn(usize) -> Frame<'f> + Copy) {
+    fn prefetch_elements<'f>(&self, plans: &[Plan<'_>], frame: impl Fn(usize) -> Frame<'f> + Copy) {
         let mut at = 0;
         while let Some(plan) = plans.get(at) {
             let hash = plan.hash;

@@ -23,7 +23,7 @@ const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 const MAX_ECHOED_BYTES: usize = 128;
 
 impl Session {
-    pub(super) fn check_and_run(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
+    pub(super) fn check_and_run(&mut self, frame: Frame<'_>, plan: &mut Plan<'_>, w: &mut Worker) -> Flow {
         w.counters.commands += 1;
         let entry = match plan.found {
             Ok(entry) => entry,
@@ -55,7 +55,7 @@ impl Session {
         if self.multi.is_some() && !entry.is(Flags::NOT_QUEUED) {
             return self.enqueue(entry, frame, w);
         }
-        self.run(entry, frame, plan.hash, w)
+        self.run(entry, frame, plan, w)
     }
 
     /// Answers or postpones a command that was not admitted.

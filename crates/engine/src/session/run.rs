@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, ProtocolError};
-use holdfast_storage::keyspace::{KeyHash, Locked};
+use holdfast_storage::keyspace::Locked;
 
 use super::batch::LOOKAHEAD_COMMANDS;
 use super::{Flow, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
@@ -75,7 +75,9 @@ impl Session {
     /// Executes one command, or queues it inside MULTI.
     pub fn execute(&mut self, frame: Frame<'_>, w: &mut Worker) -> Flow {
         w.serve(&self.client);
+        let engine = w.engine_handle();
         let plan = Plan {
+            engine: &engine,
             found: Registry::get().resolve(&frame),
             hash: None,
         };
@@ -84,7 +86,7 @@ impl Session {
     }
 
     /// Executes a command, and discards its reply if CLIENT REPLY has turned replies off.
-    pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan, w: &mut Worker) -> Flow {
+    pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan<'_>, w: &mut Worker) -> Flow {
         let mark = w.reply.mark();
         w.issuer.client_id = self.client.id;
         self.note_tracker(w);
@@ -139,7 +141,7 @@ impl Session {
 
     /// Executes a command from the source node of a slot migration. Only CLUSTER SYNCSLOTS gets a reply. After an
     /// error, other commands are ignored, and the next CLUSTER SYNCSLOTS reports the error.
-    fn import(&mut self, frame: Frame<'_>, plan: &mut Plan, w: &mut Worker) -> Flow {
+    fn import(&mut self, frame: Frame<'_>, plan: &mut Plan<'_>, w: &mut Worker) -> Flow {
         let asks = plan
             .found
             .as_ref()
@@ -181,7 +183,7 @@ impl Session {
         &mut self,
         entry: &'static CommandEntry,
         frame: Frame<'_>,
-        hash: Option<KeyHash>,
+        plan: &Plan<'_>,
         w: &mut Worker,
     ) -> Flow {
         let args = Args::new(frame);
@@ -193,7 +195,7 @@ impl Session {
                 if self.tracks && w.maxmemory > 0 {
                     self.deliver_mail_early(w);
                 }
-                let engine = w.engine_handle();
+                let Plan { engine, hash, .. } = *plan;
                 let mut caller = Caller {
                     db: self.db,
                     may_block: true,
@@ -211,7 +213,7 @@ impl Session {
                 };
                 let mut locked = match locked {
                     Some(locked) => locked,
-                    None => match self.lock(&engine, entry, frame, w) {
+                    None => match self.lock(engine, entry, frame, w) {
                         Ok(locked) => locked,
                         Err(flow) => return flow,
                     },
