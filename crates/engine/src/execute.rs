@@ -390,6 +390,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
 
 /// Finishes a command after its shards are unlocked: updates statistics, publishes events, frees removed values and
 /// serves blocked clients.
+#[inline]
 pub fn react(w: &mut Worker) {
     after_unlock(w);
     if !w.effects.ready.is_empty() {

@@ -81,6 +81,7 @@ pub struct Data<'a, 'k> {
 
 impl<'a, 'k> Data<'a, 'k> {
     /// Creates a view of database `db` in the locked shards at time `now_ms`.
+    #[inline]
     pub fn new(
         locked: &'a mut Locked<'k>,
         db: u32,
@@ -246,17 +247,18 @@ impl<'a, 'k> Data<'a, 'k> {
                 if event.0 != Class::String || event == Event::SET {
                     self.effects.overwritten(db, key, changed_kind);
                 }
+                self.changed_in_shard(s, db, key, event);
             }
             None => {
                 let at = match expiry {
                     Expiry::Clear | Expiry::Keep => None,
                     Expiry::At(ms) => Some(ms),
                 };
-                self.insert_prebuilt(db, key, create(at));
+                let (s, _) = self.insert_prebuilt(db, key, create(at));
                 self.announce_new(db, key);
+                self.changed_in_shard(s, db, key, event);
             }
         }
-        self.changed(db, key, event);
     }
 
     /// Deletes a key. Returns `false` if it did not exist.
@@ -365,6 +367,11 @@ impl<'a, 'k> Data<'a, 'k> {
     pub fn changed(&mut self, db: u32, key: &[u8], event: Event) {
         let h = self.hash(key);
         let s = self.keyspace().shard_of(h.slot);
+        self.changed_in_shard(s, db, key, event);
+    }
+
+    #[inline]
+    fn changed_in_shard(&mut self, s: u16, db: u32, key: &[u8], event: Event) {
         self.locked.shard(s).touch(db, key);
         note_touched(self.effects, db, key);
         self.effects.dirty += 1;
@@ -449,6 +456,7 @@ fn remove_entry(keyspace: &Keyspace, db: &mut Db, pos: Pos) -> Entry {
     entry
 }
 
+#[inline]
 fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     if effects.want_touched {
         effects.touched.push((db, key.into()));

@@ -233,6 +233,7 @@ impl Edit<'_, Hash> {
 
 impl<T: Collection> Deref for Edit<'_, T> {
     type Target = T;
+    #[inline]
     fn deref(&self) -> &T {
         T::of(self.shard.dbs[self.db as usize].table.get(self.pos).value())
             .expect("the type was checked when the Edit was created")
@@ -240,6 +241,7 @@ impl<T: Collection> Deref for Edit<'_, T> {
 }
 
 impl<T: Collection> DerefMut for Edit<'_, T> {
+    #[inline]
     fn deref_mut(&mut self) -> &mut T {
         save_pre_image(self.shard, self.db, self.pos);
         T::of_mut(
