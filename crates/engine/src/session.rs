@@ -157,7 +157,8 @@ pub struct Session {
     pub asking: bool,
     /// `true` once the client has become a replica with PSYNC or SYNC.
     pub is_replica: bool,
-    commands: Weak<dyn ServerCommands>,
+    /// Runs server commands. `None` if the server was already shutting down when the session began.
+    runner: Option<Arc<dyn CommandRunner>>,
     /// True after READONLY, which lets a cluster replica serve this client's reads.
     pub readonly: bool,
     /// The import state, if this client is the source of a slot migration.
@@ -193,7 +194,7 @@ impl Session {
             arrival: Arrival::NotAwaited,
             introduction: None,
             is_replica: false,
-            commands,
+            runner: commands.upgrade().map(|commands| commands.runner()),
             asking: false,
             readonly: false,
             importing: None,

@@ -18,7 +18,6 @@ use crate::clock::SteadyClock;
 use crate::observe::Meter;
 use crate::routing::OutgoingMessage;
 use crate::routing::router::Router;
-use crate::session::CommandRunner;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
 
@@ -44,8 +43,6 @@ pub struct Worker {
     /// The shared server state.
     pub engine: Arc<Engine>,
     local_engine: Arc<LocalEngine>,
-    /// Runs server commands. It is created for the first such command.
-    pub(crate) runner: Option<Arc<dyn CommandRunner>>,
     /// This thread's index in the per-thread statistics.
     pub id: usize,
     /// Where the commands come from.
@@ -181,7 +178,6 @@ impl Worker {
         let mut w = Self {
             local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),
             engine,
-            runner: None,
             id,
             source: Source::Clients,
             reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2),

@@ -15,11 +15,11 @@ use crate::worker::Worker;
 
 /// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
 pub trait ServerCommands: Send + Sync {
-    /// Creates a runner. Each thread keeps its own, so that threads do not contend for one reference count.
+    /// Creates a runner. Each session keeps its own, so that threads do not contend for one reference count.
     fn runner(self: Arc<Self>) -> Arc<dyn CommandRunner>;
 }
 
-/// One thread's handle to the [`ServerCommands`].
+/// One session's handle to the [`ServerCommands`].
 pub trait CommandRunner: Debug + Send + Sync {
     /// Runs a server command. `handler` is the number stored in the command's [`crate::registry::Run::Server`].
     ///

@@ -330,10 +330,7 @@ impl Session {
         observe::feed_monitors_early(w, &ended);
         let in_script = w.meter.in_script;
         w.meter.in_script |= observe::runs_script(entry);
-        if w.runner.is_none() {
-            w.runner = self.commands.upgrade().map(|commands| commands.runner());
-        }
-        let commands = w.runner.clone();
+        let commands = self.runner.clone();
         let request = ServerRequest {
             session: self,
             w,

@@ -79,8 +79,7 @@ impl ServerCommands for Server {
     }
 }
 
-/// One thread's reference to the server. The alignment gives its reference count a cache line of its own.
-#[repr(align(128))]
+/// One session's reference to the server.
 #[derive(Debug)]
 struct LocalServer(Arc<Server>);
 
