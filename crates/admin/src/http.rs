@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Response, StatusCode};
 use serde::de::DeserializeOwned;
@@ -81,21 +81,70 @@ pub fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 
 /// Reads and parses a JSON body of at most `max_bytes`.
 pub async fn read_json<T: DeserializeOwned>(body: Incoming, max_bytes: usize) -> HttpResult<T> {
-    let collected = tokio::time::timeout(READ_TIMEOUT, Limited::new(body, max_bytes).collect())
+    let bytes = tokio::time::timeout(READ_TIMEOUT, read_body(body, max_bytes))
         .await
         .map_err(|_| {
             HttpError::new(
                 StatusCode::REQUEST_TIMEOUT,
                 "The request body did not arrive in time.",
             )
-        })?
-        .map_err(|error| match error.is::<LengthLimitError>() {
-            true => HttpError::new(
+        })??;
+    serde_json::from_slice(&bytes)
+        .map_err(|error| HttpError::bad_request(format!("Invalid request: {error}")))
+}
+
+/// Copies each part of a body when it arrives. `BodyExt::collect` would keep the parts, and even a part of one byte
+/// keeps a whole read buffer allocated.
+async fn read_body(
+    mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,
+    max_bytes: usize,
+) -> HttpResult<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame =
+            frame.map_err(|error| HttpError::bad_request(format!("Cannot read the request: {error}")))?;
+        let part = frame.into_data().unwrap_or_default();
+        if bytes.len() + part.len() > max_bytes {
+            return Err(HttpError::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 format!("The request is larger than {max_bytes} bytes."),
-            ),
-            false => HttpError::bad_request(format!("Cannot read the request: {error}")),
-        })?;
-    serde_json::from_slice(&collected.to_bytes())
-        .map_err(|error| HttpError::bad_request(format!("Invalid request: {error}")))
+            ));
+        }
+        bytes.extend_from_slice(&part);
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll};
+
+    use hyper::body::Frame;
+
+    use super::*;
+
+    /// Returns the first byte of its buffer forever.
+    struct EndlessBody(Bytes);
+
+    impl Body for EndlessBody {
+        type Data = Bytes;
+        type Error = hyper::Error;
+
+        fn poll_frame(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+        ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+            assert!(self.0.is_unique(), "an earlier part still holds the buffer");
+            Poll::Ready(Some(Ok(Frame::data(self.0.slice(..1)))))
+        }
+    }
+
+    #[test]
+    fn a_body_in_small_parts_holds_no_read_buffers() {
+        let runtime = holdfast_threads::runtime().build().unwrap();
+        let body = EndlessBody(Bytes::from(vec![0_u8; 64]));
+        let error = runtime.block_on(read_body(body, 10)).unwrap_err();
+        assert_eq!(error.status, StatusCode::PAYLOAD_TOO_LARGE);
+    }
 }
