@@ -187,6 +187,16 @@ fn the_dashboard_and_the_alerts_are_valid_and_use_existing_metrics() -> Result<(
 }
 
 #[test]
+fn a_repeated_percentile_is_one_series() -> Result<()> {
+    let admin = AdminFixture::start(Options::new())?;
+    let set = ["CONFIG", "SET", "latency-tracking-info-percentiles", "75 99 75"];
+    admin.replies(&[], json!([set, ["PING"]]))?;
+    wait_until("the percentile is reported", || {
+        Ok(scrape(&admin)?.contains_key(r#"redis_latency_percentiles_usec{cmd="ping",quantile="75"}"#))
+    })
+}
+
+#[test]
 fn durations_are_in_seconds() -> Result<()> {
     let admin = AdminFixture::start(Options::new())?;
     admin.run("DEBUG SLEEP 0.05")?;

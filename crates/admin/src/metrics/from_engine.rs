@@ -131,7 +131,11 @@ fn add_durations(page: &mut MetricsPage, engine: &Engine, entry: &CommandEntry) 
         "summary",
         "Percentiles of the command's execution time.",
     );
-    for percent in engine.config.latency_percentiles().iter() {
+    // The directive may repeat a value, but a series must appear only once.
+    let mut percents = engine.config.latency_percentiles();
+    percents.sort_by(f64::total_cmp);
+    percents.dedup();
+    for percent in &percents {
         summary.add(
             &[command(), ("quantile", percent.to_string())],
             times.percentile(*percent) as f64 / 1e3,
