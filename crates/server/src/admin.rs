@@ -39,6 +39,11 @@ impl AdminBackend for Server {
         if engine.role.is_replica() && !self.replication.follower.is_whole() {
             return Some("This replica has not received its primary's data yet.".to_owned());
         }
+        if holdfast_backup::is_restore_incomplete(engine) {
+            return Some(
+                "A restore is incomplete. If 'holdfast restore' was interrupted, run it again.".to_owned(),
+            );
+        }
         // Omit the details, because they name other nodes and the probe needs no login.
         let cluster = self.cluster.get()?;
         let is_down = !cluster.routing.is_ok(&engine.config, &cluster.view());
