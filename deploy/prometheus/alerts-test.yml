@@ -1,5 +1,6 @@
 # Tests the rules that join several metrics. Run `promtool test rules alerts-test.yml`.
 rule_files: [alerts.yml]
+evaluation_interval: 4m
 tests:
   - interval: 1m
     input_series:
@@ -23,3 +24,20 @@ tests:
           - { labels: '{alertname="HoldfastMemoryAlmostFull", instance="a"}', value: 1 }
           - { labels: '{alertname="HoldfastNoInSyncReplica", instance="a"}', value: 1 }
           - { labels: '{alertname="HoldfastReplicaLagging", instance="a"}', value: 1 }
+  - interval: 5m
+    input_series:
+      # Job a had one backup, then restarted, and now has three problems.
+      - { series: 'holdfast_backup_last_success_time_seconds{job="a"}', values: 1 0+0x330 }
+      - { series: 'holdfast_backup_last_status{job="a"}', values: 1 0+0x330 }
+      - { series: 'holdfast_restore_incomplete{job="a"}', values: 1+0x330 }
+      # In job b, another node has taken over the backups. Job c takes none. They must raise no alert.
+      - { series: 'holdfast_backup_last_success_time_seconds{job="b", instance="old"}', values: 1+0x330 }
+      - { series: 'holdfast_backup_last_success_time_seconds{job="b", instance="new"}', values: 1+300x330 }
+      - { series: 'holdfast_backup_last_success_time_seconds{job="c"}', values: 0+0x330 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 27h
+        exp_samples:
+          - { labels: '{alertname="HoldfastBackupFailed", job="a"}', value: 1 }
+          - { labels: '{alertname="HoldfastBackupStale", job="a"}', value: 1 }
+          - { labels: '{alertname="HoldfastRestoreIncomplete", job="a"}', value: 1 }

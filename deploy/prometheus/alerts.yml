@@ -26,6 +26,31 @@ groups:
         annotations:
           summary: The last snapshot or AOF rewrite failed. Check the disk and the log.
 
+      - alert: HoldfastBackupFailed
+        expr: holdfast_backup_last_status == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last backup that this node started has failed. See BACKUP STATUS and the log.
+
+      # Only the node that started a backup reports its time, and a restart resets that time to 0.
+      - alert: HoldfastBackupStale
+        expr: time() - max by (job) (max_over_time(holdfast_backup_last_success_time_seconds[7d]) > 0) > 26 * 3600
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The newest backup is more than 26 hours old. Check backup-interval and BACKUP STATUS.
+
+      - alert: HoldfastRestoreIncomplete
+        expr: holdfast_restore_incomplete == 1
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The data is incomplete. If 'holdfast restore' is no longer running, run it again.
+
       - alert: HoldfastMemoryAlmostFull
         expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
           and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}

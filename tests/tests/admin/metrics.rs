@@ -72,6 +72,7 @@ fn start_each_role() -> Result<[AdminFixture; 3]> {
     let primary = AdminFixture::start(
         Options::new()
             .directive("appendonly", "yes")
+            .directive("enable-protected-configs", "yes")
             .directive("repl-diskless-sync-delay", "0"),
     )?;
     primary.replies(
@@ -140,6 +141,14 @@ fn every_series_of_redis_exporter_is_served() -> Result<()> {
 #[test]
 fn the_dashboard_and_the_alerts_are_valid_and_use_existing_metrics() -> Result<()> {
     let servers = start_each_role()?;
+    // The status of the last backup is a metric only after the first backup.
+    let destination = servers[0].server.dir().join("backups");
+    fs::create_dir(&destination)?;
+    servers[0].run(&format!(
+        "CONFIG SET backup-destination {}",
+        destination.display()
+    ))?;
+    servers[0].run("BACKUP START WAIT")?;
     let mut names = BTreeSet::new();
     for admin in &servers {
         names.extend(
