@@ -60,24 +60,27 @@ export async function pipeline(commands, { db = session.db, timeoutMs } = {}) {
   return replies.slice(setup.length);
 }
 
-/** Runs independent commands in as many requests as the API's limits require. */
+/** Runs independent commands in as many requests as the API's limits require. An oversized command gets an error. */
 export async function batch(commands) {
   const parts = [];
-  let size = Infinity;
   for (const command of commands) {
-    if (size > MAX_BATCH_CHARACTERS || parts.at(-1).length === MAX_BATCH_COMMANDS) {
-      parts.push([]);
-      size = 0;
-    }
-    parts.at(-1).push(command);
-    size += JSON.stringify(command).length;
+    const size = JSON.stringify(command).length;
+    const last = parts.at(-1);
+    const fits = last && last.size + size <= MAX_BATCH_CHARACTERS && last.commands.length < MAX_BATCH_COMMANDS;
+    if (!fits) parts.push({ size: 0, commands: [] });
+    parts.at(-1).commands.push(command);
+    parts.at(-1).size += size;
   }
   const replies = [];
-  for (const part of parts) replies.push(...(await pipeline(part)));
+  for (const part of parts) {
+    if (part.size > MAX_BATCH_CHARACTERS) replies.push({ error: 'The command is too large.' });
+    else replies.push(...(await pipeline(part.commands)));
+  }
   return replies;
 }
 
-function firstOrThrow([reply]) {
+/** Returns the first reply. Throws if it is an error. */
+export function firstOrThrow([reply]) {
   if (isError(reply)) throw new Error(explain(reply.error) ?? reply.error);
   return reply;
 }

@@ -8,12 +8,25 @@ const HEIGHT = 184;
 const MARGIN = { top: 12, right: 18, bottom: 28, left: 64 };
 const MIN_LABEL_DISTANCE = 64;
 
-/** Returns round values from 0 to at least `max`. The base is 1024 for bytes. */
-function valueTicks(max, base) {
-  const rough = Math.max(1, max / 4);
-  const unit = base ** Math.floor(Math.log(rough) / Math.log(base));
-  const step = unit * [1, 2, 5, 10, 20, 50, 100, 200, 500, base].find((factor) => factor * unit >= rough);
-  return Array.from({ length: Math.max(1, Math.ceil(max / step)) + 1 }, (_, index) => index * step);
+// An axis function takes the largest value. It returns the ticks, and a function from a value to a height from 0 to 1.
+
+function linearAxis(max, step) {
+  const ticks = Array.from({ length: Math.max(1, Math.ceil(max / step)) + 1 }, (_, index) => index * step);
+  return { ticks, height: (value) => value / ticks.at(-1) };
+}
+
+function decimalAxis(max) {
+  const unit = 10 ** Math.floor(Math.log10(Math.max(1, max / 4)));
+  return linearAxis(max, unit * [1, 2, 5, 10].find((factor) => factor * unit >= max / 4));
+}
+
+export const byteAxis = (max) => linearAxis(max, 2 ** Math.ceil(Math.log2(Math.max(1, max / 4))));
+
+/** Keeps small values readable next to a spike. */
+export function logarithmicAxis(max) {
+  const decades = Math.ceil(Math.log10(Math.max(10, max)));
+  const ticks = Array.from({ length: decades + 1 }, (_, index) => 10 ** index);
+  return { ticks, height: (value) => Math.log10(Math.max(1, value)) / decades };
 }
 
 function timeTicks(startMs, endMs, width) {
@@ -46,7 +59,7 @@ export class Chart {
   #tooltip = h('div.tooltip', { role: 'status' });
   #plot;
 
-  /** The options are `{title, format, base, series: [{field, label, color}]}`. */
+  /** The options are `{title, format, axis, series: [{field, label, color}]}`. */
   constructor(options) {
     this.#options = options;
     const point = (event) => this.#select(this.#scale?.time(event.offsetX) ?? null);
@@ -77,7 +90,7 @@ export class Chart {
   }
 
   #draw() {
-    const { series, format, base = 1000 } = this.#options;
+    const { series, format, axis = decimalAxis } = this.#options;
     const width = this.#plot.clientWidth - MARGIN.left - MARGIN.right;
     if (width <= 0 || !this.#spanMs) return;
     const values = series.flatMap(({ field }) => this.#samples.flatMap((sample) => sample[field] ?? []));
@@ -85,11 +98,11 @@ export class Chart {
       this.#scale = null;
       return fill(this.#picture, svg('text', { x: '50%', y: '50%' }, 'No samples in this period yet'));
     }
-    const ticks = valueTicks(Math.max(...values), base);
+    const { ticks, height } = axis(Math.max(...values));
     const endMs = this.#samples.at(-1).time_ms;
     const startMs = endMs - this.#spanMs;
     const x = (time) => MARGIN.left + ((time - startMs) / this.#spanMs) * width;
-    const y = (value) => MARGIN.top + (1 - value / ticks.at(-1)) * (HEIGHT - MARGIN.top - MARGIN.bottom);
+    const y = (value) => MARGIN.top + (1 - height(value)) * (HEIGHT - MARGIN.top - MARGIN.bottom);
     this.#scale = { x, y, time: (offset) => startMs + ((offset - MARGIN.left) / width) * this.#spanMs };
     fill(this.#picture,
       ticks.map((value) => [
@@ -125,7 +138,8 @@ export class Chart {
     const sample = this.#samples.reduce((best, next) => (distance(next) < distance(best) ? next : best));
     const { x, y } = this.#scale;
     const cx = x(sample.time_ms);
-    const dot = ({ field, color }) => sample[field] !== null && svg(`circle.${color}`, { cx, cy: y(sample[field]), r: 4 });
+    const dot = ({ field, color }) =>
+      sample[field] !== null && svg(`circle.${color}`, { cx, cy: y(sample[field]), r: 4 });
     fill(this.#cursor, svg('path.cursor', { d: `M${cx},${MARGIN.top}V${y(0)}` }), this.#options.series.map(dot));
     if (sample.time_ms !== this.#selectedMs) fill(this.#tooltip, h('b', clock(sample.time_ms)), this.#values(sample));
     this.#selectedMs = sample.time_ms;

@@ -1,6 +1,6 @@
 // The clients view.
 
-import { call, may } from './api.js';
+import { call, firstOrThrow, may, pipeline } from './api.js';
 import { display } from './bytes.js';
 import { confirmAction, inform } from './dialog.js';
 import { fill, h } from './dom.js';
@@ -42,7 +42,7 @@ function open(page) {
       label: `Disconnect client ${client.id}`,
     }),
   };
-  const whenEmpty = empty('No matching clients', 'The filter searches all fields of CLIENT LIST, such as user=default.');
+  const whenEmpty = empty('No clients', 'No other client is connected, or none matches the filter.');
   const list = table(may('client|kill') ? [...COLUMNS, action] : COLUMNS, { sortBy: 'Age', whenEmpty });
   const total = h('span.muted');
   let rows = [];
@@ -52,10 +52,16 @@ function open(page) {
   page.actions(filter);
   page.show(card('Connections', list.element, total));
   page.poll(5000, async () => {
-    rows = lines(await call('CLIENT', 'LIST'));
+    rows = await otherClients();
     fill(total, plural(rows.length, 'client'));
     draw();
   });
+}
+
+/** Returns the lines of CLIENT LIST, without the temporary connection that runs the command. */
+async function otherClients() {
+  const replies = await pipeline([['CLIENT', 'LIST'], ...(may('client|id') ? [['CLIENT', 'ID']] : [])]);
+  return lines(firstOrThrow(replies)).filter((line) => !line.startsWith(`id=${replies[1]} `));
 }
 
 async function disconnect(page, client) {

@@ -29,8 +29,10 @@ export function fill(parent, ...children) {
   if (focus) parent.querySelector(`[data-focus="${CSS.escape(focus)}"]`)?.focus({ preventScroll: true });
 }
 
-/** Replaces the children in a periodic update, unless the user is clicking or has selected text there. */
+/** Replaces child elements in a periodic update, unless they are unchanged or the user is clicking or selecting. */
 export function refill(parent, ...children) {
+  const [old, next] = [parent.childNodes, present(children)];
+  if (next.length === old.length && next.every((child, index) => child.isEqualNode(old[index]))) return;
   const selection = getSelection();
   const selected = !selection.isCollapsed && parent.contains(selection.anchorNode);
   if (!selected && !parent.matches(':active')) fill(parent, ...children);

@@ -32,7 +32,7 @@ function open(page) {
   const [cpu, network, stats] = [ranking('Time', micros), ranking('Traffic', bytes), h('div.stats')];
   const results = h('div.stack', stats,
     h('div.columns', card('By CPU time', cpu.element), card('By network traffic', network.element)));
-  const intro = h('div.card', empty('No results yet', 'Tracking adds work to each command, so it only runs on request.'));
+  const intro = h('div.card', empty('No results yet', 'Tracking uses CPU time, so it only runs on request.'));
   const seconds = select('Duration', DURATIONS, 60);
   let tracking = false;
   const toggle = button('Start tracking', async () => {

@@ -3,7 +3,7 @@
 import { batch, call, inCluster, pipeline } from './api.js';
 import { display, fromHex, toHex } from './bytes.js';
 import { fill, h } from './dom.js';
-import { plural } from './format.js';
+import { count, plural } from './format.js';
 import { explain, isError } from './replies.js';
 import { TYPES } from './types.js';
 import { keyPanel } from './value.js';
@@ -21,6 +21,7 @@ export const keys = {
 const PAGE_KEYS = 100;
 const MAX_LISTED_KEYS = 5000;
 const MAX_SCANS_PER_PAGE = 50;
+const TYPE_OPTIONS = [['', 'All types'], ...[...TYPES.keys()].map((name) => [name, name])];
 const collator = new Intl.Collator('en', { numeric: true });
 const isPattern = (text) => /[*?[\\]/.test(text);
 
@@ -36,8 +37,9 @@ async function scanPage({ text, type, cursor }) {
   }
   const types = await batch(found.map((key) => ['TYPE', key]));
   const rows = found.map((key, index) => ({ key, name: display(key), type: types[index].status }));
-  // A key has no type here if the user may not access it, or if it has moved.
-  return { cursor, rows: rows.filter((row) => row.type).sort((a, b) => collator.compare(a.name, b.name)) };
+  // A key has no type here if the user may not access it, if it has moved, or if its name is too long to send.
+  const readable = rows.filter((row) => row.type).sort((a, b) => collator.compare(a.name, b.name));
+  return { cursor, rows: readable, skipped: rows.length - readable.length };
 }
 
 class KeyBrowser {
@@ -45,7 +47,7 @@ class KeyBrowser {
   #search;
   #rows = new Map();
   #text = searchField('Name or pattern, such as user:*');
-  #type = select('Type', [['', 'All types'], ...[...TYPES.keys()].map((name) => [name, name])], '', () => this.#start());
+  #type = select('Type', TYPE_OPTIONS, '', () => this.#start());
   #list = h('div.key-list', { role: 'group', 'aria-label': 'Keys', onkeydown: (event) => this.#move(event) });
   #summary = h('span', { role: 'status' });
   #more = button('Scan more', () => this.#load(this.#search));
@@ -67,7 +69,7 @@ class KeyBrowser {
   }
 
   #start() {
-    const search = { text: this.#text.value, type: this.#type.value, cursor: '0' };
+    const search = { text: this.#text.value, type: this.#type.value, cursor: '0', skipped: 0 };
     this.#search = search;
     this.#rows.clear();
     this.#more.hidden = true;
@@ -78,9 +80,10 @@ class KeyBrowser {
   }
 
   async #load(search) {
-    const { cursor, rows } = await scanPage(search);
+    const { cursor, rows, skipped } = await scanPage(search);
     if (search !== this.#search) return;
     search.cursor = cursor;
+    search.skipped += skipped;
     if (this.#rows.size === 0) fill(this.#list);
     for (const { key, name, type } of rows) {
       if (this.#rows.has(toHex(key))) continue;
@@ -105,6 +108,7 @@ class KeyBrowser {
     const full = !done && size >= MAX_LISTED_KEYS;
     this.#more.hidden = done || full;
     fill(this.#summary, plural(size, 'key'), inCluster() && ' on this node', !done && ' so far',
+      this.#search.skipped > 0 && `, ${count(this.#search.skipped)} more not readable`,
       full && '. Narrow the search to see others.');
     if (size === 0) fill(this.#list, empty('No keys found', !done && 'The scan has not reached the end yet.'));
     else if (!this.#list.querySelector('[tabindex="0"]')) this.#list.firstChild.tabIndex = 0;

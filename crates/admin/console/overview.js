@@ -1,7 +1,7 @@
 // The overview: problems, current figures, charts of the last hour and command statistics.
 
 import { call, inCluster, info, loadHistory, may } from './api.js';
-import { Chart } from './chart.js';
+import { byteAxis, Chart, logarithmicAxis } from './chart.js';
 import { h, refill } from './dom.js';
 import { bytes, compact, count, duration, micros, percent, plural } from './format.js';
 import { databases, infoRows, parseFields, parseInfo, sum } from './replies.js';
@@ -24,9 +24,10 @@ const CHARTS = [
   {
     title: 'Latency',
     format: micros,
+    axis: logarithmicAxis,
     series: [line('p50_us', 'p50'), line('p99_us', 'p99', 'color-1'), line('p999_us', 'p99.9', 'color-2')],
   },
-  { title: 'Memory', format: bytes, base: 1024, series: [line('used_memory', 'used')] },
+  { title: 'Memory', format: bytes, axis: byteAxis, series: [line('used_memory', 'used')] },
   { title: 'Clients', format: compact, series: [line('clients', 'connected')] },
 ];
 const COLUMNS = [
@@ -79,7 +80,7 @@ function problems(fields) {
     fields.rdb_last_bgsave_status === 'err' && 'The last snapshot failed. Check the server log.',
     fields.aof_last_write_status === 'err' && 'The append-only file cannot be written. Check the server log.',
     fields.backup_last_status === 'err' && 'The last backup failed. Check the server log.',
-    nearLimit && fields.maxmemory_policy === 'noeviction' && 'Memory use is above 90% of maxmemory. Writes fail at 100%.',
+    nearLimit && fields.maxmemory_policy === 'noeviction' && 'Memory is above 90% of maxmemory. Writes fail at 100%.',
   ].filter(Boolean);
 }
 

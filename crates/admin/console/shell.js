@@ -39,8 +39,8 @@ export async function showShell(app) {
     page = new Page(views[index], new URLSearchParams(query));
     document.title = `${views[index].title} · ${location.host} · Holdfast`;
     links.forEach((link, at) => link.setAttribute('aria-current', at === index ? 'page' : 'false'));
-    links[index].scrollIntoView({ block: 'nearest', inline: 'center' });
     fill(content, page.element);
+    scrollTo(0, 0);
     page.heading.focus();
     views[index].open(page);
   }
@@ -73,8 +73,7 @@ async function heartbeat() {
 }
 
 function describeNode() {
-  const { role, tcp_port: port, redis_mode: mode } = session.server;
-  if (mode === 'sentinel') return `Sentinel · port ${port}`;
+  const { role, tcp_port: port } = session.server;
   return role && `${isReplica() ? 'Replica' : 'Primary'}${inCluster() ? ' in cluster' : ''} · port ${port}`;
 }
 

@@ -4,14 +4,12 @@ import { call, may } from './api.js';
 import { h } from './dom.js';
 import { count } from './format.js';
 import { lines, toObject } from './replies.js';
-import { swatch } from './widgets.js';
 
 export const SLOTS = 16384;
-const SLOTS_PER_ROW = 4096;
 const COLORS = 8;
 
 const parseRanges = (words) => words.filter((word) => /^\d/.test(word)).map(parseRange);
-export const slotCount = (ranges) => ranges.reduce((total, [first, last]) => total + last - first + 1, 0);
+const slotCount = (ranges) => ranges.reduce((total, [first, last]) => total + last - first + 1, 0);
 export const printRanges = (ranges) => ranges.map(([a, b]) => (a === b ? a : `${a}–${b}`)).join(', ');
 
 function parseRange(word) {
@@ -54,32 +52,30 @@ export async function loadMigrations(nodes) {
   return [...keyByKey, ...atomic];
 }
 
-/** Draws the part of a slot range that lies in the row beginning at slot `start`. */
-function block(start, range, color, label) {
-  const first = Math.max(range[0], start);
-  const end = Math.min(range[1] + 1, start + SLOTS_PER_ROW);
-  const length = (slots) => `${(100 * slots) / SLOTS_PER_ROW}%`;
-  const style = { left: length(first - start), width: length(end - first) };
-  return first < end && h(`span.${color}`, { style, title: `${printRanges([range])}: ${label}` });
+function blocks(ranges, color, label) {
+  const length = (slots) => `${(100 * slots) / SLOTS}%`;
+  return ranges.map((range) => h(`span.${color}`, {
+    style: { left: length(range[0]), width: length(slotCount([range])) },
+    title: `${printRanges([range])}: ${label}`,
+  }));
 }
 
+function unassignedRanges(nodes) {
+  const assigned = [[-1, -1], ...nodes.flatMap((node) => node.ranges), [SLOTS, SLOTS]].sort(([a], [b]) => a - b);
+  return assigned.slice(1).map(([first], index) => [assigned[index][1] + 1, first - 1]).filter(([a, b]) => a <= b);
+}
+
+/** Draws one row of slots per primary. The slots of a running migration are hatched in the target's row. */
 export function slotMap(nodes, migrations) {
-  const owners = nodes.filter((node) => node.ranges.length > 0);
-  const moving = migrations.filter((migration) => migration.running);
-  const total = (items) => slotCount(items.flatMap((item) => item.ranges));
-  const row = (start) => [
-    h('span', start),
-    h('div.slot-row',
-      owners.map((node) => node.ranges.map((range) => block(start, range, node.color, node.address))),
-      moving.map((move) => move.ranges.map((range) => block(start, range, 'moving', `moving to ${move.target}`)))),
+  const incoming = (address) => migrations.filter((move) => move.target === address).flatMap((move) => move.ranges);
+  const row = ({ address, ranges, color }) => [
+    h('code.clip', address),
+    h('div.slot-row', blocks(ranges, color, address), blocks(incoming(address), `${color}.moving`, 'moving here')),
+    h('span.number', count(slotCount(ranges))),
   ];
-  const entry = (color, label, slots) => slots > 0 && h('span', swatch(color), label, h('b', count(slots)));
-  return [
-    h('div.slot-map', { role: 'img', 'aria-label': 'Slot owners. The node table lists the same ranges.' },
-      Array.from({ length: SLOTS / SLOTS_PER_ROW }, (_, index) => row(index * SLOTS_PER_ROW))),
-    h('div.legend',
-      owners.map((node) => entry(node.color, node.address, slotCount(node.ranges))),
-      entry('moving', 'Migrating', total(moving)),
-      entry('unassigned', 'Unassigned', SLOTS - total(owners))),
-  ];
+  const unassigned = { address: 'Unassigned', ranges: unassignedRanges(nodes), color: 'bad' };
+  return h('div.slot-map', { role: 'img', 'aria-label': 'Slot owners. The node table lists the same ranges.' },
+    nodes.filter((node) => node.color).map(row),
+    unassigned.ranges.length > 0 && row(unassigned),
+    h('div.slot-axis', [0, SLOTS / 2, SLOTS - 1].map((slot) => h('span', slot))));
 }

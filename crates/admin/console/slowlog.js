@@ -21,12 +21,16 @@ const MAX_ENTRIES = 200;
 const COLUMNS = [
   { title: 'Time', kind: 'minor', cell: (entry) => dateTime(entry.time), order: (entry) => entry.id },
   numberColumn('Duration', 'durationUs', micros),
-  { title: 'Command', kind: 'grow', cell: (entry) => button(entry.command, () => details(entry), { kind: 'link' }) },
+  { title: 'Command', kind: 'grow', cell: commandButton },
   { title: 'Client', kind: 'detail', cell: (entry) => h('code.muted', entry.client) },
 ];
 
 function parseEntry([id, time, durationUs, words, address, name]) {
   return { id, time, durationUs, command: joinLine(words), client: name ? `${address} ${display(name, 24)}` : address };
+}
+
+function commandButton(entry) {
+  return button(entry.command, () => details(entry), { kind: 'link', id: entry.id });
 }
 
 function details(entry) {
@@ -44,7 +48,8 @@ function open(page) {
   const filter = searchField('Filter entries', draw);
 
   async function clear() {
-    if (!(await confirmAction({ title: 'Clear the slow log?', effect: 'All entries are lost.', verb: 'Clear' }))) return;
+    const question = { title: 'Clear the slow log?', effect: 'All entries are lost.', verb: 'Clear' };
+    if (!(await confirmAction(question))) return;
     await call('SLOWLOG', 'RESET');
     await page.refresh();
   }

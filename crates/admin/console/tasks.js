@@ -29,7 +29,8 @@ const OUTCOMES = { success: ['good', 'Done'], failed: ['bad', 'Failed'], cancell
 function open(page) {
   const [transfers, saves, controls] = [h('div.stack'), h('div.tiles'), h('div')];
   const moves = inCluster() && may('cluster|nodes') && migrationTable();
-  const cancel = may('cluster|cancelslotmigrations') && button('Cancel migrations', cancelMigrations, { kind: 'danger' });
+  const cancel = may('cluster|cancelslotmigrations')
+    && button('Cancel migrations', cancelMigrations, { kind: 'danger' });
   const starter = (label, command) => may(command) && button(label, async () => {
     toast((await call(command)).status);
     await page.refresh();
@@ -100,7 +101,7 @@ export function migrationTable() {
   return table([
     { title: 'Slots', kind: 'wrap', cell: (move) => printRanges(move.ranges) },
     { title: 'From', kind: 'minor', cell: (move) => h('code', move.source) },
-    { title: 'To', cell: (move) => h('code', move.target) },
+    { title: 'To', kind: 'minor', cell: (move) => h('code', move.target) },
     { title: 'Started', kind: 'detail', cell: (move) => (move.create_time ? dateTime(move.create_time) : MISSING) },
     { title: 'Progress', kind: 'wrap', cell: (move) => [migrationState(move), h('p.muted', move.message)] },
   ], { whenEmpty: empty('No migrations on this node', 'Start one with CLUSTER MIGRATESLOTS.') });

@@ -20,7 +20,7 @@ export const terminal = {
 const MAX_ENTRIES = 100;
 // These patterns match the first two words of a command.
 const REPORT = /^(info|lolwut|client (list|info)|cluster (nodes|info)|(memory|latency) doctor)\b/;
-const CONNECTION_STATE = /^(auth|watch|asking|client (setname|tracking))\b/;
+const CONNECTION_STATE = /^(watch|asking|client (setname|tracking))\b/;
 const RISKS = [
   [/^(flushall|flushdb|trimslots|cluster flushslot)\b/, 'It deletes keys in bulk. This cannot be undone.'],
   [/^(swapdb|replicaof|slaveof|cluster replicate)\b/, "It can replace this server's data or change its role."],
@@ -52,7 +52,8 @@ function open(page) {
   };
   if (!output.hasChildNodes()) clear();
   page.actions(button('Clear output', clear));
-  page.show(h('div.card.terminal', { onkeydown }, output, h('div.prompt', field.list, prompt, field.input), field.hint));
+  const line = h('div.prompt', field.list, prompt, field.input);
+  page.show(h('div.card.terminal', { onkeydown }, output, line, field.hint));
   scrollToEnd();
   field.input.focus();
   page.attempt(() => field.loadDocs());

@@ -1,6 +1,6 @@
 // The topology view: primaries, replicas and replication lag, and the slots of a cluster.
 
-import { call, inCluster, info, may, session } from './api.js';
+import { call, inCluster, info, may } from './api.js';
 import { h, refill, setMessage } from './dom.js';
 import { bytes, count, duration, MISSING, plural } from './format.js';
 import { infoRows, parseInfo, toObject } from './replies.js';
@@ -16,8 +16,7 @@ export const topology = {
   icon: 'M6 2h4v3.5H6zM1.5 10.5h4V14h-4zM10.5 10.5h4V14h-4zM8 5.5V8M3.5 10.5V8h9v2.5',
   needs: ['info'],
   open(page) {
-    if (session.server.redis_mode === 'sentinel') openSentinel(page);
-    else if (inCluster() && may('cluster|nodes', 'cluster|shards', 'cluster|info')) openCluster(page);
+    if (inCluster() && may('cluster|nodes', 'cluster|shards', 'cluster|info')) openCluster(page);
     else openReplication(page);
   },
 };
@@ -51,7 +50,8 @@ function openCluster(page) {
   ], { limit: 1000 });
   const moves = migrationTable();
   const movesCard = card('Running migrations', moves.element);
-  page.show(problem, stats, card('Slot map', map), card('Nodes', members.element), movesCard);
+  const legend = h('div.legend', h('span', swatch('neutral.moving'), 'Incoming slots'));
+  page.show(problem, stats, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
 
   page.poll(REFRESH_MS, async () => {
     const requests = [loadNodes(), call('CLUSTER', 'SHARDS'), call('CLUSTER', 'INFO').then(parseInfo)];
@@ -63,7 +63,7 @@ function openCluster(page) {
     refill(map, slotMap(nodes, running));
     members.update(rows);
     moves.update(running);
-    movesCard.hidden = running.length === 0;
+    movesCard.hidden = legend.hidden = running.length === 0;
   });
 }
 
@@ -137,16 +137,4 @@ function replicationRows(fields) {
     lag: offset - row.offset,
   }));
   return [primary, self, ...replicas].filter(Boolean);
-}
-
-function openSentinel(page) {
-  const primaries = table([
-    { title: 'Name', kind: 'grow', cell: (row) => row.name },
-    NODE,
-    { title: 'State', cell: (row) => status(...(row.status === 'ok' ? ONLINE : FAILED)) },
-    { title: 'Replicas', kind: 'number minor', cell: (row) => row.slaves },
-    { title: 'Sentinels', kind: 'number minor', cell: (row) => row.sentinels },
-  ], { whenEmpty: empty('No monitored primaries', 'Add one with SENTINEL MONITOR.') });
-  page.show(card('Monitored primaries', primaries.element));
-  page.poll(REFRESH_MS, async () => primaries.update(infoRows(await info('sentinel'), /^master(\d+)$/)));
 }

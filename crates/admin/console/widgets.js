@@ -31,9 +31,9 @@ export function share(fraction) {
   return h('span.share', h('span.bar', h('span', { style: { width } })), h('span', width));
 }
 
-/** Shows the progress of a task. The bar is indeterminate if the total is unknown. */
+/** Shows the progress of a task. There is no bar if the total is unknown. */
 export function progress(label, done, total) {
-  return h('label.progress', label, h('progress', +total > 0 ? { value: done, max: total } : {}));
+  return h('label.progress', label, total > 0 && h('progress', { value: done, max: total }));
 }
 
 export function toast(message, tone = 'good') {
@@ -44,7 +44,7 @@ export function toast(message, tone = 'good') {
 }
 
 /** Creates a button that ignores clicks while its action runs, and reports the action's error. */
-export function button(content, action, { kind = 'plain', label } = {}) {
+export function button(content, action, { kind = 'plain', label, id = label ?? content } = {}) {
   let running = false;
   async function onclick() {
     if (running) return;
@@ -56,7 +56,7 @@ export function button(content, action, { kind = 'plain', label } = {}) {
     }
     running = false;
   }
-  const attributes = { type: 'button', onclick, title: label, 'aria-label': label, 'data-focus': label ?? content };
+  const attributes = { type: 'button', onclick, title: label, 'aria-label': label, 'data-focus': id };
   return h(`button.${kind}`, attributes, content);
 }
 
