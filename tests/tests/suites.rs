@@ -1,6 +1,6 @@
-//! Runs third-party software: redis-py's test suite, clients in ten languages, cluster clients and frameworks. The
-//! suites are defined in `tests/suites`. Each runs in its own network namespace and keeps downloads in the target
-//! directory.
+//! Runs third-party software: redis-py's test suite, clients in ten languages, cluster clients, frameworks, and Chromium
+//! for the web console. The suites are defined in `tests/suites`. Each runs in its own network namespace and keeps
+//! downloads in the target directory.
 
 use std::path::Path;
 use std::process::Command;
@@ -52,4 +52,9 @@ fn cluster_clients_see_no_error_while_the_cluster_changes() -> Result<()> {
 #[test]
 fn frameworks_do_their_jobs() -> Result<()> {
     run("frameworks", &[])
+}
+
+#[test]
+fn web_console_works_in_chromium() -> Result<()> {
+    run("console", &[])
 }

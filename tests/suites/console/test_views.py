@@ -1,0 +1,186 @@
+"""Each view, with hostile, binary and large data."""
+
+import re
+import socket
+
+import common
+from playwright.sync_api import expect
+
+SCRIPT = "<img/src=x/onerror=alert(1)><script>alert(2)</script>"
+
+
+def test_monitoring_views(console, server):
+    page = console.page
+    console.open(server, "hotkeys")
+    console.button("Start tracking").click()
+    console.shows("Running")
+    server("CONFIG", "SET", "slowlog-log-slower-than", 0)
+    server("SET", SCRIPT * 20, SCRIPT)
+    server("CONFIG", "SET", "slowlog-log-slower-than", -1)
+    client = socket.create_connection(("127.0.0.1", server.port), timeout=60)
+    client.sendall(f"CLIENT SETNAME {SCRIPT}\r\n".encode())
+    assert client.recv(5) == b"+OK\r\n"
+    console.button("Stop tracking").click()
+    console.shows("Stopped")
+
+    for title in ["Hot keys", "Memory", "Slow log", "Clients"]:
+        page.get_by_role("link", name=title).click()
+        console.shows(title, "h1")
+        console.shows(SCRIPT)
+        assert page.locator("main img, main script").count() == 0
+        console.check_layout()
+    page.get_by_label("Filter clients").fill("onerror")
+    page.get_by_label("Disconnect client").click()
+    console.answer("Disconnect")
+    assert client.recv(1) == b""
+
+    console.open(server, "slowlog")
+    console.button("Clear log").click()
+    console.answer("Clear")
+    console.shows("No slow commands")
+
+    console.open(server, "tasks")
+    console.shows(re.compile(r"Unsaved changes\s+1"))
+    console.button("Save now").click()
+    console.shows(re.compile(r"Unsaved changes\s+0"))
+
+    page.keyboard.press("1")
+    console.shows(re.compile(r"Keys\s+1\s"), ".stats")
+    chart = page.get_by_label("Memory chart")
+    expect(chart.locator(".line")).to_have_count(1)
+    chart.press("ArrowLeft")
+    expect(chart.get_by_role("status")).to_contain_text("MiB")
+    console.check_layout()
+
+    console.button("Switch theme").click()
+    page.reload()
+    expect(page.locator("body")).to_have_css("background-color", "rgb(15, 19, 22)")
+
+
+def test_values_of_every_type(console, server):
+    cases = [
+        (["SET", SCRIPT.encode(), SCRIPT], SCRIPT),
+        (["HSET", b"hash", SCRIPT, b"\xfe"], "\\xfe"),
+        (["SADD", b"set", SCRIPT], SCRIPT),
+        (["ZADD", b"zset", 2.125, "member"], "2.125"),
+        (["XADD", b"stream", "*", "field", "a b"], 'field "a b"'),
+        (["ARSET", b"array", 2**60 + 1, "far"], str(2**60 + 1)),
+        (["VADD", b"vectors", "VALUES", 2, 1, 0, "north"], "north"),
+        (["SET", b"binary\xff", b"\x00\xfe\x01"], "00 fe 01"),
+        # The preview ends inside a character.
+        (["SET", b"long" * 1000, "price € " * 500_000], "price € price"),
+        (["RPUSH", b"list", *range(150)], "First 100 elements"),
+    ]
+    for command, text in cases:
+        server(*command)
+        console.open(server, f"keys?key={command[1].hex()}")
+        console.shows(text, ".key-detail")
+        assert console.page.locator("main img, main script").count() == 0
+        if command[1].startswith(b"long"):
+            console.shows("Showing the first 64 KiB")
+            expect(console.button("Edit value")).to_have_count(0)
+            console.check_layout()
+    console.button("Load more").click()
+    console.shows("150 elements")
+
+
+def test_changing_a_key_with_the_keyboard(console, server):
+    page, key = console.page, b"user:2\xff"
+    server("MSET", "user:1", "first", key, "second", "other", "third", "x" * 2**20, "oversized name")
+    console.open(server, "keys")
+    console.shows("3 keys, 1 more not readable")
+    page.keyboard.type("/user:*\n")
+    console.shows("2 keys")
+    for name in ["Tab", "Tab", "Tab", "ArrowDown", "Enter"]:
+        page.keyboard.press(name)
+    console.shows("second", ".value")
+
+    console.button("Set expiry").press("Enter")
+    page.keyboard.type("9000\n")
+    console.shows("in 2 h")
+    for concurrent_write, result in [(True, "theirs"), (False, "mine")]:
+        console.button("Edit value").press("Enter")
+        page.locator("dialog textarea").fill("mine")
+        if concurrent_write:
+            server("SET", key, "theirs", "KEEPTTL")
+        console.answer("Save")
+        console.shows(result, ".value")
+
+    console.button("Delete").press("Enter")
+    expect(console.button("Cancel")).to_be_focused()
+    console.answer("Cancel")
+    assert server("TTL", key) > 0
+    console.button("Delete").press("Enter")
+    console.answer("Delete")
+    expect(page.locator(".key-list code")).to_have_text(["user:1"])
+    assert server("EXISTS", key) == 0
+
+
+def test_command_line(console, server):
+    page = console.page
+    console.open(server, "terminal")
+    field = page.get_by_label("Command")
+    expect(field).to_be_focused()
+    for prefix in ["conf", "g"]:
+        page.keyboard.type(prefix)
+        page.keyboard.press("Tab")
+    expect(field).to_have_value("CONFIG GET ")
+    console.shows("CONFIG GET parameter", "#syntax")
+
+    console.run(r'SET "a b" "\xff\n"', "OK")
+    assert server("GET", "a b") == b"\xff\n"
+    console.run("GET 'a b'", r'"\xff\n"')
+    page.keyboard.press("ArrowUp")
+    expect(field).to_have_value("GET 'a b'")
+    console.run('GET "a', "A quote is not closed")
+    console.run(f"ECHO {SCRIPT * 9}", SCRIPT)
+    console.run("MULTI", "Not sent")
+    console.run(f"MULTI\nINCRBY n {2**60 + 1}\nEXEC", f"1) (integer) {2**60 + 1}")
+    console.run("SELECT 1", "OK")
+    console.run("DBSIZE", "(integer) 0")
+    console.check_layout()
+    for answer, reply, keys in [("Cancel", "Cancelled", 2), ("Run", "OK", 0)]:
+        console.enter("Command", "flushall")
+        console.answer(answer)
+        console.shows(reply, ".entry:last-child")
+        assert server("DBSIZE") == keys
+
+
+def test_replication(console, start):
+    primary = start()
+    primary("SET", "key", "replicated")
+    console.open(primary, "topology")
+    console.shows("No replicas")
+    replica = start("--replicaof", "127.0.0.1", str(primary.port))
+    console.shows(re.compile(rf"{replica.address}\s+Replica\s+Online"))
+    console.check_layout()
+    console.open(replica, "topology")
+    console.shows(re.compile(rf"{primary.address}\s+Primary\s+Online"))
+    console.open(replica, f"keys?key={b'key'.hex()}")
+    console.shows("replicated")
+    expect(console.page.locator(".key-detail button")).to_have_text(["Reload"])
+
+
+def test_cluster(console, start):
+    nodes = [start("--cluster-enabled", "yes", "--cluster-failover-time", "8000") for _ in range(3)]
+    source, target, last = nodes
+    common.run("redis-cli", "--cluster", "create", *[node.address for node in nodes], "--cluster-yes", timeout=120)
+    console.open(source, "topology")
+    console.shows("Healthy")
+    source("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 99, "NODE", target("CLUSTER", "MYID"))
+    console.shows("0–99, 5461–10922")
+    console.shows("5,562", ".slot-map")
+    target("CLUSTER", "SETSLOT", 200, "IMPORTING", source("CLUSTER", "MYID"))
+    source("CLUSTER", "SETSLOT", 200, "MIGRATING", target("CLUSTER", "MYID"))
+    expect(console.page.locator(".slot-row").nth(1).get_by_title("200: moving here")).to_be_visible()
+    console.check_layout()
+
+    console.open(source, "tasks")
+    console.shows(re.compile("Key by key.*0–99.*Done", re.DOTALL))
+    console.check_layout()
+    redirection = f"Slot 12182 is served by {last.address}"
+    console.open(source, "keys")
+    console.enter("Name or pattern", "foo")
+    console.shows(redirection)
+    console.open(source, "terminal")
+    console.run("GET foo", redirection)
