@@ -231,8 +231,8 @@ impl Client {
             self.read_at = 0;
         }
         let old = self.buffer.len();
-        // Read large replies in larger chunks. Otherwise decoding a half-gigabyte reply would be retried after every 64
-        // KB.
+        // Read large replies in larger chunks, because the client tries to decode the reply after every read. With 64
+        // KB chunks, a 512 MB reply would need thousands of attempts.
         let chunk = if old > BIG_CHUNK_BYTES {
             BIG_CHUNK_BYTES
         } else {
@@ -259,8 +259,8 @@ impl Client {
     }
 }
 
-/// Returns `false` if a bulk string's header shows that bytes are still missing. This avoids decoding a large string
-/// repeatedly.
+/// Returns `false` if `pending` starts with a bulk string that has not fully arrived. The caller can then skip
+/// decoding, instead of trying to decode a large string after every read.
 fn could_be_complete(pending: &[u8]) -> bool {
     if pending.first() != Some(&b'$') {
         return true;

@@ -5,7 +5,7 @@
 //! `{float}`, `{time}`, `{text}` and `{id}` each have a list of values, which are substituted in turn. `K`, `L` and `D`
 //! are replaced by key names that are unique to the case.
 
-/// Values of `{int}`.
+/// The values that replace the placeholder `{int}` in a command template.
 const INTS: &[&str] = &[
     "-9223372036854775808",
     "-1",
@@ -18,7 +18,7 @@ const INTS: &[&str] = &[
     "x",
 ];
 
-/// Values of `{float}`.
+/// The values that replace the placeholder `{float}` in a command template.
 const FLOATS: &[&str] = &["0", "-1.5", "0.1", "1e308", "1e-320", "inf", "-inf", "nan"];
 
 /// The values substituted for `{time}`. Each is either in the past or too far in the future to be reached during a
@@ -34,10 +34,10 @@ const TIMES: &[&str] = &[
     "9223372036854775807",
 ];
 
-/// Values of `{text}`.
+/// The values that replace the placeholder `{text}` in a command template.
 const TEXTS: &[&str] = &["", "a", " 1", "0", "01", "1.50", "3\0", "9223372036854775807"];
 
-/// Values of `{id}`.
+/// The values that replace the placeholder `{id}` in a command template.
 const IDS: &[&str] = &[
     "0-0",
     "1-1",
@@ -60,7 +60,8 @@ const POOLS: &[(&str, &[&str])] = &[
     ("{id}", IDS),
 ];
 
-/// Setup commands for cases that start with `@`. They create a stream, and two consumer groups each read part of it.
+/// Setup commands for cases that start with `@`. They create a stream with two consumer groups. Each group reads part
+/// of the stream.
 const STREAM: &str = "XADD K 1-1 a 1 ; XADD K 1-2 a 2 ; XADD K 5-5 b 3 ; XADD K 6-1 b 4 ; XGROUP CREATE K g 0 ; XGROUP CREATE K h 0 ; \
                       XREADGROUP GROUP g c COUNT 3 STREAMS K > ; XREADGROUP GROUP h c COUNT 2 STREAMS K >";
 
@@ -171,7 +172,7 @@ pub const EVERYWHERE: &[&str] = &[
     "@XGROUP CREATECONSUMER K g e ; XGROUP DELCONSUMER K g c ; XGROUP DESTROY K h",
 ];
 
-/// Cases whose logged commands cannot be replayed by older servers. Those servers lack the command or option, or have
+/// Test cases that produce a log that older servers cannot replay. Those servers lack the command or option, or have
 /// different limits than Holdfast.
 pub const NEWER: &[&str] = &[
     "ARSET K {int} {text} b ; ARINSERT K c",
@@ -253,7 +254,7 @@ fn fill(word: &str, round: usize, number: usize) -> String {
     word
 }
 
-/// Finds the test case that wrote the first key listed in `differences`. Returns `differences` with that case appended.
+/// Returns the report `differences` with one more line. That line shows which test case wrote the first differing key.
 pub fn explain(cases: &[Case], differences: &str) -> String {
     let number = |name: &str| name.strip_suffix(':')?.rsplit(':').next()?.parse::<usize>().ok();
     let case = differences.lines().find_map(number).and_then(|n| cases.get(n));

@@ -23,7 +23,7 @@ const BACK_OFF: Duration = Duration::from_millis(1);
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The implementation of both servers.
+    /// The server implementation to run as both primary and replica.
     pub role: Role,
     /// Number of failovers.
     pub failovers: usize,
@@ -36,7 +36,7 @@ pub struct Plan {
 /// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The longest gap between two acknowledged writes, per client and failover.
+    /// One entry for each client in each failover: the longest gap between two of the client's acknowledged writes.
     pub pauses: Vec<Duration>,
     /// Time from each FAILOVER until the target reports that it is the primary.
     pub took: Vec<Duration>,
@@ -44,9 +44,9 @@ pub struct Report {
     pub acked: usize,
     /// Keys of acknowledged writes that are gone.
     pub lost: Vec<String>,
-    /// Number of full syncs on both servers. Only the initial one is necessary.
+    /// Total number of full syncs on the two servers. Ideally 1, because a failover should not need a full sync.
     pub full_syncs: u64,
-    /// Time under load.
+    /// How long the clients were writing.
     pub time: Duration,
 }
 

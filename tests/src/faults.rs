@@ -193,14 +193,14 @@ impl Failing {
         let mut lines = BufReader::new(pipe).lines();
         let first = lines.next().transpose()?.unwrap_or_default();
         ensure!(first.contains("attached"), "strace: {first}");
-        // Keep draining the output of strace, because it prints a message for each new thread.
+        // Keep reading strace's output. strace prints a message for each new thread, and would block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
         Ok(Failing { tracer })
     }
 }
 
 impl Failing {
-    /// Lets the calls succeed again.
+    /// Stops injecting faults, so that the server's system calls succeed again.
     ///
     /// # Errors
     /// Fails if the tracer does not detach.

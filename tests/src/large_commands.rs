@@ -24,7 +24,7 @@ pub struct Selection {
     pub every_command: bool,
     /// How large each command is.
     pub plans: &'static [Plan],
-    /// Only commands whose line contains this text.
+    /// If set, only the command templates that contain this text are run.
     pub only: Option<String>,
 }
 
@@ -33,7 +33,7 @@ pub struct Selection {
 pub struct Row {
     /// The command template.
     pub line: String,
-    /// Number of arguments, and bytes of each value.
+    /// The size of the command: its number of arguments, and the length of each value in bytes.
     pub plan: Plan,
     /// The command's cost on the server under test.
     pub ours: Cost,

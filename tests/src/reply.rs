@@ -38,7 +38,7 @@ pub enum Reply {
     Boolean(bool),
     /// `(text`
     BigNumber(Vec<u8>),
-    /// `=n`, with the three-letter format and the text
+    /// A verbatim string (`=n`). Holds the three-letter format, such as `txt`, followed by the text.
     Verbatim(Vec<u8>),
 }
 

@@ -21,8 +21,8 @@ use crate::wait::{time_until, wait_until};
 const BATCH_COMMANDS: usize = 64;
 /// Duration of the run that measures the clients' maximum rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Maximum lag that a rate-limited client makes up for after a stall. Writes that are further behind schedule are
-/// skipped, to avoid a large burst.
+/// Limits the burst after a rate-limited client has stalled. The client skips the writes that are overdue by more than
+/// this time.
 const MAX_CATCH_UP_TIME: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;
@@ -30,9 +30,9 @@ const LAG_SAMPLES: u64 = 5;
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The primary.
+    /// The server implementation that runs as the primary.
     pub of: Role,
-    /// The replica.
+    /// The server implementation that runs as the replica.
     pub at: Role,
     /// Number of keys in the data set.
     pub keys: u64,
@@ -50,15 +50,15 @@ pub struct Plan {
 pub struct Report {
     /// Number of partial resyncs.
     pub partial: u64,
-    /// Number of full syncs. Only the initial one is necessary.
+    /// Number of full syncs. Ideally 1, because each reconnect should use a partial resync.
     pub full: u64,
     /// Time from the first REPLICAOF until the link was up.
     pub first_sync: Duration,
     /// Unthrottled writes per second without a replica.
     pub most: f64,
-    /// Writes under load.
+    /// Number of writes that the clients made during the run.
     pub writes: u64,
-    /// Time under load.
+    /// How long the clients were writing.
     pub time: Duration,
     /// Replication lag samples. Each is the time from the primary's reply until the write is visible on the replica.
     pub lags: Vec<Duration>,

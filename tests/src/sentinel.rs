@@ -391,7 +391,7 @@ fn write(client: &mut Client, n: u64) -> Result<bool> {
 pub struct Report {
     /// For each failover, how the primary failed and how long writes were unavailable.
     pub outages: Vec<(Failure, Duration)>,
-    /// Acknowledged writes.
+    /// Number of acknowledged writes.
     pub acked: usize,
     /// Acknowledged writes that were lost.
     pub lost: Vec<u64>,

@@ -158,7 +158,7 @@ pub fn run(transcript: &Transcript, endpoint: &mut dyn Endpoint) -> Result<Vec<S
     Ok(failures)
 }
 
-/// Adds the server's reply to each step in the transcript's file that has no expected reply yet.
+/// Completes the transcript's file. If a step has no expected reply yet, the server's actual reply is written there.
 ///
 /// # Errors
 /// Fails if a connection breaks unexpectedly or the file cannot be updated.

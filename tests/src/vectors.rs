@@ -12,7 +12,8 @@ use crate::reply::Reply;
 const CLUSTERS: u64 = 20;
 const INTRINSIC_DIMENSIONS: usize = 32;
 
-/// Reproducible vectors that resemble embeddings: overlapping clusters near a subspace of 32 dimensions.
+/// Generates reproducible vectors that resemble real embeddings. The vectors form overlapping clusters and lie close to
+/// a 32-dimensional subspace.
 #[derive(Debug)]
 pub struct Embeddings {
     basis: Vec<[f32; INTRINSIC_DIMENSIONS]>,
@@ -57,8 +58,9 @@ impl Embeddings {
         Ok(replies)
     }
 
-    /// Returns recall@10 at the default EF: the fraction of results that score at least as high as the tenth result of
-    /// an exact search. Scores are compared instead of names, because binary vectors often tie.
+    /// Returns the recall of a top-10 search with the default EF (search effort). A result is a hit if it scores at
+    /// least as high as the tenth result of an exact search. Scores are compared instead of names, because binary
+    /// vectors often tie.
     ///
     /// # Errors
     /// Fails if `key` does not hold at least ten vectors.

@@ -618,7 +618,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let push = format!("RPUSH l {}", "x".repeat(10_000));
     let mut writer = server.connect()?;
     let mut pushed = 0;
-    // The write that finds the disk full gets no reply until space is available again.
+    // Write until the disk is full. The last write gets no reply until space is available again.
     while persistence(&mut client, "aof_last_write_status")? == "ok" {
         writer.send(&push.split(' ').collect::<Vec<_>>())?;
         pushed += 1;

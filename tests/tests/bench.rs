@@ -69,8 +69,8 @@ fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
     Ok(())
 }
 
-/// This test also fails if an instruction count decreases. Every improvement must therefore be recorded in the
-/// baseline.
+/// Checks instruction counts against the baseline. A decrease fails the test too, so that every improvement gets
+/// recorded in the baseline.
 #[test]
 fn instruction_counts_match_the_baseline() -> Result<()> {
     if !cfg!(debug_assertions) || std::env::var_os("HOLDFAST_BIN").is_some() {
@@ -122,7 +122,8 @@ fn platform() -> Result<String> {
     Ok(format!("[rustc {version}, {}{mode}]", std::env::consts::ARCH))
 }
 
-/// Writes to stderr directly, because the test harness hides the `eprintln!` output of a passing test.
+/// Reports that the test is skipped. Writes to stderr directly, because the test harness hides the `eprintln!` output
+/// of a passing test.
 fn skip(reason: &str) -> Result<()> {
     Ok(writeln!(
         std::io::stderr(),

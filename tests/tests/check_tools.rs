@@ -231,8 +231,8 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             );
         }
     }
-    // The two tools must agree in more than 75% of the cases. The loop above tests two cases for every three bytes of
-    // the file.
+    // The two tools must agree in more than 75% of the cases. There are `whole.len() * 2 / 3` cases, and 75% of that is
+    // `whole.len() / 2`.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }
@@ -373,7 +373,7 @@ fn file_encryption_round_trips() -> Result<()> {
         assert!(done.status.success(), "{}", output_text(&done));
         let done = run("decrypt", encrypted, back)?;
         assert!(done.status.success(), "{}", output_text(&done));
-        // Nothing is overwritten.
+        // Checks that the tool refuses to overwrite an existing file.
         for (from, to) in [(from, encrypted), (from, back)] {
             let again = run("encrypt", from, to)?;
             assert_eq!(again.status.code(), Some(1));

@@ -49,7 +49,7 @@ fn a_node_is_the_same_after_a_restart() -> Result<()> {
     let mut client = server.connect()?;
     assert_eq!(client.text(&["CLUSTER", "MYID"])?, id);
     assert_eq!(client.text(&["CLUSTER", "MYSHARDID"])?, shard);
-    // After the restart, the last committed cluster state takes effect once the node has become the Raft leader.
+    // Wait for the restarted node to become the Raft leader. Only then does the last committed cluster state apply.
     serves(&mut client)?;
     let nodes = client.text(&["CLUSTER", "NODES"])?;
     assert!(nodes.trim_end().ends_with("connected 0-16383"), "{nodes}");
@@ -119,7 +119,7 @@ fn a_hard_reset_gives_another_name_and_a_soft_one_does_not() -> Result<()> {
     Ok(())
 }
 
-/// WAIT does not count a replica outside the cluster, because such a replica can never be promoted.
+/// Checks that WAIT ignores a replica that is not a cluster member. Such a replica can never be promoted.
 #[test]
 fn non_member_replica_does_not_count_for_wait() -> Result<()> {
     let dir = tempfile::tempdir()?;

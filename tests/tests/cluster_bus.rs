@@ -123,8 +123,8 @@ fn unauthenticated_connections_cannot_starve_peers() -> Result<()> {
     let secret = [("cluster-bus-secret", "ours")];
     let nodes = nodes::start(2, &secret)?;
     let connect = |_| Ok(TcpStream::connect(("127.0.0.1", nodes[0].bus_port()))?);
-    // A node must join while the idle connections are still open. Try several times, because on a busy machine those
-    // connections may time out first.
+    // Check that a node can join while the idle connections are still open. Try several times, because on a busy
+    // machine those connections may time out first.
     for members in 3..8 {
         let newcomer = Node::start(&secret)?;
         // Open more connections than the cluster bus allows.
@@ -178,7 +178,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
         wait_for_log(&stranger, "Cluster bus: peer 127.0.0.1")?;
         assert!(knows(&stranger, 1)? && knows(&nodes[0], 2)?);
     }
-    // A peer that does not use TLS.
+    // Scenario: a peer connects without TLS.
     let mut stream = TcpStream::connect(("127.0.0.1", nodes[1].bus_port()))?;
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")?;
     wait_for_log(

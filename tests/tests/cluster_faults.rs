@@ -45,8 +45,8 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
     Ok(())
 }
 
-/// The primary restarts without its data files. The restart is so quick that the cluster has not yet detected the
-/// failure or promoted a replica.
+/// Scenario: a primary restarts without its data files, before the cluster has detected the failure. A node that has
+/// the data must take over.
 #[test]
 fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
     let _one = run_exclusively();
@@ -59,7 +59,7 @@ fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
         let leader = cluster.leader();
         let primaries = cluster.primaries();
         let one = primaries.iter().find(|node| (Some(**node) == leader) == leads);
-        // If the Raft leader is a replica, no primary may match. Use the first primary in that case.
+        // The search finds nothing if `leads` is true but the Raft leader is a replica. Use the first primary then.
         let Some(&primary) = one.or(primaries.first()) else {
             bail!("no primaries");
         };

@@ -1,11 +1,12 @@
-//! `redis-cli --cluster fix` repairs an interrupted slot migration without losing keys.
+//! Checks that `redis-cli --cluster fix` repairs an interrupted slot migration without losing keys.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::{redis_cli, run_redis_cli};
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::wait::wait_until;
 
-/// The slot's keys are split between two nodes. The node with more keys becomes the owner and receives the rest.
+/// Scenario: a slot's keys are split between two nodes. The node with more keys must become the owner and receive the
+/// remaining keys.
 #[test]
 fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
     const KEYS: usize = 10;

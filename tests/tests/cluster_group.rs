@@ -338,8 +338,8 @@ fn a_killed_primary_is_replaced_and_a_lost_majority_serves_nothing() -> Result<(
 
 #[test]
 fn graceful_shutdown_fails_over_first() -> Result<()> {
-    // Use a long failover time, so that an automatic failover would take seconds. If the replica is promoted quickly,
-    // the primary must have handed over its role.
+    // Use a long failover time, so that an automatic failover would take seconds. A quick promotion of the replica then
+    // proves that the primary handed over its role.
     let mut nodes = Nodes::one_shard(3, 10_000)?;
     nodes.ok(0, "SET a 1")?;
     let server = nodes.nodes[0].server.take().context("it runs")?;
@@ -369,8 +369,8 @@ fn run_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Re
                 && number(&mut client, "persistence", "aof_rewrite_scheduled")? == 0,
         )
     })?;
-    // These keys expire while the node is down. On restart, the node sees the expired keys while it still believes that
-    // it is the primary.
+    // Scenario: the `short:` keys expire while the node is down. The node finds them expired on restart, before it
+    // learns that it is no longer the primary.
     let over = SystemTime::now() + Duration::from_secs(2);
     let over_ms = over.duration_since(UNIX_EPOCH)?.as_millis();
     let mut client = nodes.connect(0)?;
@@ -433,7 +433,8 @@ fn a_planned_restart_of_a_primary_copies_nothing() -> Result<()> {
     run_restart(end, &[("appendonly", "yes")])
 }
 
-/// The restarted node initially acts as a primary, and learns only later that another node has replaced it.
+/// Scenario: a primary is replaced while it is down. After its restart, it acts as a primary until it learns about the
+/// failover.
 #[test]
 fn primary_replaced_while_down_resumes_from_its_files() -> Result<()> {
     let killed = |server: Server| {
@@ -534,7 +535,7 @@ fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     for number in 0..KEYS {
         client.call(&["SET", &format!("key:{number}"), &number.to_string()])?;
     }
-    // Migrate slots and their keys one by one.
+    // Reshard with redis-cli, which migrates each slot key by key.
     let (from, to) = (nodes.id(0)?, nodes.id(1)?);
     redis_cli(&[
         "--cluster",

@@ -59,14 +59,14 @@ fn skips_commit(client: &mut Client, line: &str) -> Result<bool> {
 }
 
 /// Moves slots one by one as redis-cli does, until the nodes start to batch their Raft commits. Returns the first slot
-/// that moved without its own commit, and all keys written.
+/// that needed no separate commit. Also returns the keys that this function wrote.
 fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let mut keys = Vec::new();
     for slot in 0..2000 {
-        // To batch its commits, the source may already have set this slot and the next to MIGRATING. It must still
-        // accept new keys in them, because no CLUSTER SETSLOT has been sent yet.
+        // To batch its commits, the source may already have marked `slot` and `slot + 1` as MIGRATING. It must still
+        // accept new keys in both slots, because no CLUSTER SETSLOT has been sent for them yet.
         keys.extend([key(slot, "late"), key(slot + 1, "early")]);
         for key in &keys[keys.len() - 2..] {
             ok(&mut source, &format!("SET {key} 1"))?;
@@ -223,8 +223,8 @@ fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
         slots
             .iter()
             .try_for_each(|slot| mark(nodes, SOURCE, *slot, "MIGRATING"))?;
-        // Run a command that makes the target commit a Raft entry. Entries are applied in order, so the target then
-        // also knows about the source's changes above.
+        // Make sure that the target has applied the source's changes above. Raft entries are applied in order, so it is
+        // enough to commit one more entry through the target.
         mark(nodes, TARGET, first, "IMPORTING")?;
         if !asking(&mut target, &format!("GET {}", key(slots[2], "")))?.is_error() {
             return Ok(slots);
@@ -295,8 +295,8 @@ fn a_second_target_waits_until_the_source_releases_its_mark() -> Result<()> {
     let nodes = Nodes::start(3, &[])?;
     mark(&nodes, TARGET, 1, "IMPORTING")?;
     mark(&nodes, SOURCE, 1, "MIGRATING")?;
-    // Run a command that makes the second target commit a Raft entry. Entries are applied in order, so that node then
-    // also knows about the two changes above.
+    // Make sure that the second target has applied the two changes above. Raft entries are applied in order, so it is
+    // enough to commit one more entry through that node.
     mark(&nodes, SECOND_TARGET, 9, "IMPORTING")?;
     let mut second = nodes.nodes[SECOND_TARGET].connect()?;
     second.send(&[

@@ -1,4 +1,4 @@
-//! An operator promotes a replica that would not be promoted automatically.
+//! Checks that an operator can promote a replica that the cluster would not promote automatically.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::nodes;

@@ -15,8 +15,7 @@ fn mixed_faults_cause_no_anomaly() -> Result<()> {
         faults: Vec::new(),
         other_server: None,
         replicas: 1,
-        // With `appendfsync always`, no fault can lose an acknowledged write, even if the test machine stalls at the
-        // same time.
+        // Use `appendfsync always`, so that acknowledged writes survive even if the test machine stalls during a fault.
         syncs_always: true,
         failover_time: Duration::from_secs(3),
         directives: Vec::new(),

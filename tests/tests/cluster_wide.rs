@@ -104,8 +104,8 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         "{wrong}"
     );
 
-    // The user deletes its own account. The deletion must also reach a node that is currently down, and a node where
-    // the user has a Pub/Sub connection.
+    // Scenario: a user deletes its own account on node 0. The deletion must also reach node 1, where the user has a
+    // Pub/Sub connection, and node 2, which is down at the time.
     let mut listener = nodes[1].connect()?;
     listener.call(&["AUTH", "ann", secret])?;
     listener.call(&["SUBSCRIBE", "news"])?;

@@ -1,6 +1,6 @@
-//! Runs docker-compose.yml as a user would. The cluster forms automatically, and clients on its network record their
-//! acknowledged writes. One primary is stopped, another is disconnected, and then all nodes get new addresses. No write
-//! that a replica acknowledged may be lost.
+//! Runs docker-compose.yml as a user would. Scenario: the cluster forms automatically, and clients write to it and
+//! record which writes were acknowledged. The test stops one primary, disconnects another, and then gives all nodes new
+//! addresses. Every write that a replica acknowledged must survive.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -163,7 +163,7 @@ impl Project {
         Ok(self.ask(node, "CLUSTER MYID\n")?.trim().to_owned())
     }
 
-    /// Polls the node `by` until it no longer lists the node `id` as a primary.
+    /// Polls node number `by` until it lists the former primary `id` as a replica.
     fn wait_until_replaced(&self, by: usize, id: &str) -> Result<()> {
         let mut nodes = Vec::new();
         wait_within(STEP_TIMEOUT, "somebody takes over", || {
@@ -235,7 +235,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
     let writer = Helper::start(&project, "writer", WRITER)?;
     writer.wait_for(50)?;
 
-    // A primary's container is stopped.
+    // Scenario: stop a primary's container, wait for the failover, then start the container again.
     let stopped = project.find_primary(0)?;
     let other = stopped % NODES + 1;
     let id = project.id(stopped)?;
@@ -246,7 +246,7 @@ fn the_cluster_forms_itself_and_heals_and_loses_no_acknowledged_write() -> Resul
     project.wait_until_healthy(other)?;
     assert_eq!(project.id(stopped)?, id, "it is the same node");
 
-    // Another primary is disconnected and returns with a new address.
+    // Scenario: disconnect another primary from the network, then reconnect it with a new address.
     let cut = project.find_primary(stopped)?;
     let other = cut % NODES + 1;
     let id = project.id(cut)?;

@@ -25,7 +25,7 @@ fn image_keeps_data_in_a_volume_and_runs_unprivileged() -> Result<()> {
     let client = ["run", "--rm", &images.base, "redis-cli", "-h", &host];
     assert_eq!(docker(&[&client[..], &["SET", "kept", "yes"]].concat())?, "OK");
     assert_eq!(first.exec(&["id", "-u"])?, "999");
-    // SIGTERM reaches the server, which saves.
+    // Checks that the server receives the SIGTERM from `docker stop` and saves its data.
     docker(&["stop", &first.name])?;
     let exit = docker(&["inspect", "-f", "{{.State.ExitCode}}", &first.name])?;
     assert_eq!(exit, "0");

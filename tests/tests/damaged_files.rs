@@ -145,7 +145,7 @@ struct Case {
     truncated_allowed: bool,
     /// Expected text in Redis's log. Empty if Redis starts without reporting a problem.
     theirs: &'static str,
-    /// Expected text in Holdfast's log. If empty, `theirs` is expected.
+    /// Text that Holdfast's log must contain. An empty string means that it matches Redis's text in `theirs`.
     ours: &'static str,
     starts: bool,
 }

@@ -28,8 +28,8 @@ fn bgsave(client: &mut Client) -> Result<String> {
     persistence(client, "rdb_last_bgsave_status")
 }
 
-/// A replica that cannot write to its AOF still applies commands, but does not report them as fsynced. It appends them
-/// to the AOF once disk space is available.
+/// Scenario: a replica's disk is full. The replica must still apply commands, but must not report them as fsynced. Once
+/// there is space again, it must append the commands to its AOF.
 #[test]
 fn replica_with_full_disk_replicates_and_reports_unsynced_data() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
@@ -177,7 +177,7 @@ fn calls_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// Saves fail because a directory exists at the path of the snapshot file.
+/// Scenario: `dump.rdb` is a directory, so every save fails.
 #[test]
 fn a_name_that_is_taken() -> Result<()> {
     let server = Server::start(Role::Subject, &with_save_point())?;
@@ -197,7 +197,7 @@ fn a_name_that_is_taken() -> Result<()> {
     )
 }
 
-/// The data directory is deleted, so saves fail until the operator configures another one.
+/// Scenario: the data directory is deleted. Saves fail until the operator configures another directory.
 #[test]
 fn a_folder_that_is_gone() -> Result<()> {
     let (dir, other) = (tempfile::tempdir()?, tempfile::tempdir()?);

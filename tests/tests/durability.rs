@@ -23,7 +23,7 @@ const LOAD_DURATION: Duration = Duration::from_millis(3500);
 /// A kind of crash.
 #[derive(Clone, Copy, Debug)]
 enum Failure {
-    /// `kill -9`, the kernel's OOM killer, `docker kill`.
+    /// The server process is killed, for example by `kill -9`, the kernel's OOM killer or `docker kill`.
     ProcessKilled,
     /// The machine stops.
     PowerLost,

@@ -119,7 +119,7 @@ fn decryption_failure_at_startup_is_reported_and_changes_nothing() -> Result<()>
         );
         assert_eq!(fs::read(&dump)?, whole);
     }
-    // Trailing bytes also count as a modification.
+    // The server must also reject a file that has extra bytes at its end.
     write_keys(dir.path(), ONE)?;
     let longer = [&whole[..], b"x"].concat();
     fs::write(&dump, &longer)?;
@@ -199,7 +199,7 @@ fn keys_are_rotated_while_the_server_runs() -> Result<()> {
         assert!(error.contains(word), "{error}");
         assert_eq!(persistence(&mut client, "encryption_key_id")?, "one");
     }
-    // Setting the same path reloads the file.
+    // CONFIG SET reloads the key file even if the path is unchanged.
     write_keys(dir.path(), &format!("{TWO}{ONE}"))?;
     assert_eq!(
         client.command("CONFIG SET encryption-key-file keys")?,
@@ -402,8 +402,8 @@ fn plain_log_is_loaded_and_continues_encrypted() -> Result<()> {
     Ok(())
 }
 
-/// Removes the old encryption key while the AOF is in use. The server must still be able to finish and replace the
-/// files that it wrote with that key.
+/// Scenario: the old encryption key is removed while the AOF is in use. The server must still be able to finish and
+/// replace the files that it wrote with that key.
 #[test]
 fn encryption_is_turned_off_and_keys_are_taken_out_while_the_log_is_written() -> Result<()> {
     for encrypted_after in [false, true] {

@@ -223,8 +223,8 @@ fn writes_pause_until_target_catches_up_or_timeout() -> Result<()> {
     Ok(())
 }
 
-/// The target replica stays frozen until the FAILOVER timeout has passed. With FORCE it is still promoted, unless the
-/// failover is aborted.
+/// Scenario: the target replica stays frozen until the FAILOVER timeout has passed. With FORCE, the replica must still
+/// be promoted, unless the failover is aborted.
 #[test]
 fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
     let (a, b) = pair(Role::Subject, Role::Subject)?;

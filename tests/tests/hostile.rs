@@ -1,4 +1,4 @@
-//! Malicious or buggy clients must not affect other clients, and memory must stay bounded.
+//! Checks that malicious or buggy clients cannot affect other clients or make the server use unbounded memory.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

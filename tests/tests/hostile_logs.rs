@@ -44,11 +44,12 @@ const HARMFUL: [&str; 22] = [
     "PSYNC ? -1",
 ];
 
-/// Commands that start or end a transaction. The test skips them, because they would leave MULTI and EXEC unbalanced.
-/// Such a file is corrupt, which is a separate case.
+/// Commands that start or end a transaction. The test skips them, because a file with unbalanced MULTI and EXEC is
+/// corrupt. Corrupt files are outside the scope of this test.
 const TRANSACTIONS: [&str; 3] = ["multi", "exec", "discard"];
 
-/// Returns every command and subcommand with each kind of argument, plus the harmful commands.
+/// Returns the commands to test: those in `HARMFUL`, plus every command and subcommand with arguments taken from
+/// `WORDS`.
 fn commands(client: &mut Client) -> Result<Vec<Vec<String>>> {
     let mut all: Vec<Vec<String>> = HARMFUL
         .iter()

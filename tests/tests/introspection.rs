@@ -165,7 +165,7 @@ const KEYS: &[&str] = &[
     "xackdel k g ids 1 1-1",
 ];
 
-/// Operators use `rename-command` to disable or hide commands.
+/// Checks that `rename-command` can disable a command or give it another name.
 #[test]
 fn rename_command_is_applied() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -291,7 +291,8 @@ fn the_compatibility_table_is_current() -> Result<()> {
     Ok(())
 }
 
-/// The argument names in COMMAND DOCS come from Redis 7.0, because its licence allows reusing its documentation.
+/// Compares COMMAND DOCS with Redis 7.0. Holdfast takes its argument names from that version, because the licence of
+/// Redis 7.0 allows reusing the documentation.
 #[test]
 fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::oracle()?);

@@ -157,7 +157,7 @@ fn writes_and_syncs_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// Under `always`, a write's reply waits until the write is on disk.
+/// Checks that with `appendfsync always`, the server replies to a write only after the write is on disk.
 #[test]
 fn always_waits_for_the_disk() -> Result<()> {
     for fault in ["full", "fsync"] {
@@ -301,8 +301,8 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     is_on_disk(&second, dir.path())
 }
 
-/// AOF is enabled at runtime, but the initial file cannot be created. The server must refuse to shut down, because the
-/// data exists only in memory.
+/// Scenario: the AOF is enabled at runtime, but the initial file cannot be created. The server must refuse to shut
+/// down, because the data exists only in memory.
 #[test]
 fn file_creation_failure_prevents_shutdown() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;

@@ -48,7 +48,8 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     let server = start("noeviction")?;
     let (mut other, mut writer) = connect_to_different_workers(&server)?;
 
-    // The client reads a large reply, after which its worker is idle.
+    // Once a client has read a large reply, that reply must stop counting as used memory, even if the client's worker
+    // is idle afterwards.
     fill(&mut writer, "k", 40 * MB)?;
     other.command("MGET k k")?;
     assert!(may_write(&mut writer)?, "a reply has been read");
@@ -115,7 +116,7 @@ fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let reply = readers[0].receive()?;
     assert_eq!(reply.elements().context("values")?.len(), 800);
     assert_eq!(evicted(&mut writer)?, 0);
-    // Several large unread replies do trigger eviction, so that memory use stays bounded.
+    // Add more clients that leave large replies unread. The server must now evict keys to keep its memory use bounded.
     for _ in 0..3 {
         let mut reader = server.connect()?;
         reader.send(&twice)?;

@@ -417,7 +417,7 @@ fn migrate_to_self_keeps_the_keys() -> Result<()> {
     let reply = client.command(&format!("{to} 0 5000 REPLACE"))?;
     assert!(reply.is_error(), "{reply:?}");
     assert_eq!(text(&mut client, "GET k")?, "\"1\"");
-    // Another database counts as a different destination.
+    // MIGRATE to the same server succeeds if it targets another database.
     assert_eq!(client.command(&format!("{to} 1 5000"))?, Reply::ok());
     assert_eq!(text(&mut client, "EXISTS k")?, ":0");
     Ok(())

@@ -83,7 +83,8 @@ fn digests(cluster: &Cluster) -> Result<Vec<String>> {
     })
 }
 
-/// Runs the commands of one page section. Each command runs on all nodes before the next command starts.
+/// Runs the commands from one section of docs/migrate-cluster.md. Each command runs on all nodes before the next
+/// command starts.
 fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Result<()> {
     for line in lines {
         for (address, dir) in cluster.addresses().iter().zip(dirs) {

@@ -413,7 +413,8 @@ fn unsupported_data_is_rejected_by_name() -> Result<()> {
                         &length(1)[..],
                         &string(&id(1, 1)),
                         &listpack(&["x"]),
-                        // Eight stream metadata numbers, and zero groups.
+                        // Nine zeros: eight for the stream's metadata fields, and one for the number of consumer
+                        // groups.
                         &length(0).repeat(9),
                     ]
                     .concat(),

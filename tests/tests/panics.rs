@@ -30,7 +30,7 @@ fn panic_without_data_change_closes_only_the_connection() -> Result<()> {
         let armed = victim.command(&format!("DEBUG PANIC {phase}"));
         ensure!(armed.is_err(), "{phase}: it was answered");
         is_reported(&server, "Thread: worker-")?;
-        // The panic left no shard locked, and the worker thread still serves other clients.
+        // Checks that the panic left no shard locked, and that the worker thread still serves other clients.
         assert_eq!(other.command("GET k")?.text(), Some("v"), "{phase}");
         assert_eq!(
             connect(&server)?.command("SET l v")?.text(),
@@ -65,7 +65,8 @@ fn panic_with_unlogged_change_stops_the_server() -> Result<()> {
         ensure!(!is_answered || commands.is_empty(), "{phase}: it was answered");
         is_reported(&server, "The server")?;
         server.wait_for_end()?;
-        // Acknowledged writes survive, and the panicking command is applied fully or not at all.
+        // Restart the server. It must have all acknowledged writes. The command that panicked must be applied fully or
+        // not at all.
         let server = Server::start(Role::Subject, &options)?;
         assert_eq!(
             connect(&server)?.command("DBSIZE")?.integer(),

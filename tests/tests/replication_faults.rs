@@ -145,7 +145,8 @@ fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
     })?;
     follow(&server, primary.address())?;
     wait_for_link(&server)?;
-    // The first connection attempt was abandoned before it timed out.
+    // The log must show no socket error, because the replica should abandon its first connection attempt before that
+    // attempt times out.
     let log = server.log();
     assert!(!log.contains("Error condition on socket for SYNC"), "{log}");
     Ok(())
@@ -307,7 +308,7 @@ fn a_payload_without_end_takes_no_memory() -> Result<()> {
         primary.wait_for_psyncs(n)?;
         assert!(has_old(&server)?);
     }
-    // The fourth PSYNC arrives after the third payload is cut off.
+    // Wait for the fourth PSYNC. It shows that the replica has given up on the third payload, which was cut off.
     primary.wait_for_psyncs(4)?;
     let grown = peak(&server)?.saturating_sub(before);
     assert!(grown < 48 * MB as u64, "{grown} bytes more");
@@ -473,8 +474,8 @@ fn replica_awaiting_full_sync_has_no_offset() -> Result<()> {
     let offset = || info(&mut server.connect()?, "replication", "slave_repl_offset");
     assert_eq!(offset()?, "5000");
     ensure!(cut_link(&server)?);
-    // The replica now needs a full sync, so it must report offset 0. Its old, higher offset could make Sentinel promote
-    // it.
+    // The replica now needs a full sync, so it must report offset 0. If it still reported its old offset, Sentinel
+    // might choose this replica for promotion.
     wait_until("the offset says nothing", || Ok(offset()? == "0"))?;
     assert_eq!(keys(&server)?, 5, "the old data serve");
     Ok(())

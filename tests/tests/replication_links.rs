@@ -267,7 +267,7 @@ fn cut_and_slow(pair: &mut Pair, writer: &Writer) -> Result<()> {
 }
 
 fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
-    // The primary is frozen, and is replaced before it resumes.
+    // Scenario: freeze the primary, promote the replica, and then let the old primary resume.
     let old = pair.primary;
     pair.nodes[old].signal(Signal::SIGSTOP)?;
     pair.promote()?;
@@ -323,7 +323,8 @@ fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
     Ok(())
 }
 
-/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin resync`.
+/// Checks that a replica recovers from forced disconnects with partial resyncs only. For the long version of this test,
+/// run `cargo run --release -p holdfast-tests --bin resync`.
 #[test]
 fn forced_disconnects_under_load_use_partial_resync() -> Result<()> {
     for (of, at) in [(Role::Subject, Role::Oracle), (Role::Oracle, Role::Subject)] {

@@ -165,7 +165,7 @@ fn replica_resumes_at_its_offset() -> Result<()> {
     assert_eq!(ours.command("WAIT 1 20000")?, Reply::Integer(1));
     same(&mut ours, &mut theirs)?;
     assert_eq!(number(&mut ours, "sync_full")?, 1);
-    // The backlog no longer holds the missed writes, so the replica needs a full sync.
+    // Scenario: the replica misses more writes than the backlog holds, so it needs a full sync.
     ours.command("CONFIG SET repl-backlog-size 16384")?;
     let port = primary.address().port();
     theirs.command("REPLICAOF 127.0.0.1 1")?;
@@ -239,8 +239,8 @@ fn writes_wait_for_good_replicas() -> Result<()> {
     })
 }
 
-/// As in Redis 7.0.15, messages published on the primary reach subscribers on replicas, including chained replicas.
-/// When a message arrives, all earlier writes are visible on that replica.
+/// Checks that messages published on the primary reach subscribers on replicas, including chained replicas, as in Redis
+/// 7.0.15. When a message arrives, all earlier writes must be visible on that replica.
 #[test]
 fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -285,8 +285,8 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
     Ok(())
 }
 
-/// If a client reads a value and then calls WAIT, the replicas must have that value. As in Redis 7.0.15, this holds
-/// even if another client wrote the value.
+/// Checks that WAIT also waits for values that the client has only read, even if another client wrote them. Redis
+/// 7.0.15 behaves this way too.
 #[test]
 fn wait_covers_writes_the_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

@@ -1,5 +1,5 @@
-//! Redis replicates from Holdfast and vice versa, under writes of every type and with repeated disconnects. The data
-//! must end up equal without a second full sync.
+//! Tests replication between Redis and Holdfast in both directions, with writes to every data type and repeated
+//! disconnects. The data must end up equal without a second full sync.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -145,7 +145,7 @@ fn holdfast_replicates_from_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Subject)
 }
 
-/// Subscribers on a replica receive messages published anywhere up the replication chain.
+/// Checks that a subscriber on a replica receives messages published on any upstream server in the replication chain.
 #[test]
 fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for [first, second, third] in [

@@ -386,7 +386,7 @@ fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
         wait_until("the backlog is freed", || {
             Ok(info(&mut client, "replication", "repl_backlog_active")? == "0")
         })?;
-        // Accept 2 s for a TTL of 3 s, because Redis measures this time in whole seconds.
+        // `repl-backlog-ttl` is 3 s, but Redis may free the backlog after only 2 s, because it counts whole seconds.
         let kept = begin.elapsed();
         ensure!(kept >= Duration::from_secs(2), "{role:?} kept it for {kept:?}");
     }
@@ -601,8 +601,8 @@ fn old_primary_resumes_as_replica_of_the_new_one() -> Result<()> {
     Ok(())
 }
 
-/// Sentinel uses `master_link_down_since_seconds` to choose a replica to promote. Pointing a replica at an unreachable
-/// primary must not reset this value. It must still be measured from the loss of the last working link.
+/// Checks that REPLICAOF to an unreachable primary does not reset `master_link_down_since_seconds`. The value must
+/// still count from the loss of the last working link, because Sentinel uses it to choose a replica to promote.
 #[test]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -621,8 +621,8 @@ fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     Ok(())
 }
 
-/// If a server gets REPLICAOF with a wrong address, its own replicas must stay connected. They are disconnected only
-/// when the server's replication history changes.
+/// Scenario: a server that has replicas receives REPLICAOF with a wrong address. Its replicas must stay connected until
+/// its replication history changes.
 #[test]
 fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

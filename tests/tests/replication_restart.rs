@@ -175,7 +175,8 @@ fn with_log(dir: &Path) -> Options {
         .directive("save", "")
 }
 
-/// Holdfast stores the replication ID and offset at the end of the AOF, in a form that other programs ignore.
+/// Checks that replicas get a partial resync after the primary restarts from its AOF. This works because Holdfast
+/// stores the replication ID and offset at the end of the AOF, in a form that other programs ignore.
 #[test]
 fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
@@ -204,7 +205,7 @@ fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
             primary.terminate()?;
             primary = Server::start(Role::Subject, &with_log(dir.path()))?;
         }
-        // After a crash, replicas cannot resume.
+        // Scenario: the replica syncs, and then the primary is killed. After this crash, a full sync is required.
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
         assert_eq!(stat(&primary, "sync_full")?, 0);
@@ -303,7 +304,8 @@ fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Resul
     Ok(())
 }
 
-/// As in Redis 7.0.15, a server without replicas has no history to resume, so its offset restarts at 0.
+/// Checks that the replication offset is 0 after a restart if the server never had a replica. As in Redis 7.0.15, such
+/// a server does not save its replication history.
 #[test]
 fn a_server_without_replicas_starts_without_a_history() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {

@@ -124,7 +124,8 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
         .try_for_each(|options| round_trip(Role::Oracle, Role::Subject, options))
 }
 
-/// Loads a single-file AOF from Redis 6 or older: either only commands, or a snapshot followed by commands.
+/// Checks that the server loads a single-file AOF, as written by Redis 6 or older. The file holds either commands only,
+/// or a snapshot followed by commands.
 #[test]
 fn legacy_single_file_aof_is_adopted() -> Result<()> {
     let saver = Server::oracle()?;

@@ -209,8 +209,8 @@ fn flushed_data_stays_deleted_after_a_crash() -> Result<()> {
     Ok(())
 }
 
-/// A second server that saves to the same directory must log a warning. Otherwise the servers would silently overwrite
-/// each other's data.
+/// Checks that a server logs a warning if another server already saves to its directory. Without the warning, the
+/// servers would silently overwrite each other's data.
 #[test]
 fn second_server_saving_in_the_same_directory_warns() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -319,8 +319,8 @@ fn sandbox_errors_match_redis() -> Result<()> {
     Ok(())
 }
 
-/// The watchdog logs each command that stalls a worker. This test has two such commands: an endless script, and a GET
-/// that waits for a key locked by the script.
+/// Checks that the watchdog logs each command that stalls a worker. The test runs two such commands: an endless script,
+/// and a GET that waits for a key locked by the script.
 #[test]
 fn watchdog_reports_a_slow_command() -> Result<()> {
     let _alone = run_exclusively();

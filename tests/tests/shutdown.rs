@@ -1,4 +1,4 @@
-//! Shutdown waits for replicas, and SHUTDOWN ABORT cancels it, as in Redis 7.0.15.
+//! Checks that a shutdown waits for replicas, and that SHUTDOWN ABORT cancels the shutdown, as in Redis 7.0.15.
 
 use std::fs;
 use std::time::Duration;
@@ -40,8 +40,8 @@ fn wait_for_shutdown_state(client: &mut Client, waits: bool) -> Result<()> {
     })
 }
 
-/// This test does not run against Redis 7.0.15. Redis crashed once, for an unknown reason, when two clients had
-/// requested a shutdown and it was then aborted.
+/// This test does not run against Redis 7.0.15, which once crashed for an unknown reason in this scenario: two clients
+/// request a shutdown, and the shutdown is then aborted.
 #[test]
 fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
@@ -147,8 +147,8 @@ fn lagging_replicas_are_logged_at_shutdown() -> Result<()> {
     Ok(())
 }
 
-/// While a replica saves at shutdown, it stops applying the primary's stream. The file therefore corresponds to exactly
-/// one replication offset, and the replica can resume from there.
+/// Checks that a replica stops applying the primary's stream while it saves at shutdown. The file must correspond to
+/// exactly one replication offset, so that the replica can resume from there.
 #[test]
 fn replica_saves_once_at_shutdown_under_write_load() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -163,7 +163,7 @@ fn replica_saves_once_at_shutdown_under_write_load() -> Result<()> {
     let mut replica = Server::start(Role::Subject, &slow)?;
     follow(&replica, primary.address())?;
     wait_for_link(&replica)?;
-    // After a failed save, the replica continues to replicate.
+    // Make SHUTDOWN SAVE fail, and check that the replica continues to replicate.
     let dump = dir.path().join("dump.rdb");
     fs::create_dir(&dump)?;
     let refused = replica.connect()?.command("SHUTDOWN SAVE")?;

@@ -37,7 +37,7 @@ fn size(client: &mut Client) -> Result<i64> {
     }
 }
 
-/// Waits until the target has imported some keys. The parameter `least` is the minimum number.
+/// Waits until the number of keys that the target has imported reaches `least`.
 fn wait_for_some(nodes: &Nodes, target: usize, least: i64) -> Result<()> {
     let mut client = nodes.nodes[target].connect()?;
     wait_until("some keys have come", || Ok(raw_size(&mut client)? >= least))
@@ -213,7 +213,7 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
         Ok(nodes.nodes[1].connect()?.command("WAIT 1 1000")? == Reply::Integer(1))
     })?;
     nodes.nodes[1].kill();
-    // The first scan waits for the failover to complete.
+    // Scan twice: the first scan has to wait for the failover, and the second runs entirely after it.
     for _ in 0..2 {
         ensure!(
             scan_cluster(&nodes)? == all,
@@ -366,7 +366,8 @@ fn flush_restarts_a_migration() -> Result<()> {
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     assert_eq!(size(&mut target)?, 2000);
-    // If the source runs FLUSHALL during a migration, the flushed keys must not reappear either.
+    // Migrate in the opposite direction, and run FLUSHALL on the sending node during the migration. Both nodes must end
+    // up empty.
     set_rate(&nodes, 1, "300kb")?;
     let name = nodes.migrate(1, 0, 0, 16383)?;
     wait_for_some(&nodes, 0, 50)?;
@@ -486,8 +487,9 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     Ok(())
 }
 
-/// A node that restarts after a kill does not know yet that its last Raft entries were committed. A finished migration
-/// may then appear to be still running. The slot must not be imported a second time.
+/// Scenario: the target is killed after a migration has finished. After the restart, it does not know yet that its last
+/// Raft entries were committed, so the migration appears to be still running. Checks that the target does not import
+/// the slot again.
 #[test]
 fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;

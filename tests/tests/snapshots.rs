@@ -1,5 +1,5 @@
-//! Tests of snapshots under write load. Their memory use is bounded, and a stalled disk does not block clients for
-//! long.
+//! Tests of snapshots under write load. A snapshot must use a bounded amount of memory, and a stalled disk must not
+//! block clients for long.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{number, text};

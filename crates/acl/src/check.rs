@@ -29,14 +29,14 @@ pub enum Denied {
 /// An option that makes SORT read keys that are not listed in its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortOption {
-    /// BY
+    /// `BY pattern`, which reads the sort weights from other keys.
     By,
-    /// GET
+    /// `GET pattern`, which reads the returned values from other keys.
     Get,
 }
 
 impl User {
-    /// Checks whether the user may run a command. `id` is the command's catalog id, and `db` is the selected database.
+    /// Verifies that the user may run a command. `id` is the command's catalog id, and `db` is the selected database.
     ///
     /// # Errors
     /// Returns an error if no selector allows the command. Each selector may fail for a different reason, but only one

@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 /// Where a command came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
-    /// A client.
+    /// A client sent the command outside a transaction.
     Toplevel,
-    /// A client's transaction.
+    /// The command was part of a transaction.
     Multi,
-    /// A script.
+    /// A script called the command.
     Lua,
 }
 
@@ -25,7 +25,7 @@ impl Context {
     }
 }
 
-/// One denial.
+/// A description of one denied command or failed login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
     /// The kind of denial: `command`, `key`, `channel` or `auth`.

@@ -19,7 +19,7 @@ use crate::file::Declared;
 use crate::rule::{RuleError, has_space, join_selectors};
 use crate::user::User;
 
-/// Name of the initial user of every new connection.
+/// Name of the user that every new connection starts as.
 const DEFAULT: &[u8] = b"default";
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_BYTES: usize = 1024;
@@ -44,9 +44,9 @@ pub enum SetUserError {
     /// A rule is invalid.
     #[error("Error in ACL SETUSER modifier '{rule}': {error}")]
     Rule {
-        /// The rule.
+        /// The text of the invalid rule.
         rule: String,
-        /// The reason it is invalid.
+        /// The reason why the rule is invalid.
         error: RuleError,
     },
 }

@@ -12,7 +12,7 @@ pub enum InfoLine {
     Group {
         /// The start of the line's name, such as `db` or `cmdstat_`.
         prefix: &'static str,
-        /// The rest of the line's name, such as `0` or `get`.
+        /// The variable part of the line's name, such as `0` in `db0`, or `get` in `cmdstat_get`.
         label: String,
         /// The fields, in print order.
         rows: Vec<InfoRow>,

@@ -189,8 +189,8 @@ pub fn combine(op: BitOp, sources: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Returns `sources` without the duplicates that do not affect the result of `op`. Two slices are duplicates if they
-/// have the same address and length. The first source is always kept.
+/// Returns `sources` with redundant duplicates removed. A duplicate is redundant if `op` gives the same result without
+/// it. Two slices are duplicates if they have the same address and length. The first source is always kept.
 fn dedup_sources<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     if sources.len() < 3 {
         return sources.to_vec();
@@ -217,7 +217,7 @@ fn dedup_sources<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     sources.iter().filter(is_kept).copied().collect()
 }
 
-/// Combines the first string with the OR of all the others.
+/// ORs the strings in `others` together, then applies `op` (DIFF, DIFF1 or ANDOR) to `first` and that result.
 fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
     let mut out = combine(BitOp::Or, others);
     out.resize(out.len().max(first.len()), 0);

@@ -15,7 +15,7 @@ pub(crate) enum Scanned<'a> {
     Hex(Hex),
 }
 
-/// `integer . fraction * 10^exponent`.
+/// A decimal number in parts. For example, `12.5e3` has integer `12`, fraction `5` and exponent 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Decimal<'a> {
     pub negative: bool,

@@ -36,7 +36,7 @@ const NEIGHBOURS: [(i32, i32); 9] = [
 /// Scores from `min` up to but not including `max`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct GeohashRange {
-    /// First score.
+    /// Inclusive lower bound.
     pub min: f64,
     /// Exclusive upper bound.
     pub max: f64,

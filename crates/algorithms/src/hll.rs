@@ -151,7 +151,7 @@ pub fn count(hll: &[u8]) -> Result<u64, HllError> {
 #[derive(Debug)]
 pub struct Union {
     registers: Box<Registers>,
-    /// True if any added HyperLogLog is dense.
+    /// True if at least one HyperLogLog in the union uses the dense encoding.
     dense: bool,
 }
 

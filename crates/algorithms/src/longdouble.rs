@@ -102,8 +102,8 @@ impl LongDouble {
         exponent: MAX_EXPONENT,
     });
 
-    /// Parses text that `strtold` accepts in its entirety. Rejects leading spaces, NaN, values that overflow to
-    /// infinity or underflow to zero, and text longer than [`MAX_TEXT_BYTES`] bytes.
+    /// Parses a number like C's `strtold`. The number must span all of `text`. Rejects leading spaces, NaN, and text
+    /// longer than [`MAX_TEXT_BYTES`] bytes. Also rejects values that overflow to infinity or underflow to zero.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > MAX_TEXT_BYTES {
             return None;

@@ -467,7 +467,7 @@ mod tests {
             prop_assert_eq!(parse_f64(g17(value).as_bytes()).map(f64::to_bits), Some(value.to_bits()));
         }
 
-        /// The fast path produces the same digits as the general path.
+        /// Checks that the fast path, `plain_digits`, produces the same digits as Rust's float formatting.
         #[test]
         fn fast_path_digits_match_general_path(mantissa in 1u64..1 << 53, shift in 0i32..67) {
             let value = mantissa as f64 / 2f64.powi(shift);

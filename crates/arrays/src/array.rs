@@ -155,8 +155,7 @@ impl SparseArray {
         *self = ring;
     }
 
-    /// Finds the chunks that may hold the array indexes in `range`. Returns them as a range of keys of the `chunks`
-    /// map.
+    /// Returns the range of keys to look up in `chunks` to find all elements whose array index is in `range`.
     fn keys_for(&self, range: &RangeInclusive<u64>) -> RangeInclusive<u64> {
         let first = self.chunks.range(..=*range.start()).next_back();
         first.map_or(0, |(&key, _)| key)..=*range.end()

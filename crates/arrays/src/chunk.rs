@@ -141,7 +141,8 @@ impl ArrayChunk {
         self.len() + next.len() <= MAX_ELEMENTS && self.bytes.len() + next.bytes.len() <= MAX_BYTES
     }
 
-    /// Appends the elements of a chunk with higher indexes. [`Self::can_append`] must have returned `true`.
+    /// Appends the elements of `next`, whose indexes must be higher than this chunk's. [`Self::can_append`] must have
+    /// returned `true`.
     pub(crate) fn append(&mut self, next: &Self) {
         self.edit_indexes(|indexes| indexes.extend((0..next.len()).map(|position| next.index(position))));
         let offset = self.bytes.len() as u16;

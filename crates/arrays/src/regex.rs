@@ -127,7 +127,7 @@ impl<'a> RegexTranslator<'a> {
         Ok(())
     }
 
-    /// Translates the start of a group. No group captures, because captures would slow down matching.
+    /// Translates the start of a group. All groups become non-capturing, because captures would slow down matching.
     fn group(&mut self) -> Result<(), RegexError> {
         const INVALID: RegexError = RegexError::Syntax("Invalid regexp");
         if self.accept(b"?#") {

@@ -43,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A replica's request for a manual failover.
 #[derive(Clone, Copy, Debug)]
 pub struct FailoverRequest {
-    /// The replica.
+    /// The replica that asks to become the primary.
     pub to: NodeId,
     /// The epoch of the replica's node group.
     pub epoch: u64,
@@ -58,7 +58,7 @@ pub struct ManualFailover {
     /// Notified when a failover request arrives.
     pub changed: Notify,
     running: Mutex<Option<ActiveFailover>>,
-    /// The node group's epoch, set when the primary has asked this replica to take over.
+    /// The primary's request that this replica take over, if any. The value is the node group's epoch.
     offer: Mutex<Option<u64>>,
     /// True while this replica is taking over at the request of its primary.
     accepts: AtomicBool,
@@ -231,8 +231,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     }) else {
         return;
     };
-    // A reshard marks slots as MIGRATING or IMPORTING in advance, and the new primary would mistake them for real
-    // migrations. Ignore the failover request until those slots are cleared. The replica repeats its request.
+    // A reshard marks slots as MIGRATING or IMPORTING in advance. The new primary would mistake these marks for real
+    // migrations, so ignore the failover request until the marks are cleared. The replica repeats its request.
     if !reshard::stop_batching(cluster) && running.is_none() {
         return;
     }

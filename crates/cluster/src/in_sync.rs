@@ -48,7 +48,7 @@ pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
 fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<AttachedReplica>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;
-        // A replica does not count until it has its snapshot, however small the dataset is.
+        // Skip a replica that has not loaded its snapshot yet, even if the dataset is very small.
         let has_data =
             replica.stage() == ReplicaStage::Online && replica.has_acked() && !replica.client.is_killed();
         has_data.then_some((*node, replica))

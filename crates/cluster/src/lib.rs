@@ -77,13 +77,13 @@ pub struct Cluster {
     has_strays: AtomicBool,
     /// Slots that this node has lost and that may still contain keys.
     lost: Mutex<SlotSet>,
-    /// Progress of removing the keys of lost slots.
+    /// Progress of the job that deletes the keys in slots that this node no longer owns.
     strays: Mutex<strays::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
     /// Key-by-key slot migrations.
     reshard: reshard::Resharding,
-    /// Where CLUSTER GETKEYSINSLOT last found keys.
+    /// The scan position at which CLUSTER GETKEYSINSLOT last found keys. The next call for that slot starts there.
     pub slot_cursor: slots::SlotCursor,
     /// Nodes that recently left the cluster. The value is the time when the entry expires, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,

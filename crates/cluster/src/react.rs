@@ -58,9 +58,8 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        // Check whether this node was detached from its group, which leaves it in a new group without slots. A new
-        // group with slots means something else: the node joined that group as a replica and was then promoted. In that
-        // case, its data must be kept.
+        // A node that was detached from its group is now in a new group without slots. If the new group has slots, the
+        // node was not detached: it joined that group as a replica and was then promoted, so it must keep its data.
         let is_detached = before
             .my_node_group()
             .zip(view.my_node_group())
@@ -156,7 +155,8 @@ fn note_departed(cluster: &Cluster, before: &View, now: &View) {
 
 /// Returns the slots that this node group no longer owns.
 fn lost(before: &View, now: &View) -> SlotSet {
-    // Compare the owners in blocks and skip unchanged blocks, because resharding calls this several times per slot.
+    // This function must be fast, because resharding calls it several times per slot. Compare the owners of a whole
+    // slot range at once, and skip the unchanged ranges.
     const RANGE_SLOTS: usize = 256;
     let group_of = |view: &View| view.my_node_group().map(|group| group.number);
     let has_new_group = group_of(before) != group_of(now);

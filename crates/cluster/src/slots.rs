@@ -22,7 +22,7 @@ pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
         .sum()
 }
 
-/// Remembers the scan position at which CLUSTER GETKEYSINSLOT last found its first key. A reshard repeatedly lists a
+/// The scan position of the first key that the previous CLUSTER GETKEYSINSLOT returned. A reshard repeatedly lists a
 /// few keys and moves them. Resuming from this position avoids rescanning the part of the shard that is already done.
 #[derive(Debug, Default)]
 pub struct SlotCursor {

@@ -23,7 +23,8 @@ pub struct Agreed {
     changing: Mutex<()>,
     /// Number of lease checks that will still succeed, or [`ENDLESS_LEASE`] for no limit.
     lease: Arc<AtomicU64>,
-    /// Simulates a stale view. This many further checks will report that the node is behind the committed state.
+    /// Number of upcoming checks that will report this node as behind the committed state. Tests set it to simulate a
+    /// stale view.
     pub behind: Arc<AtomicU64>,
 }
 

@@ -16,9 +16,9 @@ const STRING_BYTES_PER_ELEMENT: usize = 256;
 /// Which elements of a value a command may visit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traversal {
-    /// All elements.
+    /// The command visits all elements.
     Whole,
-    /// The index range in arguments 2 and 3.
+    /// The command visits the elements in the index range given by arguments 2 and 3.
     IndexRange,
     /// The command visits all elements, unless it ends with `COUNT n` or `LIMIT offset n`.
     Limited,

@@ -19,7 +19,7 @@ const MIN_BULK_REPLY_BYTES: usize = 6;
 pub(crate) enum Draw {
     /// A request for this many distinct elements. A smaller collection is returned in full.
     Distinct(usize),
-    /// Exactly this many elements, sampled with replacement.
+    /// A request for exactly this many elements. An element may be picked more than once.
     Repeated(usize),
 }
 

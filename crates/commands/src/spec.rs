@@ -30,7 +30,7 @@ pub struct Spec {
     pub tips: &'static [&'static str],
     /// The arguments shown by COMMAND DOCS.
     pub args: &'static [Arg],
-    /// Set for deprecated commands.
+    /// Deprecation details, or `None` if the command is not deprecated.
     pub deprecated: Option<Deprecated>,
 }
 
@@ -85,9 +85,9 @@ bit_set! {
         DENYOOM = 2, "denyoom";
         /// Module command.
         MODULE = 3, "module";
-        /// Administration.
+        /// The command is an administrative command.
         ADMIN = 4, "admin";
-        /// Publish/subscribe.
+        /// The command is a Pub/Sub command.
         PUBSUB = 5, "pubsub";
         /// Not allowed in scripts.
         NOSCRIPT = 6, "noscript";
@@ -101,9 +101,9 @@ bit_set! {
         SKIP_MONITOR = 10, "skip_monitor";
         /// Not shown in SLOWLOG.
         SKIP_SLOWLOG = 11, "skip_slowlog";
-        /// ASKING is implied.
+        /// The command is routed as if the client had sent ASKING first.
         ASKING = 12, "asking";
-        /// O(1) or O(log n).
+        /// The command takes O(1) or O(log n) time.
         FAST = 13, "fast";
         /// Needs no authentication.
         NO_AUTH = 14, "no_auth";
@@ -214,15 +214,15 @@ bit_set! {
 bit_set! {
     /// Flags that describe how a command accesses a key.
     KeyFlags: u16 {
-        /// Reads and writes.
+        /// The command reads and modifies the key.
         RW = 0, "RW";
-        /// Only reads.
+        /// The command only reads the key.
         RO = 1, "RO";
-        /// Overwrites.
+        /// The command overwrites the key.
         OW = 2, "OW";
-        /// Removes.
+        /// The command removes the key.
         RM = 3, "RM";
-        /// The value's data is used.
+        /// The command returns, copies or otherwise uses the value's data.
         ACCESS = 4, "access";
         /// The value's data is changed.
         UPDATE = 5, "update";
@@ -306,7 +306,7 @@ pub struct KeySpec {
     pub notes: &'static str,
     /// How the command accesses these keys.
     pub flags: KeyFlags,
-    /// Where the search begins.
+    /// Where in the arguments the search for keys begins.
     pub begin: BeginSearch,
     /// How keys are found from the starting point.
     pub find: Find,
@@ -320,7 +320,7 @@ pub enum BeginSearch {
     /// The keys come after a keyword. The search for the keyword starts at the given argument index. If the index is
     /// negative, the search runs backward from the end.
     Keyword(&'static str, i8),
-    /// Determined by command-specific logic.
+    /// Command-specific logic determines the starting point.
     Unknown,
 }
 
@@ -339,7 +339,7 @@ pub enum Find {
         last: i16,
         /// Distance between keys.
         step: u8,
-        /// Divisor applied to the number of remaining arguments.
+        /// Only the first `1 / limit` of the remaining arguments are keys. A limit of 0 means all of them.
         limit: u8,
     },
     /// An argument gives the number of keys. That argument is at offset `num`, and the first key is at offset `first`.
@@ -352,16 +352,16 @@ pub enum Find {
         /// Distance between keys.
         step: u8,
     },
-    /// Determined by command-specific logic.
+    /// Command-specific logic finds the keys.
     Unknown,
 }
 
 /// The description of one argument, as shown by COMMAND DOCS. Build it with the const functions below.
 #[derive(Debug, Clone, Copy)]
 pub struct Arg {
-    /// Name.
+    /// The argument's name.
     pub name: &'static str,
-    /// Type.
+    /// The argument's type.
     pub kind: ArgKind,
     /// The keyword that precedes the value. An argument of type `pure-token` has only the keyword and no value.
     pub token: Option<&'static str>,
@@ -375,7 +375,7 @@ pub struct Arg {
     pub multiple_token: bool,
     /// The version that added the argument. Empty if the command always had it.
     pub since: &'static str,
-    /// Members of one-of and block arguments.
+    /// The nested arguments, if this argument is a choice (`one_of`) or a group (`block`).
     pub args: &'static [Arg],
 }
 

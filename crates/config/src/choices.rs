@@ -139,5 +139,5 @@ pub const SHUTDOWN_NOW: i64 = 4;
 pub const SHUTDOWN_FORCE: i64 = 8;
 /// Refuse to shut down while this node is the primary for any slot.
 pub const SHUTDOWN_SAFE: i64 = 16;
-/// Hand this node's slots over to a replica first.
+/// Before shutting down, hand this node's slots over to a replica.
 pub const SHUTDOWN_FAILOVER: i64 = 32;

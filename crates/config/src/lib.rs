@@ -169,8 +169,8 @@ impl Config {
             .map(|(_, words)| words.as_slice())
     }
 
-    /// Returns the directives that Holdfast ignores but the user has changed from their defaults. Each is paired with
-    /// the reason for ignoring it. The server lists them in one warning at startup.
+    /// Returns the ignored directives that are set to a non-default value, as (name, reason for ignoring) pairs. The
+    /// server lists them in one warning at startup.
     pub fn ignored(&self) -> Vec<(&'static str, &'static str)> {
         let entry = |&param: &Param| Some((param.name(), self.why_ignored(param)?));
         Param::ALL.iter().filter_map(entry).collect()
@@ -188,8 +188,8 @@ impl Config {
         }
     }
 
-    /// Returns the startup directives that have no effect and are not listed by [`Config::ignored`]. There are two
-    /// kinds: obsolete directives, and unsupported directives that are set to their default value.
+    /// Returns the directives given at startup that are either obsolete, or unsupported but set to their default value.
+    /// These directives have no effect, but [`Config::ignored`] does not list them.
     pub fn ignored_defaults(&self) -> Vec<&'static str> {
         let is_default =
             |name: &&str| Param::find(name.as_bytes()).is_none_or(|param| self.is_default(param));
@@ -235,8 +235,8 @@ impl Config {
         found
     }
 
-    /// Changes a directive on the server's own behalf, for example for REPLICAOF or the cluster. This works even for
-    /// immutable directives.
+    /// Changes a directive from inside the server, for example when REPLICAOF changes the primary. Unlike CONFIG SET,
+    /// this can also change immutable directives.
     ///
     /// # Errors
     /// Returns an error if the arguments are not a valid value for the directive.

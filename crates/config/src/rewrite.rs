@@ -383,7 +383,8 @@ mod tests {
         Config::from_settings(settings)
     }
 
-    /// Returns the rewritten text of `old` after CONFIG SET, without the `dir` line.
+    /// Loads the configuration text `old`, applies `pairs` as CONFIG SET does, and returns the rewritten text. The
+    /// `dir` line is left out.
     fn rewritten(old: &str, pairs: &[(&str, &str)]) -> String {
         let config = config(old);
         let bytes: Vec<_> = pairs

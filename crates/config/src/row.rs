@@ -25,7 +25,7 @@ pub struct Directive {
     /// True if CONFIG GET returns the directive only for its exact name, never for a pattern. Redis hides its test-only
     /// directives in this way.
     pub hidden: bool,
-    /// Whether the value does anything.
+    /// Whether the server uses or ignores the directive.
     pub status: Status,
     /// True if CONFIG SET reloads the named file even when the path is unchanged, as Redis does for certificates.
     pub reread: bool,
@@ -38,18 +38,18 @@ pub struct Directive {
 /// Whether a directive can be changed at runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutability {
-    /// CONFIG SET may change it.
+    /// CONFIG SET may change the directive.
     Mutable,
-    /// Fixed at start.
+    /// The directive can be set only at startup.
     Immutable,
-    /// CONFIG SET may change it only if `enable-protected-configs` permits.
+    /// CONFIG SET may change the directive only if `enable-protected-configs` allows that.
     Protected,
 }
 
 /// Whether a directive has any effect in Holdfast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// The server acts on it.
+    /// The server uses the directive's value.
     Used,
     /// Accepted for Redis compatibility but ignored, for the given reason.
     Ignored(&'static str),
@@ -112,13 +112,14 @@ pub enum DirectiveKind {
     Save,
     /// Output buffer limits, each written as `<class> <hard limit> <soft limit> <soft seconds>`.
     OutputLimits,
-    /// The letters of `notify-keyspace-events`.
+    /// A string of event class letters for `notify-keyspace-events`, such as `KEA`.
     Notify,
     /// Three OOM killer scores: for a primary, for a replica and for a background child process.
     OomScores,
     /// Percentiles between 0 and 100.
     Percentiles,
-    /// A repeatable, file-only directive with at least `min_words` arguments.
+    /// A directive that may appear on several lines, and only in a configuration file. Each line has at least
+    /// `min_words` arguments.
     Lines {
         /// Minimum number of arguments.
         min_words: usize,

@@ -94,7 +94,7 @@ impl Config {
         Ok(changed)
     }
 
-    /// Checks whether [`Config::set`] would accept these pairs.
+    /// Validates these pairs as [`Config::set`] does, without applying them.
     ///
     /// # Errors
     /// Returns the same errors as [`Config::set`].

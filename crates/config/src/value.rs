@@ -14,9 +14,9 @@ use super::{composite, words};
 /// A value as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// Numbers, booleans, choices, flags.
+    /// A value that is stored as an integer: a number, a boolean, a choice or a set of flags.
     Int(i64),
-    /// Everything else, as CONFIG GET prints it.
+    /// A value that is not stored as a number. The text is the same as in the reply to CONFIG GET.
     Text(Arc<[u8]>),
 }
 

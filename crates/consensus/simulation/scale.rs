@@ -90,9 +90,9 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     )?;
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
-    // Pick a primary to kill together with the leader. The primary's replica must survive to take over, so that replica
-    // cannot be the leader. The primary must be a non-voter, because two of the five voters may be dead already and a
-    // majority must remain.
+    // Pick a primary to kill at the same time as the leader. Skip the primary whose replica is the leader, because the
+    // replica must survive to take over. Also skip voters: two of the five may be dead, and losing a third would leave
+    // no majority.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))

@@ -21,7 +21,7 @@ const MAX_MACHINES: usize = 10;
 pub struct SimulationStats {
     pub steps: u64,
     pub faults: u64,
-    /// Time from clearing all faults until every slot is served again, in microseconds.
+    /// Recovery time in microseconds. It starts when all faults are cleared, and ends when every slot is served again.
     pub healed_us: u64,
     pub acknowledged: usize,
 }
@@ -243,7 +243,7 @@ impl RandomScenario {
         self.world.disk_us = [(100, 3_000), (1_000, 80_000)][random.random_range(0..2)];
     }
 
-    /// Adds a node and makes it meet an existing one.
+    /// Adds a node and introduces it to a random existing node, as CLUSTER MEET does.
     fn grow(&mut self) {
         if self.world.machines.len() < MAX_MACHINES {
             let other = self.any();

@@ -136,7 +136,7 @@ pub struct World {
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// For each proposal, the cluster that the proposing node belonged to when it received the result.
+    /// Maps each proposal to the cluster ID that its node had when the proposal's result arrived.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,
@@ -223,7 +223,7 @@ impl World {
         node
     }
 
-    /// Returns a machine's address: `10.moves.x.y`.
+    /// Returns a machine's IP address, `10.m.x.y`. `m` is the machine's `moves` counter, and `x.y` encodes its `place`.
     fn ip(&self, node: usize) -> String {
         let Machine { moves, place, .. } = self.machines[node];
         format!("10.{moves}.{}.{}", place / 250, place % 250)
@@ -592,7 +592,7 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Lets a primary start serving without its node group's data.
+    /// Handles a primary that starts serving although it lacks its node group's data.
     ///
     /// This is recorded as an invariant violation if an in-sync replica still has the data, because that replica should
     /// have been promoted instead.
@@ -622,8 +622,8 @@ impl World {
         self.say(|| format!("n{node} begins shard {:?} anew", node_group.id));
     }
 
-    /// Simulates the server around the engine: replicates from the primary, reports the offset, and maintains the
-    /// in-sync set.
+    /// Simulates the server that hosts the consensus engine. The server replicates from its primary, reports its
+    /// offset, and maintains the in-sync set.
     fn serve(&mut self, node: usize) {
         let now = self.now;
         let Some(engine) = self.machines[node].engine.as_ref() else {
@@ -640,7 +640,8 @@ impl World {
                 && self.machines[primary].data == Some(node_group.id)
             {
                 let has = self.machines[node].data == Some(node_group.id) && self.machines[node].whole;
-                // A full synchronization takes a while. The old data is discarded when it completes.
+                // Simulate a slow full synchronization: each step completes it with a chance of 1 in 4. The node keeps
+                // its old data until then.
                 if has || self.random.random_range(0..4) == 0 {
                     let offset = self.machines[primary].offset;
                     let machine = &mut self.machines[node];

@@ -352,9 +352,9 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
     }
 }
 
-/// Isolates a node that is both the leader and a primary. This node is configured with long leases, while the other
-/// nodes have restarted with shorter leases. The other nodes must wait for the long lease to expire, whether they
-/// restarted long ago or just now.
+/// Scenario: an isolated node is both the Raft leader and a primary. It uses long leases, but the other nodes have
+/// restarted with shorter leases. Checks that the other nodes wait for the long lease to expire, regardless of how
+/// recently they restarted.
 #[test]
 fn new_leader_with_different_failover_time_waits_for_old_leases() {
     for seed in 1..=4 {

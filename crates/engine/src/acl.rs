@@ -38,7 +38,7 @@ pub fn catalog() -> &'static Catalog {
     })
 }
 
-/// Returns the defaults for parsing rules under the current configuration.
+/// Returns the settings needed to parse ACL rules: the command catalog and the value of `acl-pubsub-default`.
 pub fn defaults(config: &Config) -> Defaults<'static> {
     Defaults {
         catalog: catalog(),

@@ -20,7 +20,7 @@ struct ThreadActivity {
     batch: AtomicU64,
     /// Id of the client that sent the batch.
     client: AtomicU64,
-    /// The registry id of the recorded command, plus 1. The value 0 means that no command and key are recorded.
+    /// The registry id of the recorded command, plus 1. If this is 0, neither a command nor a key is recorded.
     command: AtomicUsize,
     /// Length of the key in bytes.
     len: AtomicUsize,
@@ -45,8 +45,8 @@ impl Activity {
         }
     }
 
-    /// Records that a thread is starting a batch of commands. `row` is the thread's index. Pass the batch's sequence
-    /// number, or 0 when the batch ends.
+    /// Records which batch of commands thread `row` is running. Pass the batch's sequence number when it starts, and 0
+    /// when it ends.
     #[inline]
     pub fn note_batch(&self, row: usize, batch: u64) {
         self.rows[row].batch.store(batch, Relaxed);
@@ -84,7 +84,7 @@ impl Activity {
         self.stalls.fetch_add(1, Relaxed);
     }
 
-    /// Returns the number of the batch that the thread is running, or 0 if it is idle.
+    /// Returns the sequence number of the batch that thread `row` is running, or 0 if the thread is idle.
     pub fn batch(&self, row: usize) -> u64 {
         self.rows[row].batch.load(Relaxed)
     }

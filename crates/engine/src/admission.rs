@@ -52,7 +52,8 @@ pub enum Requester<'a> {
     ScriptCall(&'a mut Session, &'a mut ScriptState),
     /// A blocked command whose key has become ready.
     Blocked(&'a Waiter),
-    /// Used for the checks at [`Moment::Run`] and [`Moment::Done`], which do not depend on the caller.
+    /// An unspecified caller. The checks at [`Moment::Run`] and [`Moment::Done`] use this variant, because they are the
+    /// same for every caller.
     Any,
 }
 
@@ -61,9 +62,9 @@ pub enum Requester<'a> {
 pub struct ScriptState {
     /// The flags that the script declares.
     pub flags: ScriptFlags,
-    /// `false` for EVAL_RO, FCALL_RO and the flag `no-writes`.
+    /// Whether the script may write. False if it runs through EVAL_RO or FCALL_RO, or declares the `no-writes` flag.
     pub may_write: bool,
-    /// Whether EXEC runs the script.
+    /// True if the script runs inside a MULTI/EXEC transaction.
     pub in_exec: bool,
     /// Whether the user had ACL restrictions when the script started.
     pub is_restricted: bool,

@@ -79,7 +79,7 @@ pub struct Applier {
     session: Session,
     queue: Option<LoggedTransaction>,
     in_batch: usize,
-    /// Set to stop applying commands. The thread that sets this flag must hold all shard locks.
+    /// A flag that tells the applier to stop. The thread that sets it must hold all shard locks.
     stop: Option<Arc<AtomicBool>>,
     /// Number of skipped commands. `skipped_logged_at` is when they were last reported.
     skipped: u64,
@@ -395,8 +395,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// On a replica, makes sure that `set` is not empty, by adding shard 0 if necessary. The caller then holds at least
-    /// one shard lock, so no snapshot can start while the command is appended to the log.
+    /// On a replica, adds shard 0 to `set` if the set is empty. The caller then locks at least one shard. Starting a
+    /// snapshot needs all shard locks, so none can start while the command is appended to the log.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()

@@ -131,11 +131,11 @@ impl Waiter {
 pub struct Blocked<'a> {
     /// The command.
     pub entry: &'static CommandEntry,
-    /// Its arguments.
+    /// The command's arguments.
     pub args: Args<'a>,
-    /// The database that it works on.
+    /// The database in which the command runs.
     pub db: u32,
-    /// The protocol of its reply.
+    /// The RESP version of the command's reply.
     pub proto: Proto,
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,
@@ -150,11 +150,11 @@ pub struct Blocked<'a> {
 pub struct ForAcks<'a> {
     /// The command.
     pub entry: &'static CommandEntry,
-    /// Its arguments.
+    /// The command's arguments.
     pub args: Args<'a>,
     /// The required acknowledgements.
     pub need: AckCondition,
-    /// The protocol of its reply.
+    /// The RESP version of the command's reply.
     pub proto: Proto,
     /// True if replies are turned off (CLIENT REPLY).
     pub muted: bool,

@@ -34,9 +34,9 @@ pub enum ClientClass {
 pub mod flag {
     /// `x`: in MULTI.
     pub const MULTI: u32 = 1 << 0;
-    /// `b`: waits in a blocking command, or for the end of a pause.
+    /// `b`: the client is waiting, either in a blocking command or because of a pause.
     pub const BLOCKED: u32 = 1 << 1;
-    /// `P`: subscribed.
+    /// `P`: the client has Pub/Sub subscriptions.
     pub const PUBSUB: u32 = 1 << 2;
     /// `d`: a watched key changed.
     pub const DIRTY_CAS: u32 = 1 << 3;
@@ -46,7 +46,7 @@ pub mod flag {
     pub const UNIX: u32 = 1 << 5;
     /// `e`: exempt from client eviction.
     pub const NO_EVICT: u32 = 1 << 6;
-    /// `T`: does not touch access times.
+    /// `T`: the client's commands do not update the access times of keys.
     pub const NO_TOUCH: u32 = 1 << 7;
     /// `I`: imports data from another server and can see expired keys.
     pub const IMPORT_SOURCE: u32 = 1 << 15;
@@ -60,7 +60,7 @@ pub mod flag {
     pub const TRACKING_OPTIN: u32 = 1 << 11;
     /// OPTOUT mode: keys are tracked, except for the command that follows `CLIENT CACHING no`.
     pub const TRACKING_OPTOUT: u32 = 1 << 12;
-    /// Receives no invalidations for its own changes.
+    /// The client receives no invalidations for keys that it changes itself.
     pub const TRACKING_NOLOOP: u32 = 1 << 13;
     /// CLIENT CACHING has just been called.
     pub const TRACKING_CACHING: u32 = 1 << 14;
@@ -68,13 +68,13 @@ pub mod flag {
     pub const TRACKING_MODES: u32 = TRACKING_BCAST | TRACKING_OPTIN | TRACKING_OPTOUT | TRACKING_NOLOOP;
     /// Connected over TLS.
     pub const TLS: u32 = 1 << 16;
-    /// Subscribed to shard channels whose slots have moved to another node.
+    /// The client is subscribed to shard channels whose slots have moved to another node.
     pub const SHARD_CHANNELS_MOVED: u32 = 1 << 17;
     /// `a`: replies to this client are sent without waiting for replicas to acknowledge the writes.
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
     /// The messages in the mailbox must not be delivered, because they depend on writes that may be lost.
     pub const MAILBOX_INVALID: u32 = 1 << 23;
-    /// `r`: READONLY in a cluster.
+    /// `r`: the client has sent READONLY, so it may read from a cluster replica.
     pub const READONLY: u32 = 1 << 18;
     /// `O`: in MONITOR mode.
     pub const MONITOR: u32 = 1 << 20;
@@ -104,15 +104,15 @@ pub mod flag {
     ];
 }
 
-/// Capabilities that a client declares with CLIENT CAPA, with their CLIENT LIST letters.
+/// Capabilities that a client declares with CLIENT CAPA. CLIENT LIST shows each of them as a letter.
 pub mod capability {
-    /// `r`: follows redirections.
+    /// `r`: the client can follow redirections.
     pub const REDIRECT: u32 = 1 << 0;
     /// Every capability with its letter.
     pub const LETTERS: &[(u32, char)] = &[(REDIRECT, 'r')];
 }
 
-/// A client's rarely changing strings.
+/// A client's name, user name and library information. These rarely change.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs)]
 pub struct Names {
@@ -129,7 +129,7 @@ impl Names {
     }
 }
 
-/// The shared part of a connection.
+/// The part of a connection that other threads can access.
 #[derive(Debug)]
 pub struct Client {
     /// Client id, never reused.
@@ -142,8 +142,8 @@ pub struct Client {
     pub fd: i32,
     /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
-    /// The number of the group commit that released this client's last reply (see the [reply gate](crate::gate)). Reset
-    /// to 0 when the client waits again.
+    /// Sequence number of the group commit that let this client's last reply pass the [reply gate](crate::gate). Reset
+    /// to 0 when the client waits at the gate again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -505,7 +505,7 @@ impl Drop for Handshake<'_> {
 }
 
 impl Clients {
-    /// Counts a connection during its handshake.
+    /// Adds a connection that is still in its TLS handshake to the client count, until the returned guard is dropped.
     pub fn handshake(&self) -> Handshake<'_> {
         self.count.fetch_add(1, Ordering::Relaxed);
         Handshake(&self.count)

@@ -18,7 +18,7 @@ pub struct Clock {
 /// Offsets that tests add to the clocks, in ms.
 #[derive(Debug, Default)]
 pub struct ClockOffset {
-    /// Offset of both clocks, in ms.
+    /// Milliseconds added to both the wall clock and the monotonic clock.
     pub both_ms: AtomicI64,
     /// Milliseconds added to the wall clock. Does not affect the monotonic clock.
     pub day_ms: AtomicI64,

@@ -58,15 +58,15 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
 pub enum PanicPhase {
     /// No panic has been requested.
     None,
-    /// In the next write, after the data has changed but before it is logged.
+    /// Panic in the next write, after the data has changed but before the change is logged.
     Changed,
-    /// In the next write, after logging but with the shards still locked.
+    /// Panic in the next write, after the change is logged but before the shards are unlocked.
     Logged,
-    /// In the next data command, after its locks are released.
+    /// Panic in the next data command, after its locks are released.
     Unlocked,
-    /// In the periodic jobs.
+    /// Panic in the periodic jobs.
     Cron,
-    /// In the next BGSAVE.
+    /// Panic in the next BGSAVE.
     Save,
 }
 

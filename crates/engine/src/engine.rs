@@ -88,7 +88,7 @@ pub struct Engine {
     pub acl: Acl,
     /// The counters.
     pub stats: Stats,
-    /// Command logs and monitors.
+    /// The state of MONITOR and of the command logs, such as SLOWLOG.
     pub observe: Observe,
     /// The current activity of each thread.
     pub activity: Activity,
@@ -234,7 +234,7 @@ impl Engine {
         self.clock.steady_ms()
     }
 
-    /// Warns that a client is sending HTTP, at most once a minute.
+    /// Logs a warning that a client is sending HTTP. The warning is logged at most once a minute.
     pub fn warn_of_attack(&self, client: &Client) {
         const WARNING_INTERVAL_MS: i64 = 60_000;
         let (now, last) = (self.steady_ms(), &self.attack_logged_ms);

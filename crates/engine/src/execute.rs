@@ -468,8 +468,8 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
 pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkState {
     let engine = w.engine_handle();
     let mut locked = engine.keyspace.lock_one(shard);
-    // Check this under the shard lock, so that the server cannot become a replica meanwhile. A role change needs all
-    // shard locks.
+    // Call `may_expire` while the shard is locked. A role change needs all shard locks, so the server cannot become a
+    // replica between this check and the removal of the keys.
     if !may_expire(w) {
         return ChunkState::Missing;
     }
@@ -509,7 +509,7 @@ const EXPIRE_BATCH: usize = 64;
 /// The result of [`expire_chunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkState {
-    /// The table has no such chunk, or nothing may expire now.
+    /// The chunk was not scanned. Either it does not exist, or the server is not allowed to expire keys right now.
     Missing,
     /// No removable expired keys remain.
     Clean,
@@ -564,7 +564,7 @@ fn remove_one(
         locked.note_logged(w.written_to);
     }
     crash::end_change();
-    // The server made this change, so a client with NOLOOP is notified, too.
+    // Pass client id 0, because no client made this change. Even tracking clients that use NOLOOP are then notified.
     notify_listeners(w, &locked, 0);
     drop(locked);
     if free_now {

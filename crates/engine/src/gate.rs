@@ -35,8 +35,8 @@ use round::Round;
 /// A destination that a write must reach before its reply is sent: the AOF or the replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GateSource {
-    /// This server's append-only file. Replies wait for the sync with `appendfsync always`, and only for the write with
-    /// the other policies.
+    /// This server's append-only file. With `appendfsync always`, replies wait until the file is synced. With the other
+    /// policies, they wait only until it is written.
     AppendOnlyFile,
     /// The replicas that are in sync.
     InSyncReplicas,
@@ -50,7 +50,7 @@ const fn bit(source: GateSource) -> u64 {
     1 << source as u8
 }
 
-/// The log offsets up to which one client's replies may be sent.
+/// How far the gate is open for one client. A reply may be sent if its log offset is within these limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
     /// A reply to a write may be sent if its log offset is at most this value.
@@ -152,7 +152,7 @@ impl Gate {
         self.least(self.state.load(Ordering::Acquire))
     }
 
-    /// Returns the log offset that every `GateSource` in the bit mask `sources` has reached.
+    /// Returns the lowest log offset confirmed by the selected sources. `sources` has one bit per `GateSource`.
     fn least(&self, sources: u64) -> u64 {
         let counting = self
             .has
@@ -163,8 +163,8 @@ impl Gate {
         least.unwrap_or(u64::MAX)
     }
 
-    /// Returns the log offsets up to which a client's replies may be sent. `era` is the result of `Gate::era` from when
-    /// the replies were produced, and is used to detect a role change.
+    /// Returns the log offsets up to which a client's replies may be sent. Pass the `era` that `Gate::era` returned
+    /// when the replies were produced. If the current era differs, the role has changed since then.
     pub fn open_for(&self, client: &Client, era: u64) -> Open {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
@@ -252,8 +252,9 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let settled = self.least(state & bit(GateSource::InSyncReplicas));
         self.settled.store(settled, Ordering::Release);
-        // Stop waiting for replicas and record the role change in one atomic step. A connection that saw only the first
-        // update would acknowledge a write that the replicas have not received.
+        // Stop waiting for replicas and record the role change in one atomic step. With two steps, a connection could
+        // find the gate open before it sees the role change. It would then acknowledge a write that the replicas have
+        // not received.
         let next = |state: u64| Some((state & !bit(GateSource::InSyncReplicas)) + (1 << ERA_SHIFT));
         let _always = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
         self.set_stuck_source(GateSource::InSyncReplicas, false);
@@ -310,8 +311,9 @@ impl Gate {
         }
     }
 
-    /// Sets whether read commands wait for the append-only file even while it is unwritable. This prevents clients from
-    /// seeing a value that would be lost on restart. Clients that have opted out of waiting for replicas are exempt.
+    /// Turns strict reads on or off. With strict reads, read commands keep waiting for the AOF even when the file
+    /// cannot be written. Clients then never see a value that a restart would lose. The setting does not apply to
+    /// clients that have opted out of waiting for replicas.
     pub fn set_strict_reads(&self, is_strict: bool) {
         if self.has_strict_reads.swap(is_strict, Ordering::AcqRel) != is_strict {
             self.wake();
@@ -336,8 +338,8 @@ impl Gate {
         }
         lane.asked.fetch_max(offset, Ordering::Relaxed);
         lane.times.fetch_add(1, Ordering::Relaxed);
-        // Check the offset again. If it was confirmed just before the client was added to the list, nothing would wake
-        // the client.
+        // Check the offset again, because it may have been confirmed just before the client was added to the list. In
+        // that case the client has missed its wakeup and must not wait.
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         let open = self.open_now(self.state.load(Ordering::Acquire), waits);
         open.wrote < offset && !self.is_stuck()
@@ -430,8 +432,9 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // The AOF or the replicas cannot confirm writes now. Wake all clients, so that they can send their
-                // replies to reads. The clients stay in the list, because their replies to writes must keep waiting.
+                // The AOF or the replicas cannot confirm writes now, so read commands stop waiting. Wake all
+                // connections to send those replies. Keep the connections in the list, because write commands must
+                // still wait.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free

@@ -1,4 +1,5 @@
-//! Locks the keys of a client's data command, without making it wait for slow commands on other keys (ADR 0038).
+//! Locks the keys of a client's data command. The client does not have to wait for slow commands that use other keys
+//! (ADR 0038).
 //!
 //! Must not know: sessions, replies.
 
@@ -15,7 +16,8 @@ use smallvec::SmallVec;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::{Engine, execute};
 
-/// Maximum number of attempts to lock individual keys. After that, the command waits for the locks of their shards.
+/// Maximum number of attempts to lock individual keys. If all attempts fail, the command waits to lock the whole shards
+/// instead.
 const MAX_KEY_LOCK_ATTEMPTS: usize = 16;
 
 /// The reason why a command did not get its locks.
@@ -82,8 +84,8 @@ pub(crate) fn lock<'k>(
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
 }
 
-/// If the command is likely to be slow, reduces its shard locks to locks on its own keys. Other clients can then use
-/// the rest of those shards.
+/// If the command is likely to be slow, replaces the shard locks with locks on just the command's keys. Other clients
+/// can then use the other keys in those shards.
 pub(crate) fn narrow_if_slow(
     locked: &mut Locked<'_>,
     traversal: Traversal,
@@ -110,8 +112,8 @@ fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4
         return frame.get(index.into()).into_iter().collect();
     }
     let mut keys = KeyRefs::new();
-    // Ignore the error, because the command handler reports malformed arguments. The handler can only access the keys
-    // found before the error.
+    // Ignore the error, because the command handler reports malformed arguments. `keys` then holds only the keys before
+    // the malformed argument, and the handler cannot access any others.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     keys.iter().map(|key| frame.arg(key.index as usize)).collect()
 }

@@ -23,13 +23,13 @@ pub enum Run {
 /// How to determine which shards a command locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyPlan {
-    /// No key.
+    /// The command has no keys.
     None,
     /// One key, at this index.
     One(u8),
     /// The keys are found with the command's key specs.
     Specs,
-    /// All shards.
+    /// The command locks all shards.
     All,
     /// The command visits the shards in turn and locks only one at a time.
     ShardByShard,
@@ -38,13 +38,13 @@ pub enum KeyPlan {
 /// One command, or one subcommand.
 #[derive(Debug)]
 pub struct CommandEntry {
-    /// Its declaration.
+    /// The command's declaration.
     pub spec: &'static Spec,
-    /// How it runs.
+    /// How the command runs.
     pub run: Run,
-    /// How its shards are found.
+    /// How to find the shards that the command must lock.
     pub keys: KeyPlan,
-    /// For a single-key command that looks up a field or member, the index of that argument.
+    /// Index of the field or member argument, such as 2 for `HGET key field`. Set only for single-key commands.
     pub element: Option<u8>,
     /// True if the execution time grows with the size of the data.
     pub may_take_long: bool,
@@ -84,7 +84,7 @@ impl CommandEntry {
         }
     }
 
-    /// Returns the name without its container prefix.
+    /// Returns the name without the parent command's prefix: `list` for `client|list`.
     pub fn short_name(&self) -> &'static str {
         self.spec.name.rsplit('|').next().unwrap_or(self.spec.name)
     }
@@ -95,7 +95,7 @@ impl CommandEntry {
 pub enum LookupError {
     /// No such command.
     Unknown,
-    /// The container exists, the subcommand does not.
+    /// The parent command exists, but it has no such subcommand.
     UnknownSub(&'static str),
 }
 

@@ -26,8 +26,8 @@ pub struct Role {
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 
-/// Gives the engine access to the `replication` crate. These methods take locks, so GET and SET on a primary avoid
-/// them.
+/// Gives the engine access to the `replication` crate. GET and SET on a primary do not call these methods, because the
+/// methods take locks.
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;

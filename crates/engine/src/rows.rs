@@ -8,7 +8,7 @@ pub const STANDBY_THREADS: usize = 8;
 /// Identifies a non-worker thread in the arrays of per-thread data.
 #[derive(Clone, Copy, Debug)]
 pub enum RowOwner {
-    /// All other threads, which share one entry.
+    /// Any thread that has no entry of its own. All such threads share one entry.
     Shared,
     /// The thread that runs periodic jobs.
     Cron,

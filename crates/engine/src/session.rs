@@ -41,7 +41,7 @@ pub enum Flow {
     Blocked(Wait),
     /// Wait until the pause ends, then run this command.
     Paused(OwnedFrame),
-    /// Become a replica connection.
+    /// Turn this connection into a replication link, because the client is a replica.
     Replica(Box<dyn std::any::Any + Send>),
 }
 
@@ -84,11 +84,11 @@ pub struct Watching {
 /// sends more data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// No command has waited.
+    /// No command has waited for a migrating slot.
     NotAwaited,
-    /// A command started waiting at this monotonic time, in ms.
+    /// A command has been waiting for the slot since this monotonic time, in ms.
     AwaitedSince(i64),
-    /// A command's wait has timed out.
+    /// A command timed out while waiting for the slot.
     TimedOut,
 }
 
@@ -117,7 +117,7 @@ pub struct Session {
     pub proto: Proto,
     /// True if the client has authenticated or no password was required.
     pub authenticated: bool,
-    /// The user.
+    /// The ACL user that this client is logged in as.
     pub login: Login,
     /// The command queue while inside MULTI.
     pub multi: Option<Multi>,

@@ -68,7 +68,7 @@ counters! {
     dirty,
     /// Failed authentication attempts.
     auth_failures,
-    /// Commands that the user may not run.
+    /// Commands denied because the user may not run them.
     acl_denied_commands,
     /// Commands denied because the user may not access the database.
     acl_denied_databases,
@@ -294,7 +294,8 @@ impl Stats {
         }
     }
 
-    /// Returns how long memory use has exceeded `maxmemory`, in ms, as (total time, current period).
+    /// Returns two durations in ms: the total time spent above `maxmemory`, and the time since memory use last rose
+    /// above it. The second is 0 if memory use is within the limit now.
     pub fn exceeded_ms(&self, steady_ms: i64) -> (u64, u64) {
         let current = match self.exceeded_since_ms.load(Ordering::Relaxed) {
             0 => 0,

@@ -12,7 +12,7 @@ use crate::client::Clients;
 /// The reason for throttling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The append-only file: the disk is slower than the writers.
+    /// Clients write faster than the disk can store the append-only file.
     AppendOnlyFile,
     /// The snapshot buffer, which keeps the old values of overwritten keys, has reached half of
     /// `snapshot-buffer-limit`. Writers are delayed briefly.
@@ -24,8 +24,8 @@ pub enum Cause {
 }
 
 const CAUSES: usize = 4;
-/// How often a throttled connection checks whether it may continue, in ms. The fast interval is used during a snapshot,
-/// because that throttling is brief and sends no wakeup when it ends.
+/// Polling intervals of a throttled connection, in ms. The fast interval applies when a snapshot causes the throttling.
+/// Such throttling is brief, and nothing wakes the connection when it ends.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -47,8 +47,8 @@ impl Throttle {
         self.on.load(Ordering::Relaxed) != 0
     }
 
-    /// Returns `true` if writes are blocked until throttling ends. Otherwise, throttling only delays each writer
-    /// briefly.
+    /// Returns `true` if the current throttling blocks writers completely. Returns `false` if writers are only delayed
+    /// briefly, or not throttled at all.
     #[inline]
     pub fn stops(&self) -> bool {
         self.on.load(Ordering::Relaxed) & !bit(Cause::Snapshot) != 0

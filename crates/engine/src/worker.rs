@@ -136,7 +136,7 @@ pub struct Issuer {
 pub struct Transaction {
     /// The Unix time returned by the first TIME command in this transaction. Later TIME commands return the same value.
     pub frozen_time: Option<std::time::Duration>,
-    /// Pairs of database and encoded commands, in order.
+    /// The encoded commands in execution order, each with its database number.
     pub commands: Vec<(u32, Vec<u8>)>,
     /// Total number of commands to log. One executed command may produce several.
     pub count: usize,

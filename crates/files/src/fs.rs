@@ -57,7 +57,7 @@ pub trait SyncFile: Send + Debug {
 pub trait Fs: Send + Sync + Debug {
     /// Creates an empty file, replacing any existing one.
     fn create(&self, path: &Path) -> io::Result<Box<dyn WriteFile>>;
-    /// Creates an unencrypted file, for content without user data, such as a manifest.
+    /// Creates an unencrypted file. Use this only for files that contain no user data, such as a manifest.
     fn create_plain(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         self.create(path)
     }
@@ -65,7 +65,8 @@ pub trait Fs: Send + Sync + Debug {
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>>;
     /// Opens a file to be read from its beginning.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
-    /// Opens a finished file for reading. If truncation can be detected, the reader reports it as `UnexpectedEof`.
+    /// Opens a file that should be complete. If the reader detects that the file is truncated, it returns
+    /// `UnexpectedEof`.
     fn open_whole(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
         self.open(path)
     }
@@ -128,7 +129,7 @@ pub fn replace(
     replace_by(fs, path, temporary, fs.create(temporary), write)
 }
 
-/// Atomically replaces a file without encrypting it, for content without user data.
+/// Atomically replaces a file and leaves it unencrypted. Use this only for files that contain no user data.
 pub fn replace_plain(
     fs: &dyn Fs,
     path: &Path,

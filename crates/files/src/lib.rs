@@ -11,10 +11,10 @@ mod writeback;
 /// The `appendfsync` policy: when the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
-    /// Before replying to any write.
+    /// Sync before replying to any write.
     Always,
-    /// Once a second.
+    /// Sync once a second.
     EverySecond,
-    /// Whenever the OS chooses.
+    /// Let the operating system decide when the data reaches the disk.
     No,
 }

@@ -29,10 +29,10 @@ const MAX_M: usize = 128;
 /// Size of a copy-on-write chunk of nodes. It is small, because one insertion may copy dozens of chunks.
 const CHUNK_BYTES: usize = 4 << 10;
 
-/// Returns the distance between two nodes. It must be symmetric and never NaN.
+/// A function that returns the distance between two nodes. The distance must be symmetric and never NaN.
 pub type PairDistance<'a> = &'a dyn Fn(u32, u32) -> f32;
 
-/// Returns the distance between a query and a node. It must never be NaN.
+/// A function that returns the distance between a query and a node. The distance must never be NaN.
 pub type QueryDistance<'a> = &'a dyn Fn(u32) -> f32;
 
 /// An HNSW graph. Methods panic if they are given a node or a layer that does not exist.
@@ -64,7 +64,7 @@ impl Graph {
         }
     }
 
-    /// Returns the highest layer that contains a node.
+    /// Returns the highest non-empty layer, or 0 if the graph is empty.
     pub fn max_level(&self) -> usize {
         self.entry.map_or(0, |entry| self.level(entry))
     }

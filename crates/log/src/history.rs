@@ -107,7 +107,7 @@ pub enum Why {
     PastSecond {
         /// The first byte requested.
         wanted: i64,
-        /// The highest offset that the replica could have requested.
+        /// The highest offset at which a partial resync with the previous replication ID is possible.
         end: u64,
     },
     /// The requested bytes are no longer in the backlog.

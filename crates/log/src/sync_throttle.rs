@@ -42,7 +42,7 @@ pub struct FullSyncThrottle {
 pub struct ThrottleSample {
     /// Monotonic time, in milliseconds.
     pub now_ms: u64,
-    /// Bytes retained for synchronizing replicas.
+    /// Number of bytes retained for the replicas that are in a full synchronization.
     pub held: u64,
     /// Limit on retained bytes.
     pub bound: u64,
@@ -80,8 +80,8 @@ impl FullSyncThrottle {
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // `room` is the number of bytes that may still be written. If it is negative, writers wait until it recovers.
-        // The lower bound limits that wait after a huge command.
+        // `room` is the number of bytes that may still be written. While `room` is negative, writers wait. A huge
+        // command could cause a very long wait, so `room` has a lower bound.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !sample.is_full()
     }

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 
-/// The lock on the working directory, held if this server was the first to use it.
+/// The file lock on the working directory. If several servers share the directory, only the first one holds the lock.
 #[derive(Debug, Default)]
 pub struct Neighbours(Mutex<Option<Flock<File>>>);
 

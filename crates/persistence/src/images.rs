@@ -34,7 +34,7 @@ pub struct Images {
     given_up: AtomicU64,
 }
 
-/// Throttles writers on behalf of a snapshot.
+/// Throttles writers as the snapshot buffer fills up.
 #[derive(Debug)]
 struct SnapshotThrottle {
     throttle: Arc<Throttle>,
@@ -97,8 +97,9 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // Never abandon a snapshot that is being sent to a replica or a migration target. The receiver is the
-        // bottleneck, and would just request another snapshot. A stalled receiver is disconnected instead.
+        // Never abandon a snapshot that is being sent to a replica or a migration target. It would not help, because
+        // the slow receiver would just request another snapshot. A receiver that stalls completely is disconnected
+        // instead.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

@@ -1,4 +1,5 @@
-//! RDB loading: the server's file at startup and for DEBUG RELOAD, or any stream into any keyspace ([`load_stream`]).
+//! Loads the server's RDB file at startup and for DEBUG RELOAD. [`load_stream`] loads RDB data from any reader into any
+//! keyspace.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

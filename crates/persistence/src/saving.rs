@@ -33,7 +33,7 @@ pub struct Saving {
     pub fs: Arc<dyn Fs>,
     /// The layer that encrypts files if keys are configured.
     pub encryption: Arc<EncryptedFs>,
-    /// Detection of other servers in the same directory.
+    /// Detects other servers that use the same data directory.
     pub neighbours: Neighbours,
     /// True if a BGSAVE SCHEDULE is pending.
     pub scheduled: AtomicBool,
@@ -92,7 +92,8 @@ impl Saving {
         self.saves.load(Ordering::Relaxed)
     }
 
-    /// Records whether the shutdown has saved a snapshot. If so, [`save_remaining_changes`] saves any later changes.
+    /// Records whether a snapshot was saved in preparation for shutdown. If one was, [`save_remaining_changes`] saves
+    /// again when the data has changed since.
     pub fn set_saved_for_shutdown(&self, saved: bool) {
         self.saved_for_shutdown.store(saved, Ordering::Relaxed);
     }
@@ -300,8 +301,8 @@ pub fn cron(persistence: &Arc<Persistence>) {
     }
 }
 
-/// Saves again if the data has changed since the save at shutdown. This can happen because clients can still write
-/// between that snapshot and the write pause. Runs at the end of shutdown, after all work has stopped.
+/// Saves a second time during shutdown, if the data has changed since the first save. Clients can still write after the
+/// first save starts, until writes are paused. Runs at the end of shutdown, after all work has stopped.
 ///
 /// Also removes the temporary file of a cancelled save. The thread that created the file may be blocked on the disk and
 /// unable to remove it.
@@ -348,7 +349,8 @@ mod tests {
         );
     }
 
-    /// The temporary file must be removed at shutdown. Its name contains the pid, so no later save would replace it.
+    /// Checks that shutdown removes the temporary file of an unfinished save. The file's name contains the pid, so a
+    /// later process would never overwrite it.
     #[test]
     fn unfinished_save_is_removed_at_shutdown() {
         let disk = MemoryFs::new();

@@ -30,7 +30,7 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The purpose of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// SAVE or shutdown, where the caller waits for completion.
+    /// A foreground save, for SAVE or shutdown. The caller waits until it completes.
     Save,
     /// BGSAVE, or a save point.
     BackgroundSave,
@@ -38,7 +38,7 @@ pub enum Purpose {
     Rewrite,
     /// A replica's full synchronization.
     FullSync,
-    /// Slots that migrate to another node.
+    /// A snapshot of the slots that are being migrated to another node.
     SlotMigration,
     /// BACKUP, or a scheduled backup.
     Backup,
@@ -180,7 +180,8 @@ impl Snapshots {
 
     /// Cancels the running snapshot if it is a background save. Returns `true` if it was.
     pub fn cancel_background_save(&self) -> bool {
-        // Hold the lock, so that the cancellation cannot affect the next snapshot.
+        // Hold the lock until the cancel flag is set. Otherwise another snapshot could start and be cancelled by
+        // mistake.
         let running = self.running.lock();
         let is_saving = matches!(*running, Some((Purpose::BackgroundSave, _)));
         if is_saving {
@@ -209,8 +210,8 @@ pub struct SnapshotPoint<'k> {
     pub file: FileWriter,
     /// Log offset of the snapshot point. The data includes all earlier changes.
     pub offset: u64,
-    /// The database that a reader must select before it applies the log from `offset`. It is `None` if the log will
-    /// select a database first.
+    /// The database that a reader must select before it applies the log from `offset`. `None` if the log has its own
+    /// SELECT before the next write.
     pub selected: Option<u32>,
     /// The source code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
@@ -256,8 +257,8 @@ pub fn cut_then<'k>(
     let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
-    // Lock the function libraries too. Changes to them are logged without any shard lock, so the shard locks do not
-    // prevent such changes.
+    // Lock the function libraries too. The shard locks are not enough, because a library can be changed and logged
+    // without them.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
     let notes = HeaderOptions {

@@ -29,7 +29,7 @@ pub struct ExtensionCodec {
     /// Decodes a value from the untrusted bytes that follow the type byte and module type ID. The `u16` is the module's
     /// encoding version, or 0 for a non-module type.
     pub read: fn(&mut dyn RdbInput, u16) -> Result<Extension, RdbError>,
-    /// Writes the bytes after the type byte and the module type ID.
+    /// Encodes a value. The caller has already written the type byte and any module type ID.
     pub write: fn(&mut RdbWriter<&mut dyn Write>, &Extension) -> io::Result<()>,
 }
 

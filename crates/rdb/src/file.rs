@@ -22,7 +22,7 @@ pub use read::{FileError, FileReader, RdbItem, RdbRecord};
 pub use write::{Clocks, FileWriter};
 
 mod op {
-    /// Valkey: slots that were being imported.
+    /// Lists the slots that were being imported when the file was saved. This opcode comes from Valkey.
     pub const SLOT_IMPORT: u8 = 0xF3;
     /// A size hint: slot number, key count and expiring key count.
     pub const SLOT_INFO: u8 = 0xF4;

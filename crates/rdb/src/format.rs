@@ -39,7 +39,7 @@ impl RdbFormat {
         Self::new(DataFeatures::of(value), preferred)
     }
 
-    /// Returns whether the output uses Redis's or Valkey's variant of RDB.
+    /// Returns the RDB variant of the output: Redis or Valkey.
     pub fn dialect(self) -> Dialect {
         self.dialect
     }
@@ -67,7 +67,8 @@ impl RdbFormat {
         }
     }
 
-    /// Returns whether hash field expiry is written in Redis's or Valkey's format, or `None` if no field expires.
+    /// Returns the format in which hash field expiry is written: Redis's or Valkey's. Returns `None` if no field
+    /// expires.
     pub(crate) fn field_expiry(self) -> Option<Dialect> {
         self.features
             .contains(DataFeature::FieldExpiry)

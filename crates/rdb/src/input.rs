@@ -60,7 +60,7 @@ pub struct StreamInput<R> {
     to: usize,
     /// Number of bytes at the start of the buffer that are already included in the checksum.
     summed: usize,
-    /// Stream offset of the start of the buffer.
+    /// Number of bytes in the stream that precede the buffer's first byte.
     before: u64,
     crc: Option<Crc64>,
 }

@@ -19,7 +19,7 @@ pub mod write;
 // Files.
 pub mod file;
 
-// Objects.
+// Encoding and decoding of values.
 pub mod extension;
 mod format;
 mod hash;

@@ -1,4 +1,4 @@
-//! Lists.
+//! Reads and writes lists in the RDB format.
 
 use std::io::{self, Write};
 
@@ -37,7 +37,7 @@ fn write_node<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::Result<()> {
     w.string(pack)
 }
 
-/// Writes a list of one listpack.
+/// Writes a list whose elements are all in a single listpack.
 pub(crate) fn write_packed<W: Write>(w: &mut RdbWriter<W>, pack: &[u8]) -> io::Result<()> {
     w.len(1)?;
     write_node(w, pack)

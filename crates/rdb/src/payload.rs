@@ -34,8 +34,8 @@ pub enum PayloadError {
     Value(#[from] RdbError),
 }
 
-/// Returns the DUMP payload of a value, compressing long strings if `compress` is set. The payload uses the lowest RDB
-/// version that can represent the value, in `dialect` if possible.
+/// Returns the DUMP payload of a value. Long strings are compressed if `compress` is set. The payload uses the lowest
+/// RDB version that can represent the value. `dialect` says whether to prefer Redis's or Valkey's format.
 pub fn dump(value: ValueRef<'_>, compress: bool, dialect: Dialect) -> Vec<u8> {
     let format = RdbFormat::of(value, dialect);
     let mut w = RdbWriter::new(Vec::new(), compress);

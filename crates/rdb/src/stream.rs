@@ -1,4 +1,4 @@
-//! Streams.
+//! The RDB encoding of streams.
 //!
 //! ```text
 //!   nodes      count, then each: id of the first entry (a string of 16 bytes), listpack (a string)
@@ -197,7 +197,7 @@ fn read_group(
     if layout.released {
         released = raw_ids(input)?;
     }
-    // `released` must list each pending entry that has no owner exactly once.
+    // Every unowned pending entry must appear exactly once in `released`.
     if released.len() != group.unowned_len() || released.len() != BTreeSet::from_iter(&released).len() {
         return Err(RdbError::Pending);
     }

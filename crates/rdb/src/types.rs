@@ -91,8 +91,8 @@ types! {
     Array = 28,
 }
 
-/// The format (Redis or Valkey) used to write hashes with expiring fields. The default RDB version cannot represent
-/// such hashes.
+/// Selects the Redis or the Valkey format for writing hashes with expiring fields. A choice is needed because the
+/// default RDB version cannot represent such hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis 7.4, version 12.

@@ -82,12 +82,12 @@ impl ReplicationState {
     }
 }
 
-/// The calls from a primary to the cluster layer, which implements this trait.
+/// Callbacks that a primary uses to notify and query the cluster layer.
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
-    /// Returns the offset that `node` has acknowledged. Returns `Some` only for replicas that are in the in-sync set or
-    /// are joining it.
+    /// Returns the offset that `node` has acknowledged, or `None` if `node` is neither in the in-sync set nor joining
+    /// it.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
@@ -246,8 +246,8 @@ impl Replication {
         true
     }
 
-    /// Records that a full sync has replaced the data and that the log continues at `offset`. Must be called while
-    /// writes are impossible.
+    /// Records that a full sync has replaced the data, and restarts the log at `offset`. The caller must ensure that no
+    /// write can run during this call.
     pub fn full_sync_done(&self, id: ReplId, offset: u64) {
         {
             let mut state = self.state.lock();
@@ -361,8 +361,8 @@ impl RoleOwner for Replication {
         self.follower.is_up()
     }
 
-    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This is allowed during FAILOVER,
-    /// which then waits for the replica to catch up again.
+    /// Logs commands that change no data, such as GETACK or PUBLISH. This is allowed during FAILOVER until the log is
+    /// frozen. The failover then has to wait until the replica has received these commands too.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow = state.role == ConfiguredRole::Primary
@@ -402,8 +402,8 @@ impl HistoryKeeper for Replication {
         }
     }
 
-    /// Restores the history from the position in the AOF's last line, like [`Self::restore`]. Must be called before
-    /// anything is logged.
+    /// Restores the replication history from `place`, the log position recorded in the AOF's last line. Must be called
+    /// before anything is logged. See also [`Self::restore`].
     fn restore_position(&self, all: &Locked<'_>, place: LogPosition) {
         assert!(all.holds_all(), "a cluster may change the role at any time");
         self.engine.log.start_at(place.offset);

@@ -18,9 +18,9 @@ use crate::strings;
 
 /// Maximum time that a library's code may run during loading.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval between checks for whether the server wants to abort a running script.
+/// How often a running script asks the server whether it must abort.
 const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
-/// Size limit for reusing the argument buffer, in bytes. A larger buffer is freed.
+/// The argument buffer is reused up to this size, in bytes. A larger buffer is freed.
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 
 /// State shared between the `Vm` and the Rust callbacks that Lua calls.
@@ -32,7 +32,7 @@ pub(crate) struct ApiState {
     pub(crate) resp: Cell<Proto>,
     /// True if the script must be aborted.
     pub(crate) dying: Cell<bool>,
-    /// Time of the last check for whether the script must be aborted. `None` if the script has only just started.
+    /// When the script last asked the server whether it must abort. `None` if the script has only just started.
     pub(crate) asked: Cell<Option<Instant>>,
     /// Memory limit of the Lua state while Lua code runs, in bytes.
     pub(crate) memory_limit: Cell<usize>,

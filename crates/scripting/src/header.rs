@@ -32,7 +32,7 @@ impl ScriptFlags {
         (Self::ALLOW_CROSS_SLOT_KEYS, "allow-cross-slot-keys"),
     ];
 
-    /// True if all of `other` are set.
+    /// Returns `true` if every flag in `other` is also set in `self`.
     pub fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

@@ -1,4 +1,4 @@
-//! Limits that the libraries share.
+//! Limits shared by the Lua libraries.
 
 /// Maximum output size of an encoder, in bytes. It equals the maximum RESP string length, except that unit tests use a
 /// lower value for speed.

@@ -21,11 +21,11 @@ const TABLE_STEPS: usize = 8;
 /// Cost of converting one member of a map or set, in steps (see `MAX_STEPS`). These members cost extra because they are
 /// buffered before they are written.
 const BUFFERED_MEMBER_STEPS: usize = 8;
-/// Moving this many bytes in the reply buffer costs one step (see `MAX_STEPS`). Bytes are moved when an array's header
-/// is inserted in front of its already written elements.
+/// Number of moved bytes that count as one step of work (see `MAX_STEPS`). An array's elements are written first, so
+/// they must be moved to make room for its header.
 const BYTES_PER_STEP: usize = 64;
 
-/// An aggregate that is being written.
+/// An array, map or set of the script's result that has been partly written to the reply.
 enum ResultFrame {
     Array {
         table: Table,
@@ -39,7 +39,7 @@ enum ResultFrame {
     Rest(Vec<Value>),
 }
 
-/// Tracks how much reply space and how much work are still allowed while a script's result is converted to a reply.
+/// The remaining budget for converting a script's result to a reply. It limits both reply size and work.
 struct ResultBudget {
     /// Maximum length of the reply buffer, in bytes. If the buffer grows beyond this length, the result is too large.
     end: usize,

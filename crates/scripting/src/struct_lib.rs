@@ -289,8 +289,8 @@ fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
     string.map(Value::String)
 }
 
-/// Returns the string length for the format option `c0`, which reads a length-prefixed string. The length was unpacked
-/// just before, so it is popped from `results`.
+/// Pops the previously unpacked value from `results` and returns it as a length. The format option `c0` needs this
+/// length to read a length-prefixed string.
 fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> {
     let length = match results.last() {
         Some(last @ (Value::Number(_) | Value::String(_))) => args.lua().coerce_number(last.clone())?,

@@ -18,8 +18,8 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// The Lua hook checks the clock after this many instructions. That is normally every few microseconds. The interval is
-/// short because one instruction can take milliseconds, for example when it concatenates long strings.
+/// Number of Lua instructions between clock checks in the hook. They normally take a few microseconds in total. The
+/// number is low because a single instruction, such as concatenating long strings, can take milliseconds.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
 /// is collected immediately.
@@ -242,8 +242,8 @@ impl Vm {
         }
     }
 
-    /// Returns `true` if the script returned an error that it received from a command. The command has already counted
-    /// that error in the error statistics.
+    /// Returns `true` if the script's result is an error that the statistics already include. This is the case when the
+    /// script passes on a command's error, as in `return redis.pcall(...)`.
     pub fn is_counted(&self, answer: &ScriptReturn) -> bool {
         match &answer.value {
             Value::Table(t) => matches!(t.raw_get(&self.state.names.counted), Ok(Value::Boolean(true))),

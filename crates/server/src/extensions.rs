@@ -3,7 +3,7 @@
 use holdfast_commands::ctx::Command;
 use holdfast_rdb::extension::ExtensionCodec;
 
-/// The commands of each type.
+/// The commands of each extension type.
 pub(crate) static COMMANDS: &[&[&Command]] = &[holdfast_arrays::COMMANDS, holdfast_vectors::COMMANDS];
 
 /// The RDB encoding of each type.

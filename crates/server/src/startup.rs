@@ -343,7 +343,7 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
 enum ShutdownCause {
     /// A client sent SHUTDOWN.
     Asked,
-    /// A signal, with the directive that configures its shutdown options.
+    /// A signal. The field is the directive that holds the shutdown options for it, such as `shutdown-on-sigterm`.
     Signal(Param),
 }
 

@@ -29,8 +29,8 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
 const SLOW_BATCH_THRESHOLD: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for a stuck worker if exiting would lose no acknowledged write. The value is below ten
-/// seconds, because Docker kills a stopping container after that time.
+/// How long a shutdown waits for a stuck worker when no acknowledged write is at risk. The value is below ten seconds,
+/// because Docker kills a stopping container after that time.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a shutdown waits for a stuck worker if exiting would lose unsaved data.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,8 +58,8 @@ impl ThreadWatch {
         }
     }
 
-    /// Checks whether the thread's current batch of commands is taking too long. If so, returns the elapsed time and a
-    /// flag that says whether to log a report now.
+    /// Returns how long the thread's current batch of commands has been running, and whether a report should be logged
+    /// now. Returns `None` if the thread is idle or the batch is not slow yet.
     fn check_thread(&mut self, server: &Server) -> Option<(Duration, bool)> {
         let batch = server.engine.activity.batch(self.row);
         let busy = &server.engine.scripts.busy;

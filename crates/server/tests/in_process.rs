@@ -32,7 +32,7 @@ struct InProcess {
     links: BTreeMap<u32, Link>,
 }
 
-/// One connection.
+/// A simulated client connection.
 struct Link {
     session: Session,
     /// Output that the client has not received yet.
@@ -123,7 +123,8 @@ impl Link {
         worker.end_batch();
         match flow {
             Flow::Continue => {}
-            // Close the connection of a replica too, because this test harness does not support replication streams.
+            // Also close a connection that becomes a replica, because this test harness does not support replication
+            // streams.
             Flow::Close | Flow::Replica(_) => self.closing = true,
             Flow::Blocked(wait) => {
                 let until = wait

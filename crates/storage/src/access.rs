@@ -65,7 +65,8 @@ pub fn lfu_clock(now_ms: i64, counter: u8) -> u32 {
 }
 
 impl AccessPolicy {
-    /// Converts the wall-clock time `now_ms` to access-clock time.
+    /// Converts the wall-clock time `now_ms` to the time used for LRU and LFU, which compensates for changes to the
+    /// system clock.
     #[inline]
     pub fn time_ms(&self, now_ms: i64) -> i64 {
         now_ms + self.ahead_ms

@@ -355,7 +355,7 @@ impl<'a, 'k> Data<'a, 'k> {
         true
     }
 
-    /// Sets the access clock (RESTORE, OBJECT FREQ tests).
+    /// Sets a key's LRU or LFU access clock, for example for RESTORE.
     pub fn set_access(&mut self, key: &[u8], clock: u32) {
         if let Some((s, pos)) = self.find(key) {
             let db = self.db as usize;
@@ -402,8 +402,8 @@ impl<'a, 'k> Data<'a, 'k> {
     ///
     /// Each call also makes progress on field expiry: it removes expired fields from at most one key in the same shard.
     pub fn expire_in_bucket(&mut self, hash: KeyHash) {
-        /// Maximum number of keys removed per call. The limit exceeds the capacity of a bucket, because keys from the
-        /// overflow list move into the slots that become free.
+        /// Maximum number of keys removed per call. It is larger than a bucket's capacity, because the bucket refills
+        /// from its overflow list as keys are removed.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
@@ -463,8 +463,8 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     }
 }
 
-/// Wakes the clients that are blocked on a removed stream, because their consumer group no longer exists. Does nothing
-/// for other types.
+/// If the removed key held a stream, wakes the clients that are blocked on that key. They must find out that their
+/// consumer group no longer exists.
 fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));

@@ -163,7 +163,7 @@ pub struct Effects {
     pub flushed: bool,
     /// True if all databases were emptied.
     pub emptied: bool,
-    /// True if `touched` should be collected.
+    /// True if changed keys must be recorded in `touched`.
     pub want_touched: bool,
 }
 
@@ -213,7 +213,7 @@ impl Effects {
         }
     }
 
-    /// Records `event` so that it is published before `last`. `last` must be the most recently raised event.
+    /// Inserts `event` before the most recently raised event. The caller passes that most recent event as `last`.
     pub fn event_before(&mut self, db: u32, event: Event, last: Event, key: &[u8]) {
         let recorded = self.events.pop_if(|recorded| recorded.event == last);
         self.event(db, event, key);

@@ -40,7 +40,7 @@ impl FieldIndex {
         self.by_time.is_empty()
     }
 
-    /// Returns the keys of up to `most` hashes with an expired field, earliest first.
+    /// Returns the keys of hashes that have an expired field, earliest expiry first. `most` limits the number of keys.
     pub fn due(&self, now_ms: i64, most: usize) -> impl Iterator<Item = &[u8]> {
         let due = self.by_time.iter().take_while(move |(at, _)| *at <= now_ms);
         due.take(most).map(|(_, key)| &**key)

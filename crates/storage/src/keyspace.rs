@@ -88,7 +88,8 @@ fn prefetch_start<T>(value: &T) {
 }
 
 impl Locked<'_> {
-    /// Returns the features in use that need a newer RDB version. All shards must be locked.
+    /// Returns the features that the data uses and older RDB versions cannot store, such as hash field expiry. All
+    /// shards must be locked.
     pub fn features(&mut self) -> DataFeatures {
         let mut features =
             DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_expiring_fields());
@@ -165,7 +166,8 @@ impl Keyspace {
         self.timed_hashes.load(Ordering::Relaxed) > 0
     }
 
-    /// Updates a hash's earliest field expiry from `before` to `after`. See [`crate::field_expiry::FieldIndex::note`].
+    /// Records that the earliest expiry time among a hash's fields has changed from `before` to `after`. See
+    /// [`crate::field_expiry::FieldIndex::note`].
     #[inline]
     pub(crate) fn note_fields(&self, db: &mut Db, key: &[u8], before: Option<i64>, after: Option<i64>) {
         if before != after {

@@ -9,8 +9,8 @@ pub const SLOTS: u16 = 16384;
 
 const _: () = assert!(SLOTS.is_power_of_two());
 
-/// Maximum key length in bytes for which a simple loop searches for `{`. Longer keys use `memchr`, which is faster per
-/// byte but has a setup cost.
+/// Keys up to this length, in bytes, are searched for `{` with a simple loop. Longer keys use `memchr`, which is faster
+/// per byte but has a setup cost.
 const MAX_INLINE_SCAN_BYTES: usize = 64;
 
 /// Returns the hash slot (`0..SLOTS`) of `key`.
@@ -34,7 +34,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// Returns `true` if `key` may contain `{`. The check tests 8 bytes at a time. A result of `false` is always correct.
+/// Returns `false` only if `key` contains no `{`. Tests 8 bytes at a time.
 #[inline]
 fn may_hold_open_brace(key: &[u8]) -> bool {
     const LOW: u64 = 0x0101_0101_0101_0101;

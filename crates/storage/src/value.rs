@@ -49,8 +49,8 @@ impl HeapStr {
         }
     }
 
-    /// Saves the old content of a byte range that is about to change, if a running snapshot has not yet scanned that
-    /// range.
+    /// Call this before changing the range `bytes`. If a running snapshot has not scanned that range yet, the old
+    /// content is saved for the snapshot.
     pub(crate) fn note(&mut self, bytes: &Range<usize>) {
         if let Self::Walked(walked) = self {
             walked.note(bytes);
@@ -216,7 +216,7 @@ pub enum ValueRef<'a> {
 pub enum ValueMut<'a> {
     /// String, encoding `int`.
     Int(&'a mut i64),
-    /// String inside its entry; its length is fixed.
+    /// A string stored inline in its keyspace entry. Its bytes can be changed, but not its length.
     Str(&'a mut [u8]),
     /// Long string.
     Heap(&'a mut Box<HeapStr>),
@@ -326,7 +326,7 @@ impl<'a> ValueMut<'a> {
         self.undoable_any().filter(|big| big.is_big())
     }
 
-    /// Returns the collection if a snapshot is partway through it.
+    /// Returns the collection if a snapshot has started scanning it and has not finished.
     pub(crate) fn into_undoable_open(self) -> Option<&'a mut dyn Undoable> {
         self.undoable_any().filter(|big| big.origin().is_some())
     }
@@ -349,7 +349,7 @@ impl Value {
         }
     }
 
-    /// Returns the number of allocations to free, which determines whether the value is freed in the background.
+    /// Returns the number of allocations that the value owns. A value with many allocations is freed in the background.
     pub fn free_effort(&self) -> usize {
         match self {
             Self::Int(_) | Self::Str(_) | Self::RawStr(_) => 0,

@@ -43,7 +43,8 @@ pub fn in_task() -> bool {
     IN_TASK.get() || tokio::task::try_id().is_some()
 }
 
-/// A set of tasks with their sockets and timers. It is run by one thread of a [`crate::pool::LoopPool`] at a time.
+/// A set of tasks with their sockets and timers. Any thread of a [`crate::pool::LoopPool`] can run the loop, but only
+/// one at a time.
 #[repr(align(128))]
 #[derive(Debug)]
 pub struct EventLoop {

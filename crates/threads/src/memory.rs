@@ -18,7 +18,7 @@ const ROWS: usize = 256;
 
 static TABLE: [MemoryRow; ROWS] = [const { MemoryRow::new() }; ROWS];
 static FREE_ROWS: Mutex<[bool; ROWS]> = Mutex::new([true; ROWS]);
-/// Number of entries in the per-thread counter table that have ever been used.
+/// Number of rows of `TABLE` that have been assigned to a thread at least once.
 static USED_ROWS: AtomicUsize = AtomicUsize::new(0);
 static REST: AtomicI64 = AtomicI64::new(0);
 

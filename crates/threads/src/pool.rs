@@ -45,8 +45,8 @@ pub struct LoopPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// The event loops, each with the id of the task poll that the last check saw. If the next check sees the same id,
-    /// the task is slow.
+    /// The event loops. Each is paired with an id for the `poll` call that it was running at the monitor's last check.
+    /// If the id is unchanged at the next check, the task is slow.
     loops: Vec<(Arc<EventLoop>, Option<u64>)>,
     /// The loops that are waiting for a thread.
     unattended: Vec<Arc<EventLoop>>,
@@ -177,7 +177,7 @@ impl LoopPool {
         }
     }
 
-    /// Moves the loops with a slow task to other threads. Returns `true` if any task is running.
+    /// Moves each event loop that is blocked by a slow task to another thread. Returns `true` if any task is running.
     fn check_loops(self: &Arc<Self>) -> bool {
         let mut state = self.state.lock();
         for index in 0..state.loops.len() {

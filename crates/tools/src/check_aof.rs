@@ -18,7 +18,7 @@ use crate::files::{at, file_system, lock_directory, manifests, read_small};
 use crate::log_keys::LogKeys;
 use crate::progress::ProgressReporter;
 
-/// Maximum number of command names counted separately.
+/// Maximum number of distinct command names in the statistics.
 const MAX_COMMAND_NAMES: usize = 256;
 /// Maximum length of a command name in the statistics, in bytes. Longer names are truncated.
 const NAME_MAX: usize = 32;
@@ -356,8 +356,8 @@ fn fault(error: AofError, seen: u64) -> Result<AofFault, io::Error> {
                 Some(DecryptError::Trailing { .. }) => u32::MAX,
                 Some(_) | None => return Err(error),
             };
-            // If the very first encrypted block fails authentication, the file may be intact and the encryption key
-            // wrong. Do not offer to truncate the file in that case.
+            // If the first encrypted block fails authentication, the cause may be a wrong key rather than a damaged
+            // file. Do not offer to truncate the file in that case.
             Ok(AofFault {
                 what,
                 repairable: block > 0,

@@ -40,7 +40,7 @@ pub enum Checked {
     Whole {
         /// End offset of the RDB.
         end: u64,
-        /// Whether more bytes follow.
+        /// True if the input has more bytes after the end of the RDB.
         rest: bool,
     },
     /// The RDB is corrupt. The report has the details.

@@ -24,7 +24,7 @@ pub enum Tool {
     Healthcheck(Healthcheck),
 }
 
-/// `check-rdb`.
+/// The arguments of the `check-rdb` subcommand.
 #[derive(Debug, Args)]
 pub struct CheckRdb {
     /// The key file, if the snapshot is encrypted.
@@ -34,7 +34,7 @@ pub struct CheckRdb {
     pub file: PathBuf,
 }
 
-/// `check-aof`.
+/// The arguments of the `check-aof` subcommand.
 #[derive(Debug, Args)]
 pub struct CheckAof {
     /// The key file, if the files are encrypted.
@@ -53,7 +53,7 @@ pub struct CheckAof {
     pub file: PathBuf,
 }
 
-/// `encrypt` and `decrypt`.
+/// The arguments of the `encrypt` and `decrypt` subcommands.
 #[derive(Debug, Args)]
 pub struct Convert {
     /// The key file, as used for encryption-key-file.
@@ -65,7 +65,7 @@ pub struct Convert {
     pub to: PathBuf,
 }
 
-/// `generate-key`.
+/// The arguments of the `generate-key` subcommand.
 #[derive(Debug, Args)]
 pub struct GenerateKey {
     /// The key's ID. Defaults to `key-` followed by the Unix time.
@@ -73,7 +73,7 @@ pub struct GenerateKey {
     pub id: Option<String>,
 }
 
-/// `recover-cluster`.
+/// The arguments of the `recover-cluster` subcommand.
 #[derive(Debug, Args)]
 pub struct RecoverCluster {
     /// Perform the recovery. Cluster changes that were stored only on the lost nodes are discarded. Without this flag,
@@ -88,7 +88,7 @@ pub struct RecoverCluster {
     pub file: PathBuf,
 }
 
-/// `healthcheck`.
+/// The arguments of the `healthcheck` subcommand.
 #[derive(Debug, Args)]
 pub struct Healthcheck {
     /// The server's host.

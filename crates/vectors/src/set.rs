@@ -30,7 +30,8 @@ pub(crate) struct VectorSet {
     pub(crate) projection: Option<Projection>,
     /// The M option with which the set was created.
     pub(crate) m: usize,
-    /// The serial number of the set in this process, for VINFO. A copy keeps the number.
+    /// The serial number that VINFO reports. It is assigned when this process creates the set. A copy of the set has
+    /// the same number as the original.
     pub(crate) uid: u64,
     /// Number of vectors that were loaded or inserted, for VINFO.
     pub(crate) insertions: u64,
@@ -89,7 +90,8 @@ impl VectorSet {
         self.members.swap_remove(id);
     }
 
-    /// Decodes an element's stored vector. Quantization loss and the REDUCE projection are not undone.
+    /// Decodes an element's stored vector. The result may differ from the input of VADD, because quantization and the
+    /// REDUCE projection cannot be reversed.
     pub(crate) fn embedding(&self, id: u32) -> Vec<f32> {
         self.format().decode(&self.vectors.get(id))
     }
@@ -133,7 +135,7 @@ impl ExtensionValue for VectorSet {
     fn duplicate_bytes(&self) -> usize {
         /// Approximate number of bytes that the first write to a cloned set must copy (copy-on-write).
         const FIRST_WRITE_BYTES: usize = 1 << 20;
-        // The pointers to the shared chunks take about one byte per element.
+        // Add about one byte per element, for the pointers to the chunks that a set shares with its copy.
         self.memory_usage(1).min(FIRST_WRITE_BYTES + self.elements())
     }
 

@@ -78,7 +78,7 @@ pub struct TlsConfigs {
     pub bus: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
 }
 
-/// The configurations in use.
+/// The server's current TLS configurations.
 #[derive(Debug, Default)]
 pub struct Tls {
     made: Mutex<TlsConfigs>,

@@ -178,8 +178,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// Runs one workload with half its usual number of commands, which takes about a second. Starts a new server,
-    /// because freeing the previous workload's data in the background would count as CPU time.
+    /// Runs one workload for about a second, using half its usual number of commands. Each run starts a new server. A
+    /// reused server would still be freeing the previous workload's data, which would inflate the measured CPU time.
     fn run_load(&self, row: &Row, product: Product) -> Result<(f64, Load)> {
         let cores = Cores::apart();
         let server = start(product.role(), cores.server, 1)?;

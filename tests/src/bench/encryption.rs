@@ -57,7 +57,7 @@ pub struct Line {
     pub plain: Spread,
     /// Result with encryption.
     pub encrypted: Spread,
-    /// Ratio of encrypted to plain.
+    /// The result with encryption divided by the result without encryption.
     pub ratio: Spread,
 }
 

@@ -16,7 +16,7 @@ use crate::slots::rows;
 
 /// Number of slots that redis-cli assigns to the first of three primaries.
 const SLOTS: u16 = 5461;
-/// Total data size of a full run, and the size of each value, in bytes.
+/// Total size of the data in a full run, in bytes.
 const DATA_BYTES: u64 = 1_000_000_000;
 const VALUE_BYTES: usize = 1000;
 /// Number of writing connections. Each sends one command at a time.

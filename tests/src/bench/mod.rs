@@ -40,7 +40,7 @@ pub mod workers;
 use crate::server::{Options, Role, Server};
 use anyhow::Result;
 
-/// How much to measure.
+/// The size of a benchmark run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
     /// The full run, which produces docs/benchmarks.md.
@@ -66,7 +66,7 @@ impl Effort {
 /// on a single-core machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cores {
-    /// The servers' core.
+    /// The CPU core that the servers are pinned to.
     pub server: Option<usize>,
     /// The load generator's core.
     pub load: Option<usize>,

@@ -57,7 +57,7 @@ pub struct Figures {
     pub save_pause_ms: Spread,
     /// Thousands of SETs per second during BGSAVE.
     pub writes: Spread,
-    /// Thousands of SETs per second without a save.
+    /// Write throughput while no save is running, in thousands of SETs per second.
     pub idle_writes: Spread,
     /// Memory before BGSAVE, in MB.
     pub memory_mb: f64,
@@ -72,11 +72,11 @@ pub struct Measured {
     pub keys: u64,
     /// The server under test.
     pub subject: Figures,
-    /// `redis-server`.
+    /// The results for `redis-server`.
     pub oracle: Figures,
 }
 
-/// Measures both servers, taking turns.
+/// Measures the two servers alternately.
 ///
 /// # Errors
 /// Fails if a server fails.
@@ -207,10 +207,10 @@ pub(super) fn background_save(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// A reusable batch of SETs whose key numbers are updated in place.
+/// A batch of encoded SET commands. To reuse it, the numeric suffix of each key is overwritten in place.
 struct Batch {
     bytes: Vec<u8>,
-    /// Offsets of the key numbers in `bytes`.
+    /// The offset in `bytes` of each key's numeric suffix (the digits after `key:`).
     numbers: Vec<usize>,
 }
 
@@ -259,7 +259,7 @@ fn connect(address: SocketAddr) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// Stores `keys` incompressible values under the names `key:%012d`.
+/// Creates the given number of keys, named `key:%012d`, with incompressible values.
 pub(super) fn fill(server: &Server, keys: u64) -> Result<()> {
     const FILL_BATCH_KEYS: u64 = 200;
     let (mut stream, mut rng) = (connect(server.address())?, SmallRng::seed_from_u64(1));

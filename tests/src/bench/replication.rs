@@ -58,13 +58,13 @@ pub struct Figures {
 pub struct Measured {
     /// Number of keys in the data set.
     pub keys: u64,
-    /// The server under test.
+    /// The results with the server under test as the primary.
     pub subject: Figures,
-    /// Redis.
+    /// The results with Redis as the primary.
     pub oracle: Figures,
 }
 
-/// Measures both primaries, one after the other.
+/// Runs the benchmark twice: first with the server under test as the primary, then with the oracle.
 ///
 /// # Errors
 /// Fails if a server does not start or a command fails.

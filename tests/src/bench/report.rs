@@ -14,15 +14,15 @@ pub struct Report {
     pub memory: Vec<memory::Measured>,
     /// Throughput with one worker and with two.
     pub workers: Vec<workers::Measured>,
-    /// Saving and loading.
+    /// Results of the benchmarks for saving and loading data.
     pub persistence: Option<persistence::Measured>,
-    /// Encryption at rest.
+    /// Results of the benchmarks with encrypted files.
     pub encryption: Vec<encryption::Line>,
-    /// The append-only file.
+    /// Results of the AOF benchmarks.
     pub aof: Vec<aof::Line>,
-    /// A primary with replicas.
+    /// Results of the replication benchmark.
     pub replication: Option<replication::Measured>,
-    /// Slot migration.
+    /// Results of the slot migration benchmark.
     pub migration: Vec<migration::Line>,
     /// Number of times that each workload was measured.
     pub rounds: usize,

@@ -12,15 +12,15 @@ pub const VALUE: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx
 /// The data that must exist before the load starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ground {
-    /// Nothing.
+    /// The server starts with no keys.
     Empty,
-    /// [`KEYS`] strings.
+    /// String keys. The number of keys is [`KEYS`].
     Strings,
     /// A single list with one element for each command that the benchmark will send.
     LongList,
     /// One list of 1,000 elements.
     List,
-    /// [`KEYS`] strings of 4 KB.
+    /// String keys with 4 KB values. The number of keys is [`KEYS`].
     BigStrings,
 }
 

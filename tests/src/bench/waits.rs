@@ -31,7 +31,7 @@ type Setup = fn(&mut Client, Effort) -> Result<Action>;
 pub struct Event {
     /// The display name, also matched by `--rows`.
     pub name: &'static str,
-    /// The longest acceptable wait of another client, in ms.
+    /// The highest latency that other clients may see during this event, in ms.
     pub target_ms: f64,
     setup: Setup,
 }

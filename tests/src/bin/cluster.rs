@@ -14,7 +14,7 @@ use holdfast_tests::server::Role;
 /// WAIT 1.
 #[derive(Parser)]
 struct Options {
-    /// Number of primary kills in the Holdfast cluster.
+    /// How many times to kill a primary in the Holdfast cluster.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
     /// How many times to kill a primary in each of the two redis-server clusters. One cluster uses the default node
@@ -81,7 +81,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Maximum time until every slot is served again, measured from when the last node has restarted.
+/// After the last node has restarted, every slot must be served again within this time.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(15);
 
 fn all_moved(options: &Options, rounds: u64) -> anyhow::Result<()> {

@@ -34,7 +34,7 @@ struct Arguments {
     /// Continue after a difference, and print one example of each kind.
     #[arg(long)]
     keep_going: bool,
-    /// Store the oracle's replies to a short stream in tests/recorded, and compare nothing.
+    /// Send a short command stream to the oracle and save its replies in tests/recorded. Nothing is compared.
     #[arg(long)]
     record: bool,
     /// Compare with the recorded replies instead of a running oracle.
@@ -43,7 +43,7 @@ struct Arguments {
     /// Print how often each command was compared and how many replies were errors.
     #[arg(long)]
     coverage: bool,
-    /// Do not compare keyspace events. They are never compared with Redis 7.0.
+    /// Do not compare keyspace events. This is implied if the oracle is Redis 7.0.
     #[arg(long)]
     no_events: bool,
     /// Number of workers in the server under test.

@@ -15,7 +15,7 @@ const MAX_RATIO_TO_REDIS: f64 = 3.0;
 /// Sends each command with 1, 1,000 and 100,000 arguments to both servers.
 #[derive(Parser)]
 struct Options {
-    /// Only commands whose line contains this text.
+    /// Run only the commands that contain this text.
     #[arg(long)]
     only: Option<String>,
 }

@@ -14,7 +14,8 @@ struct Options {
     /// Random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Times `redis-cli --cluster reshard` for this many slots instead, on Holdfast and on Redis.
+    /// Skip the torture test. Measure how long `redis-cli --cluster reshard` takes to move this many slots, on Holdfast
+    /// and on Redis.
     #[arg(long, value_name = "SLOTS", value_parser = clap::value_parser!(u16).range(1..=5000))]
     reshard: Option<u16>,
     /// Numbers of keys per slot for `--reshard`.

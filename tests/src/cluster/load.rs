@@ -264,7 +264,7 @@ pub fn wait_until_writable(cluster: &Cluster, slots: &[u16], begin: Instant) -> 
         for slot in slots {
             if let Err(why) = probe(&mut client, *slot) {
                 last = why;
-                // The client's slot map may be stale.
+                // Create a new client, because the old client's slot map may be stale.
                 client = client_with_timeout(cluster, PROBE_TIMEOUT);
                 return Ok(false);
             }

@@ -403,8 +403,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits for all nodes to exit, then makes later restarts use the server given by `role`. The caller must already
-    /// have told the nodes to shut down.
+    /// Waits for all nodes to exit. When restarted later, the nodes run the server implementation selected by `role`.
+    /// The caller must already have told the nodes to shut down.
     ///
     /// # Errors
     /// Fails if a node does not exit.
@@ -502,7 +502,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // SIGKILL also works on a frozen process.
+        // Dropping a server sends SIGKILL, so frozen nodes need not be resumed first.
         for node in &mut self.nodes {
             node.server = None;
         }

@@ -1,5 +1,6 @@
-//! Kills all nodes and restarts them with each other's addresses, as can happen with containers. Some restart late. No
-//! key may be lost, and every slot must be served soon after the last node is back.
+//! Scenario: all nodes are killed and then restart with each other's addresses, as can happen with containers. Some
+//! nodes restart later than the others. All keys must survive, and every slot must be served soon after the last node
+//! is back.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -98,8 +99,8 @@ impl Round {
         wait_until_writable(cluster, &super::load::PROBES, Instant::now())
     }
 
-    /// Waits until the restarted nodes have found each other and have marked the missing nodes as failed. The parameter
-    /// `late` is the minimum time to wait.
+    /// Waits until the restarted nodes have found each other, and have marked the nodes that are still down as failed.
+    /// Always waits for at least the duration `late`.
     fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
         let begin = Instant::now();
         let (back, missing) = self.order.split_at(self.order.len() - self.late);

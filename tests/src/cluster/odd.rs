@@ -1,5 +1,5 @@
-//! Tests a cluster under machine faults. Wall clocks differ by a minute and jump by hours, or the disk that holds the
-//! Raft log fills up. Clients write with WAIT 1 throughout.
+//! Tests a cluster under two machine faults. In the first scenario, wall clocks are off by up to a minute and jump by
+//! hours. In the second, the disk that holds the Raft log fills up. Clients write with WAIT 1 throughout.
 
 use anyhow::{Context, Result, ensure};
 
@@ -19,11 +19,12 @@ const SMALL_DISK_KB: u32 = 4096;
 /// Size in bytes of a function library. The test loads the library repeatedly to fill the Raft log.
 const LIBRARY_BYTES: usize = 100_000;
 
-/// The number of writes confirmed by WAIT 1, and the keys of the confirmed writes that were lost.
+/// The result of a scenario: the number of writes that WAIT 1 confirmed, and the keys that were lost despite that
+/// confirmation.
 pub type Kept = (usize, Vec<String>);
 
-/// Moves each node's wall clock in turn, an hour ahead and then an hour back. No node may change role, and a key with a
-/// one-day TTL must not expire early.
+/// Scenario: on one node after another, the wall clock jumps an hour ahead and then an hour back. No node may change
+/// role, and a key with a one-day TTL must not expire early.
 ///
 /// # Errors
 /// Fails if a role changes, writes stall, or a key has the wrong TTL.
@@ -55,7 +56,7 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
     );
     for (slot, key) in &keys {
         let left = expiring.call(*slot, &["TTL", key])?;
-        // All clocks are an hour back by now.
+        // Every clock has been set back by an hour, so the one-day TTL now appears about an hour longer.
         let fits = left
             .integer()
             .is_some_and(|left| (86_400..86_400 + 2 * HOUR_SECONDS).contains(&left));
@@ -65,8 +66,8 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
     check(&cluster, writers)
 }
 
-/// Fills the disk of the first node, a primary, so that new Raft entries do not fit. The node must report the error and
-/// must not report the entries as committed. A replica must take over.
+/// Scenario: the disk of the first node, a primary, has no room for new Raft entries. The node must report the disk
+/// error. It must not claim that the entries are committed. A replica must take over.
 ///
 /// Once space is freed, the node must recover automatically. If it was killed in the meantime, it must recover on
 /// restart.

@@ -14,7 +14,7 @@ use super::{Cluster, Setup, tags};
 
 /// A slot owned by the affected primary.
 const SLOT: u16 = 8000;
-/// The slot that the client on the minority side of the partition writes to. It belongs to the isolated primary.
+/// A slot that the isolated primary owns. The client on that side of the partition writes to this slot.
 const MINORITY_CLIENT_SLOT: u16 = 8001;
 /// Number of writes sent to a process while it is frozen. The process reads them when it resumes.
 const QUEUED_WRITES: u64 = 100;
@@ -31,8 +31,7 @@ pub struct Outcome {
     /// Number of writes that were sent after the failover and still acknowledged by the old primary. Must be 0, because
     /// the new primary never receives these writes.
     pub late: usize,
-    /// How long the old primary kept accepting writes after the fault began. Measured up to the moment when its last
-    /// acknowledged write was sent.
+    /// Time from the start of the fault until a client sent the last write that the old primary acknowledged.
     pub last_ack: Option<Duration>,
 }
 

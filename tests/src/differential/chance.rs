@@ -19,7 +19,8 @@ pub struct Check {
 
 #[derive(Debug)]
 enum CheckKind {
-    /// For SPOP: Redis runs SCARD, then SREM of the members that Holdfast popped.
+    /// Verifies SPOP. Redis would pop different random members, so it runs SCARD instead. It then runs SREM to remove
+    /// the members that Holdfast popped.
     Popped { members: usize, wanted: Option<i64> },
     /// For commands such as SRANDMEMBER: Redis runs the original command, and is then asked whether the elements that
     /// Holdfast picked exist.

@@ -24,8 +24,8 @@ const HISTORY_SHOWN: usize = 12;
 /// An unexplained difference between the servers.
 #[derive(Debug, Clone)]
 pub struct Difference {
-    /// A label for grouping similar differences. A minimised command stream must still produce a difference with this
-    /// label.
+    /// A label for grouping similar differences. The minimiser accepts a shorter command stream only if that stream
+    /// produces a difference with the same label.
     pub kind: String,
     /// The full description.
     pub text: String,
@@ -425,7 +425,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// Given two different replies to a command, returns `true` if the servers' data may now differ too.
+/// Returns `true` if the command may have left the two servers with different data. Called when their replies differ.
 fn may_have_diverged(args: &Args, subject: &Reply, oracle: &Reply) -> bool {
     const QUERIES: [&[u8]; 7] = [
         b"COMMAND", b"OBJECT", b"XINFO", b"DRYRUN", b"GETUSER", b"LIST", b"GEOPOS",

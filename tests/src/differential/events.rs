@@ -25,7 +25,7 @@ pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     Ok(())
 }
 
-/// Returns the PUBLISH command that separates the events of one group of commands from those of the next.
+/// Returns a PUBLISH command that serves as a marker. Its message ends the events of one group of commands.
 pub(super) fn marker() -> Args {
     cmd("PUBLISH").arg(MARKER_CHANNEL).arg("").0
 }

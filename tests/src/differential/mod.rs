@@ -45,7 +45,8 @@ pub struct Config {
     pub state_every: u64,
     /// Time limit for shortening a command sequence that causes a difference.
     pub minimise: Duration,
-    /// Continue after a difference, and group the differences by kind. They are not minimised.
+    /// If true, the run continues after a difference and groups the differences by kind. The command sequences that
+    /// caused them are not minimised.
     pub keep_going: bool,
     /// Number of workers in the server under test.
     pub threads: usize,
@@ -91,7 +92,8 @@ pub struct Report {
     pub explained: String,
     /// For each command: how often it was compared, and how many of the replies were errors.
     pub coverage: BTreeMap<String, (u64, u64)>,
-    /// For each kind of difference: a description with the commands that cause it, and the number of occurrences.
+    /// Maps each kind of difference to its description and its count. The description includes the commands that cause
+    /// the difference.
     pub differences: BTreeMap<String, (String, u64)>,
 }
 

@@ -34,11 +34,11 @@ pub enum Kind {
     /// Sorted sets of geo positions. They use separate keys, because ordinary scores do not decode to well-defined
     /// positions.
     Geo,
-    /// HyperLogLogs, whose bytes other commands must not change.
+    /// HyperLogLogs. They use separate keys, so that other commands cannot change their bytes.
     Sketch,
 }
 
-/// The key types that are sometimes passed to a command of another type, to test WRONGTYPE errors.
+/// Keys of these types are sometimes passed to a command that expects another type, to test WRONGTYPE errors.
 const MIXING: [Kind; 7] = [
     Kind::Text,
     Kind::List,
@@ -405,7 +405,8 @@ impl Pool {
         }
     }
 
-    /// Returns a TTL in seconds. The values are widely spaced and too long to expire during a run.
+    /// Returns a TTL in seconds that is too long to expire during a run. The usual values are multiples of 100,000. One
+    /// call in eight uses `far_seconds_bad` instead.
     pub fn far_seconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self.far_seconds_bad();

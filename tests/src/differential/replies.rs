@@ -118,8 +118,8 @@ pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// Removes times and time-derived values from a stream reply. Also removes a field if the reference server lacks it or
-/// does not compute it like Redis 8.8.
+/// Removes the parts of a stream reply that cannot be compared. These are times, values derived from times, and fields
+/// that the reference server omits or computes differently from Redis 8.8.
 fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     const REDIS8_FIELDS: [&str; 7] = [
         "idmp-duration",
@@ -229,7 +229,7 @@ fn page(subject: &Reply, oracle: &Reply) -> bool {
     is_page(subject) && is_page(oracle)
 }
 
-/// Compares two TTLs in ms.
+/// Returns `true` if two TTL replies, in ms, are equal or within the time tolerance of each other.
 pub fn compare_ttls(subject: &Reply, oracle: &Reply) -> bool {
     subject == oracle || near(subject, oracle, TIME_TOLERANCE_SECONDS * 1000)
 }

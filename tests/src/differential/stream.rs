@@ -15,10 +15,10 @@ pub const CONNECTIONS: usize = 3;
 /// value allows larger batches.
 const UNITS_PER_TURN: u64 = 24;
 
-/// Commands that belong together.
+/// A group of commands, such as a transaction or a scan, that the minimiser keeps or removes as a whole.
 #[derive(Debug, Clone)]
 pub enum Unit {
-    /// Commands, each with the number of its connection.
+    /// A sequence of commands. Each is paired with the index of the connection that sends it.
     Commands(Vec<(usize, Args)>),
     /// A full scan, from cursor 0 until the cursor is 0 again. The cursor argument goes between `before` and `after`.
     Scan {
@@ -26,7 +26,7 @@ pub enum Unit {
         connection: usize,
         /// The command name, and the key if it takes one.
         before: Args,
-        /// The options.
+        /// The options that follow the cursor argument.
         after: Args,
     },
 }

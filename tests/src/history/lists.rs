@@ -28,7 +28,7 @@ struct ListChecker<'h> {
     /// The final read of each list, as a call index and the values returned. The final read is the one that started
     /// last.
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
-    /// The position of each value in the final read.
+    /// The index of each value in its list, according to the final read of that list.
     positions: HashMap<(ObjectId, u64), usize>,
     /// Ordering constraints, as pairs of (earlier call, later call). An append comes before the next append to the same
     /// list. It also comes before every read whose result ends with the appended value.
@@ -80,8 +80,8 @@ impl<'h> ListChecker<'h> {
         }
     }
 
-    /// Checks that the values appended by a call appear in the final lists, in order. A call with an unknown outcome
-    /// may not have run, so its values may also be missing altogether.
+    /// Checks that the values appended by a call appear in the final lists, in order. If the call's outcome is unknown,
+    /// it is also valid for all its values to be missing.
     fn check_appends(&mut self, index: usize) {
         let call = &self.history[index];
         let mut kept = HashMap::new();

@@ -107,7 +107,7 @@ pub enum AnomalyKind {
     Stale,
     /// A transaction took effect in part, or was not isolated.
     Torn,
-    /// A read returned a value that is missing later.
+    /// A read returned a value, but that value later disappeared.
     Vanished,
     /// A read returned a value that should not exist: the write of that value was rejected or had not started yet.
     Phantom,

@@ -58,8 +58,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // Find values that vanished from the queue. Such a value was pushed and never popped. Yet a later pop skipped it,
-    // by returning either nothing or a newer value.
+    // Find values that vanished from the queue. A value has vanished if it was pushed and never popped, although a
+    // later pop found the queue empty or returned a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()
@@ -75,9 +75,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
     found
 }
 
-/// Reports the missing values that must have been lost. A missing value is not reported if a pop with an unknown
-/// outcome could have taken it. That pop must have started before the value went missing, and it can explain only one
-/// value.
+/// Reports missing values as lost, unless a pop with an unknown outcome could have taken them. Each such pop accounts
+/// for at most one value, and must have started before that value went missing.
 fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
     gone.sort_unstable();
     pop_starts_us.sort_unstable();

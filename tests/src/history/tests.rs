@@ -1,5 +1,5 @@
-//! Tests the checkers with known-bad histories and similar valid ones. Also uses random histories from a correct model
-//! and from a model that loses writes.
+//! Tests of the history checkers. Handwritten histories with a known anomaly must be rejected, and similar valid ones
+//! accepted. Other tests generate random histories, using either a correct store or a store that loses writes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -172,7 +172,8 @@ impl SerialStore {
     }
 }
 
-/// Returns 300 overlapping calls and a final read. If `rolls_back` is set, the store loses the effects of 60 calls.
+/// Generates a history of 300 overlapping calls, followed by a read. If `rolls_back` is set, the simulated store rolls
+/// back midway and loses the effects of 60 calls.
 fn random_history(seed: u64, rolls_back: bool) -> Vec<RecordedCall> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let (mut store, mut backup) = (SerialStore::default(), SerialStore::default());

@@ -20,7 +20,7 @@ const END_MARK: &str = "end-of-replies";
 /// The size of a command and of the values that it accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// Number of repetitions of the bracketed part.
+    /// How many times the bracketed part of the command template is repeated.
     pub repetitions: usize,
     /// Size of a value in bytes. A collection has one element per 100 bytes.
     pub value_bytes: usize,
@@ -49,7 +49,7 @@ impl Plan {
 pub struct Cost {
     /// True if the command returned an error or timed out.
     pub failed: bool,
-    /// Maximum latency of a concurrent read of one of the command's keys, in ms.
+    /// Longest time in ms that another client waited to read a key used by the command.
     pub held_ms: f64,
     /// Time in ms from sending the last byte of the command until the whole reply has arrived.
     pub took_ms: f64,
@@ -134,7 +134,8 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
     loop {
         let last = done.load(Ordering::Relaxed);
         let began = Instant::now();
-        // Use STRLEN rather than GET, because the time to transfer the value would hide the lock wait being measured.
+        // This call measures the wait for the key's lock. It uses STRLEN, because with GET the time to transfer the
+        // value would hide that wait.
         let answered = client.call(&[&b"STRLEN"[..], key]);
         longest = longest.max(began.elapsed());
         if last || answered.is_err() {

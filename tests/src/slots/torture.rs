@@ -14,9 +14,9 @@ use crate::wait::poll_until;
 /// The node killed in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
-    /// The node that sends.
+    /// The source node of the migration.
     Source,
-    /// The node that receives.
+    /// The target node of the migration.
     Target,
     /// No node is killed. Instead, the test cancels the migration if it is still running, as an operator would.
     Nobody,

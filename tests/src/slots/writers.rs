@@ -42,7 +42,7 @@ pub struct Writers {
 struct Pair {
     keys: [String; 2],
     slot: u16,
-    /// The confirmed counter value, and the number of unconfirmed increments.
+    /// The confirmed value of the counter. `open` counts the increments whose outcome is unknown.
     known: i64,
     open: i64,
 }

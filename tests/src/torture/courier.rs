@@ -16,7 +16,7 @@ const MAX_KEPT_JOBS: u64 = 500;
 /// The expected state of the job queue.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Courier {
-    /// Number of the last job that must exist.
+    /// Sequence number of the last job that must exist.
     added: u64,
     /// Sequence number of the last job that is known to have reached the second list.
     moved: u64,

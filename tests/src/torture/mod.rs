@@ -85,7 +85,7 @@ impl Config {
 /// The results of a crash test.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Number of kills under load.
+    /// Number of times that the server was killed under load.
     pub killed: u32,
     /// Number of graceful shutdowns under load.
     pub ended: u32,
@@ -115,7 +115,7 @@ enum Ending {
     Shutdown,
 }
 
-/// The bounds on how many of a writer's steps may survive a restart.
+/// Lower and upper bounds on the number of a writer's steps (atomic writes) that survive a restart.
 #[derive(Debug, Clone, Copy, Default)]
 struct Bounds {
     least: u64,
@@ -182,8 +182,7 @@ impl Campaign {
     fn round(&mut self) -> Result<()> {
         let server = self.start()?;
         if self.config.convert {
-            // Save a snapshot before turning the AOF off. The AOF files then become stale, and the data is in the
-            // snapshot.
+            // Save a snapshot first, because the AOF files become stale once the AOF is turned off.
             let mut client = server.connect()?;
             for line in ["SAVE", "CONFIG SET appendonly no"] {
                 let reply = client.command(line)?;

@@ -58,7 +58,7 @@ pub enum Value {
     Stream(VecDeque<(Vec<u8>, Vec<u8>)>),
 }
 
-/// A key's value and expiry (-1: none).
+/// Maps each key to its value and expiry time. An expiry time of -1 means that the key does not expire.
 pub type Keys = BTreeMap<Vec<u8>, (Value, i64)>;
 
 /// The expected state of one writer's data.

@@ -8,8 +8,8 @@ use super::model::{ACCOUNTS, Keys, Model, Value, database, step};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Applies steps to `model` until it matches the writer's keys on the server. The total number of steps must be between
-/// `least` and `most`.
+/// Replays the writer's steps on `model` until the model matches that writer's keys on the server. A match counts only
+/// if the model has taken between `least` and `most` steps in total.
 ///
 /// # Errors
 /// Fails if no state in that range matches. The error lists the differences.

@@ -65,7 +65,8 @@ impl Transcript {
         Ok(transcripts)
     }
 
-    /// Reads the transcripts whose name contains the value of the environment variable `TRANSCRIPT`, if it is set.
+    /// Reads the transcripts. If the environment variable `TRANSCRIPT` is set, returns only those whose names contain
+    /// its value.
     ///
     /// # Errors
     /// Fails if [`Transcript::all`] fails or no name matches.

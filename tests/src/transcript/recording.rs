@@ -30,7 +30,7 @@ const VARIES: &str = "(varies)";
 /// Reply timeout for the first run of a transcript. If no reply arrives in time, the server is recorded as blocked.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The replies of one server that differ from the expected replies in one transcript.
+/// The result of running one transcript against one server. Only the unexpected replies are stored.
 #[derive(Debug, Default)]
 pub struct TranscriptRecording {
     fingerprint: String,
@@ -74,7 +74,7 @@ impl TranscriptRecording {
         recording
     }
 
-    /// Marks the steps whose replies were different in another run.
+    /// Marks a step as varying if this recording and `other` have different replies for it.
     pub fn mark_varying(&mut self, transcript: &Transcript, other: &Self) {
         for step in transcript.steps() {
             if self.reply(step) != other.reply(step) {
@@ -83,7 +83,8 @@ impl TranscriptRecording {
         }
     }
 
-    /// Returns one message for each step in which a `live` run contradicts this recording.
+    /// Compares the run `live` with this recording. Returns one message for each step whose replies differ, except for
+    /// steps that are marked as varying.
     pub fn contradictions(&self, transcript: &Transcript, live: &Self) -> Vec<String> {
         let describe = |step| {
             let [recorded, got] = [self, live].map(|run| run.reply(step).unwrap_or("the expected reply"));

@@ -45,7 +45,7 @@ fn token_length(first: char, text: &str) -> Option<usize> {
         '/' if text.starts_with("/*") => Some(text.find("*/")? + 2),
         ':' if text.starts_with("::") => Some(2),
         '"' => quoted_length(text),
-        // Any other apostrophe starts a lifetime.
+        // Match a character literal, such as 'a' or '\n'. Any other apostrophe starts a lifetime.
         '\'' if text.starts_with("'\\") || text.chars().nth(2) == Some('\'') => quoted_length(text),
         _ if first.is_whitespace() => text.find(|c: char| !c.is_whitespace()),
         _ if is_word_character(first) => {

@@ -1,5 +1,5 @@
-//! A certificate authority for TLS tests. It is not in the test library because only test targets may use the
-//! certificate generator.
+//! A certificate authority for TLS tests. This module lives outside the test library, because only test targets may
+//! depend on the certificate generator `rcgen`.
 
 use std::fs;
 use std::path::PathBuf;

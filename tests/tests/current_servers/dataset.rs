@@ -1,5 +1,5 @@
-//! Writes test data and compares it between servers. The data is written with commands that Redis 7.0 lacks or
-//! propagates differently.
+//! Writes test data and compares it between servers. The data exercises commands that were added after Redis 7.0, or
+//! whose replicated form has changed since then.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;

@@ -10,7 +10,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use crate::dataset::{self, Transfer, check_hidden_state, ensure_equal};
 use crate::{run, start};
 
-/// Hashes that are large enough for a snapshot to write them field by field.
+/// Commands that create large hashes. A snapshot writes hashes of this size field by field.
 const LARGE_HASHES: &str = r#"
     EVAL "for i = 1, 5000 do redis.call('HSET', KEYS[1], i, i) end" 1 large
     COPY large large-without-expiry
@@ -26,7 +26,8 @@ const LOAD: &str = "
     XREADGROUP GROUP g c STREAMS empty0 >
 ";
 
-/// Makes `to` a replica of `from` under write load, compares their data, and promotes `to`.
+/// Switches the primary role from one server to another under write load. The server `to` first replicates the server
+/// `from`, and is promoted after their data has been compared.
 fn switch_over(from: &Server, to: &Server, peer: Role, round: u32) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -1,5 +1,5 @@
-//! The long double operations for AROP, the command that aggregates array elements. They are addition with infinite
-//! results, truncation to an integer, and `%.17Lg` formatting.
+//! Long double operations for AROP, the command that aggregates array elements: addition (which may return infinity),
+//! truncation to an integer, and `%.17Lg` formatting.
 
 use super::{BigNatural, Finite, LongDouble, add};
 

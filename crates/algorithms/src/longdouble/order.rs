@@ -21,8 +21,9 @@ impl LongDouble {
         }
     }
 
-    /// Returns a sort key that compares the exponent first and then the mantissa. This order is correct because
-    /// mantissas are normalized. Subnormal numbers are the exception, but they all have the lowest exponent.
+    /// Returns a sort key of (sign, exponent, mantissa). Mantissas are normalized, so a larger exponent means a larger
+    /// magnitude. Subnormal numbers are not normalized, but they still sort correctly because they all have the lowest
+    /// exponent.
     fn rank(self) -> (i8, i64, i128) {
         match self {
             LongDouble::Infinite { negative: true } => (-2, 0, 0),

@@ -107,7 +107,7 @@ fn arinfo(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Returns the number of dense or sparse chunks, and their average number of elements.
+/// Returns the number of dense chunks and their average element count. Uses sparse chunks instead if `dense` is false.
 fn chunk_statistics(array: &SparseArray, dense: bool) -> (u64, f64) {
     let (mut chunks, mut elements) = (0u64, 0);
     for chunk in array.chunks().filter(|chunk| chunk.is_dense() == dense) {

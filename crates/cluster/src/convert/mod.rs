@@ -39,14 +39,14 @@ const MAX_NODES_PER_REMINDER: usize = 5;
 #[derive(Debug)]
 pub struct Conversion {
     conf: NodesConf,
-    /// Paths of Redis's file during and after the conversion.
+    /// The path of Redis's `nodes.conf` during the conversion. Afterwards, the file is renamed to the path in `kept`.
     converting: PathBuf,
     kept: PathBuf,
-    /// True if the file was renamed during this startup.
+    /// True if Redis's `nodes.conf` was renamed during this startup. False if an earlier conversion is being resumed.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator excluded from the conversion with CLUSTER FORGET. This set holds only exclusions made
-    /// while this node was still alone in its cluster.
+    /// Nodes that an operator excluded from the conversion with CLUSTER FORGET. A node is added here only if the
+    /// command arrives while this node is the only member of its cluster.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -64,7 +64,7 @@ pub fn begin(path: &Path) -> Result<Option<Conversion>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text.map_err(|error| named(&error))?,
     };
-    // The file already parsed successfully before it was renamed.
+    // An error is unlikely here, because the file was parsed successfully before it was renamed.
     let conf = nodes_conf::parse(&text).map_err(|error| format!("{}: {error}", converting.display()))?;
     let conversion = Conversion {
         conf,
@@ -221,7 +221,7 @@ impl Conversion {
         }
     }
 
-    /// Archives Redis's file, which is now needed only for a rollback.
+    /// Archives Redis's `nodes.conf`. After the conversion, the file is needed only for a rollback to Redis.
     fn end(&self) {
         if let Err(error) = fs::rename(&self.converting, free(&self.kept)) {
             tracing::warn!("{} could not be renamed: {error}", self.converting.display());
@@ -315,8 +315,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         cluster.stop_converting(&cluster.engine.config);
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
-        // Wait until the data is loaded before reporting which slots this node owned in Redis Cluster. Otherwise the
-        // node could be told to serve them too early.
+        // Do not report this node's Redis Cluster slots yet. The node could be told to serve them before its data is
+        // loaded.
     } else if has_reported(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());
@@ -343,20 +343,21 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Commits this node's function libraries through Raft, followed by the role that it had in Redis Cluster.
+/// Commits this node's function libraries through Raft. Then commits the report of the node's former Redis Cluster
+/// role.
 async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
     let cluster_id = cluster.view().state.cluster;
     crate::wide::merge_libraries(cluster).await?;
-    // Send the report only if this node is still in the cluster that received its function libraries. If the node has
-    // joined another cluster, the next attempt sends both again.
+    // This node may have joined another cluster while it was proposing its function libraries. In that case, skip the
+    // report. The next attempt sends the libraries and the report to the new cluster.
     if cluster.view().state.cluster == cluster_id {
         cluster.plane().propose(report).await?;
     }
     Ok(())
 }
 
-/// Returns `true` if the cluster has an up-to-date report of this node's role in Redis Cluster. The report also says
-/// whether the node has any keys. It becomes outdated if, for example, the node restarts without its data.
+/// Returns `true` if this node has reported its former Redis Cluster role, and the report is still accurate. A report
+/// also says whether the node has any keys, so it becomes outdated if the node restarts without its data.
 fn has_reported(cluster: &Cluster, view: &View) -> bool {
     let own_report = view.state.former.reports.get(&view.me);
     own_report.is_some_and(|own_report| (own_report.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_consensus::NodeId;
 
-/// Maximum time that counts as elapsed between two calls to `step`, in ms. Without this limit, the replicas would
-/// appear to lag after the primary's process was suspended.
+/// Maximum time step, in ms. A longer gap between two calls to `step` is reduced to this value. Otherwise, suspending
+/// the primary's process would make the replicas appear to lag.
 const MAX_STEP_MS: u64 = 100;
 /// A replica that fell behind must wait this many times `replica-lag-max` before it may rejoin the in-sync set.
 const COOLDOWN_FACTOR: u64 = 4;
@@ -158,7 +158,7 @@ impl Rule {
         self.candidates.retain(|node, _| !nodes.contains(node));
     }
 
-    /// Returns the log's end offset as of `ago_ms` ago, or `None` if that is before the first step.
+    /// Returns the offset at which the log ended `ago_ms` milliseconds ago, or `None` if no sample is that old.
     fn end_before(&self, ago_ms: u64) -> Option<u64> {
         let mut newest_first = self.past.iter().rev();
         let found = newest_first.find(|(at, _)| at + ago_ms <= self.now_ms);

@@ -50,7 +50,7 @@ struct ModelNode {
     /// The replication log, with a unique value per write. If two logs have the same value at an offset, they are
     /// identical up to that offset.
     log: Vec<u64>,
-    /// Length of the part of the log that is on the disk.
+    /// How much of the log has been stored on disk.
     stored: usize,
     /// Index of the last entry that this node has applied.
     applied: usize,

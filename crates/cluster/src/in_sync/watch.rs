@@ -82,7 +82,7 @@ impl Watch {
 #[derive(Debug)]
 struct Awaited {
     node: NodeId,
-    /// The replica's connection. While it is disconnected, its last acknowledged offsets are kept.
+    /// The replica's connection. If the replica disconnects, `received` and `synced` keep their last values.
     replica: Option<Arc<AttachedReplica>>,
     received: u64,
     synced: u64,
@@ -110,7 +110,8 @@ pub fn refresh(cluster: &Cluster) {
 pub fn end(cluster: &Cluster) {
     let mut inner = cluster.in_sync.0.lock();
     if inner.is_on {
-        // Disconnect clients that have undelivered messages or replies, which could reveal unreplicated writes.
+        // Disconnect each client that has messages or replies in its mailbox. Delivering them could reveal writes that
+        // were never replicated.
         for client in cluster
             .engine
             .clients
@@ -137,7 +138,8 @@ pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
         |awaited: &&mut Awaited| awaited.replica.as_ref().is_some_and(|r| Arc::ptr_eq(r, replica));
     match inner.awaited.iter_mut().find(is_same_connection) {
         Some(awaited) => awaited.note_acks(),
-        // The connection is unknown. An in-sync replica may have reconnected, so look up the connections again.
+        // The acknowledgement came from an unknown connection. An in-sync replica may have reconnected, so look up the
+        // replicas' connections again.
         None => inner.follow(cluster, &cluster.view()),
     }
     inner.publish(cluster);
@@ -220,7 +222,8 @@ impl Inner {
         };
         if self.epoch != node_group.epoch {
             if self.epoch != 0 {
-                // The epoch changed, so another node was primary in between. Drop the state of the old epoch.
+                // The epoch has changed since the last update, so another node was primary for a while. Drop the state
+                // of the old epoch.
                 self.end_era(cluster);
             }
             self.epoch = node_group.epoch;

@@ -52,7 +52,7 @@ const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
 /// Keeps the write pause at the end of a migration short. The pause may start only when the remaining changes can be
-/// sent quickly. The limit is the time spent sending changes so far, divided by this value.
+/// sent in a fraction of the time already spent sending changes. A value of 10 means one tenth.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.

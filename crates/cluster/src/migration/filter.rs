@@ -28,7 +28,7 @@ pub enum NoPart {
     Malformed(String),
 }
 
-/// An open transaction, reduced to the commands that passed the filter.
+/// A transaction whose EXEC has not been read yet. Holds only the commands that passed the filter.
 #[derive(Debug, Default)]
 struct FilteredTransaction {
     bytes: Vec<u8>,

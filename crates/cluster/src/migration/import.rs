@@ -10,10 +10,10 @@ use holdfast_engine::routing::import::Importing;
 use super::{Migrations, is_incoming};
 use crate::{Cluster, react};
 
-/// Why a session cannot begin.
+/// The reason why this node cannot start importing a migration's slots.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotHere {
-    /// This node does not know the migration yet, or no longer knows it.
+    /// The migration is not in this node's view. The view may be behind, or the migration may have ended.
     #[error("TRYAGAIN this node knows of no such migration")]
     Unknown,
     /// This node is not the target of the migration.

@@ -58,8 +58,8 @@ pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
     must_confirm(cluster, view) || !releasable_overdue(cluster, view).is_empty()
 }
 
-/// Returns `true` if this primary has MIGRATING slots whose state has not been confirmed since its restart. The primary
-/// must commit a Raft entry to confirm the state before it sends ASK redirections.
+/// Returns `true` if this primary has MIGRATING slots, but has not confirmed since it restarted that these marks are up
+/// to date. It confirms them by committing a Raft entry, and must not send ASK redirections before that.
 fn must_confirm(cluster: &Cluster, view: &View) -> bool {
     let mut open = view.state.open_slots.iter();
     cluster.routing.reserved.is_unconfirmed()
@@ -106,7 +106,7 @@ async fn commit_run(cluster: &Cluster, must_end: impl Fn(&ReshardRun) -> bool) -
     commit(cluster, &batch).await
 }
 
-/// Returns `true` if this node has keys in a slot that it does not own.
+/// Returns `true` if this node stores keys in `slot` although its node group does not own that slot.
 fn has_imported_keys(cluster: &Cluster, slot: u16) -> bool {
     let keyspace = &cluster.engine.keyspace;
     !cluster.view().group_owns(slot)
@@ -153,8 +153,8 @@ fn due_batch(cluster: &Cluster, run: &mut ReshardRun) -> Option<ReshardBatch> {
     })
 }
 
-/// Marks `slot` as MIGRATING or IMPORTING, and marks the slots in `next` in advance. The same Raft entry commits the
-/// deferred SETSLOT NODE commands.
+/// Marks `slot` as MIGRATING or IMPORTING. Also marks the slots in `next`, which are expected to migrate soon. Any
+/// deferred SETSLOT NODE commands are committed in the same Raft entry.
 pub(super) async fn reserve(
     cluster: &Cluster,
     pair: ReshardPair,
@@ -162,14 +162,14 @@ pub(super) async fn reserve(
     next: &SlotSet,
 ) -> Result<(), PlaneError> {
     let finish = cluster.reshard.run.lock().as_mut().map(|run| {
-        // Clear `run.ready`, so that concurrent SETSLOT commands cannot take slots from it during the commit. This
-        // function overwrites `run.ready` at the end, which would put such slots back.
+        // Empty `run.ready` for the duration of the commit. Otherwise a concurrent SETSLOT could take a slot from it,
+        // and this function would put that slot back when it overwrites `run.ready` at the end.
         run.ready = SlotSet::new();
         run.finished.clone()
     });
     let ready = cluster.routing.reserved.update(pair.own, |reserved| {
-        // Skip slots that are already being migrated. Read the view while `reserved` is locked. An older view could
-        // miss a migration for which clients have already been redirected.
+        // Skip slots that are already being migrated. The view must be read after locking `reserved`. A view read
+        // earlier might not show a migration that has already started redirecting clients.
         let view = cluster.view();
         let is_unused = |slot: &u16| {
             let marks = view.state.marks(*slot);
@@ -246,8 +246,8 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
     Err(PlaneError::Failed(text))
 }
 
-/// Removes `slot` from the slots that were prepared for migration in advance. From now on, any MIGRATING or IMPORTING
-/// state of the slot affects routing. Waits for commands that are using the slot.
+/// Ends the reservation of `slot`, after waiting for the commands that are using it. A reserved slot was marked
+/// MIGRATING or IMPORTING in advance. That mark affects routing only after the reservation ends.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
     cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;
@@ -258,8 +258,8 @@ pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
         .update(own, |reserved| reserved.remove(slot));
 }
 
-/// Returns the `overdue` slots whose MIGRATING state the source has now cleared. This node can therefore clear their
-/// IMPORTING state.
+/// Returns the slots in `overdue` that the source no longer marks as MIGRATING. This node, the target, may now clear
+/// their IMPORTING state.
 fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
     let overdue = cluster.reshard.overdue.lock();
     overdue

@@ -42,14 +42,14 @@ pub(crate) struct Resharding {
     run: Mutex<Option<ReshardRun>>,
     /// Held while this node commits SETSLOT changes, to keep them in order.
     committing: tokio::sync::Mutex<()>,
-    /// Pending changes of owner, for which SETSLOT NODE replied OK before the Raft commit: slot -> (new owner, time of
-    /// the reply).
+    /// Changes of slot owner that Raft has not committed yet, although SETSLOT NODE has already replied OK. Maps each
+    /// slot to its new owner and the time of that reply.
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
-    /// Slots that were set to IMPORTING in advance but never migrated, and whose cleanup has timed out. They stay
-    /// IMPORTING until the source clears its MIGRATING state. Each value is this node group's epoch when the state was
-    /// set.
+    /// Slots that were set to IMPORTING in advance but never migrated. Clearing that state has timed out, so each slot
+    /// stays IMPORTING until the source clears MIGRATING. The map's values record this node group's epoch at the time
+    /// IMPORTING was set.
     overdue: Mutex<BTreeMap<u16, Fence>>,
-    /// When a caller last asked to stop batching.
+    /// The time of the last request to stop batching the Raft commits of a reshard.
     stopped_at: Mutex<Option<Instant>>,
     /// Wakes the background task.
     has_work: Notify,
@@ -126,8 +126,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     let _committing = cluster.reshard.committing.lock().await;
     let view = cluster.view();
     if matches!(mark, SlotMark::Importing) {
-        // Delete any keys left from when this node owned the slot. Apply the latest view first, because `clear_lost`
-        // only handles slots that are already recorded as lost.
+        // This node may have owned the slot before, so delete any leftover keys. Apply the latest view first, because
+        // `clear_lost` only handles slots that are already recorded as lost.
         react::on_view_change(cluster);
         react::clear_lost(cluster, slot).await;
     }
@@ -171,7 +171,7 @@ async fn extend_run(
         return Ok(false);
     }
     let mut next: SlotSet = run::slots_after(view, pair, slot).take(lookahead).collect();
-    // Exclude slots that may still contain keys from when this node owned them. Those keys must be removed before an
+    // Exclude slots that this node used to own and has not emptied yet. Their old keys must be removed before an
     // import.
     cluster.lost.lock().iter().for_each(|slot| next.remove(slot));
     commit::reserve(cluster, pair, slot, &next).await?;
@@ -216,14 +216,15 @@ pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -
     true
 }
 
-/// Wakes the background task if that task must commit a Raft entry in response to the new view.
+/// Wakes the background task if the new view requires it to commit a Raft entry.
 pub(crate) fn note_view(cluster: &Cluster, view: &View) {
     if commit::must_react(cluster, view) {
         cluster.reshard.has_work.notify_one();
     }
 }
 
-/// Returns `true` if `view` shows the slot as MIGRATING (on the source of `pair`) or IMPORTING (on its target).
+/// Returns `true` if `view` shows the slot in the state that this node needs for `pair`. The source needs MIGRATING,
+/// and the target needs IMPORTING.
 fn is_marked(view: &View, pair: ReshardPair, slot: u16) -> bool {
     let marks = view.state.marks(slot);
     let mark = if pair.is_source {
@@ -234,7 +235,7 @@ fn is_marked(view: &View, pair: ReshardPair, slot: u16) -> bool {
     mark == Some(pair.target()) && view.state.is_owner(pair.source(), slot)
 }
 
-/// Returns `true` if this node's group has not failed over since `pair` was created.
+/// Returns `true` if `pair` is still valid. A failover in this node's group invalidates it.
 fn is_current(view: &View, pair: ReshardPair) -> bool {
     view.my_node_group().map(NodeGroup::fence) == Some(pair.own)
 }

@@ -15,7 +15,7 @@ const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the next SETSLOT command, as a multiple of the duration of one Raft commit. If the commands are
 /// further apart than this, batching saves little time.
 const IDLE_TIMEOUT_COMMITS: u32 = 20;
-/// Number of consecutive slot migrations at which batching starts.
+/// Batching of SETSLOT commands starts at this number of consecutive slot migrations.
 const MIN_BATCHING_SLOTS: usize = 3;
 /// Controls how many upcoming slots are set to MIGRATING or IMPORTING in advance. The count is the number of slots
 /// migrated so far, times this factor.

@@ -33,8 +33,8 @@ impl ReshardWait {
         })
     }
 
-    /// Returns a handle for waiting until the SETSLOT NODE command for `slot` is committed, or `None` if no such
-    /// command is pending.
+    /// Returns a handle that waits for the commit of the pending SETSLOT NODE command for `slot`. Returns `None` if no
+    /// such command is pending.
     pub fn for_owner(cluster: &Cluster, slot: u16) -> Option<Self> {
         let is_listed = cluster.reshard.expected.lock().contains_key(&slot);
         is_listed
@@ -42,8 +42,8 @@ impl ReshardWait {
             .filter(|wait| wait.slots.contains(slot))
     }
 
-    /// Returns a handle for waiting until batching has ended, or `None` if it already has. At that point, all SETSLOT
-    /// NODE commands are committed, and no slot is marked as MIGRATING or IMPORTING in advance.
+    /// Returns a handle that waits for SETSLOT batching to end, or `None` if it has already ended. Batching has ended
+    /// when all SETSLOT NODE commands are committed and no slot is marked as MIGRATING or IMPORTING in advance.
     pub fn for_everything(cluster: &Cluster) -> Option<Self> {
         let (view, mut slots) = (cluster.view(), expected(cluster));
         let open = view.state.open_slots.keys().copied();
@@ -55,7 +55,8 @@ impl ReshardWait {
         })
     }
 
-    /// Waits until this node has applied the pending SETSLOT changes, or until the timeout or the lease expires.
+    /// Waits until this node has applied the pending SETSLOT changes. Stops waiting after `WAIT_TIMEOUT`, or when this
+    /// node's lease expires.
     pub async fn finish(self, cluster: &Cluster) {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < deadline && cluster.plane().is_lease_valid() {
@@ -107,8 +108,8 @@ fn expected(cluster: &Cluster) -> SlotSet {
     expected.keys().copied().collect()
 }
 
-/// Briefly suspends the batching of SETSLOT commands. Returns `true` once all SETSLOT NODE commands are committed and
-/// all slots prepared in advance are released. Call this repeatedly until then.
+/// Briefly suspends the batching of SETSLOT commands. Call this repeatedly until it returns `true`. By then, all
+/// SETSLOT NODE commands are committed, and no slot is marked as MIGRATING or IMPORTING in advance.
 pub(crate) fn stop_batching(cluster: &Cluster) -> bool {
     *cluster.reshard.stopped_at.lock() = Some(Instant::now());
     !commit::has_work(cluster)

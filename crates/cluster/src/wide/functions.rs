@@ -28,7 +28,7 @@ const REPEAT_DELETE_WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of deleted library names remembered.
 const MAX_DELETED: usize = 1000;
 
-/// The state of syncing the libraries with the cluster.
+/// The state needed to keep this node's function libraries in sync with the cluster.
 #[derive(Debug, Default)]
 pub struct LibrarySync {
     /// The versions seen at the last library sync, used to detect changes: (cluster id, the cluster's
@@ -167,7 +167,8 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         encode_command(&mut log, &[b"FUNCTION", b"DELETE", name]);
     }
     change.commit(|| {
-        // The role check cannot race: roles change only when a view is applied, and views are applied one at a time.
+        // The role cannot change after this check. Only applying a view changes the role, and views are applied one at
+        // a time.
         if !engine.role.is_replica() && !log.is_empty() {
             engine.log.append(LogRecord {
                 db: 0,
@@ -199,8 +200,9 @@ fn read(engine: &Engine, wanted: &BTreeMap<Bytes, Bytes>, now: &LibrarySet) -> V
         .collect()
 }
 
-/// Returns the name and code of each local library to propose as one of the cluster's initial libraries. The list is
-/// empty on a replica, during loading, and after the cluster has committed its first library change.
+/// Returns this node's libraries as (name, code) pairs, so that they can be proposed as the cluster's initial
+/// libraries. The list is empty on a replica, during loading, and after the cluster has committed its first library
+/// change.
 pub(super) fn libraries_to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     if view.state.functions_index > 0 || engine.is_loading() || !view.is_primary() {
         return Vec::new();
@@ -208,7 +210,8 @@ pub(super) fn libraries_to_adopt(engine: &Engine, view: &View) -> Vec<(Bytes, By
     local_only(engine, view)
 }
 
-/// Returns the name and code of each local library whose name the cluster does not know.
+/// Returns the libraries that exist on this node but not in the cluster state, as (name, code) pairs. Libraries are
+/// matched by name.
 pub(super) fn local_only(engine: &Engine, view: &View) -> Vec<(Bytes, Bytes)> {
     let libraries = engine.scripts.libraries.get();
     let pair = |library: &Arc<Library>| (library.name.clone().into(), library.code.clone().into());

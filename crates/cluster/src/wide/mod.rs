@@ -30,7 +30,7 @@ pub struct Wide {
     /// disconnecting that client, `disconnects_requester` is set, and the client is disconnected after its reply.
     requester: AtomicU64,
     disconnects_requester: AtomicBool,
-    /// The state of syncing the libraries with the cluster.
+    /// The state that keeps this node's function libraries in sync with the cluster's.
     functions: functions::LibrarySync,
 }
 

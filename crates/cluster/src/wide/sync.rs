@@ -45,8 +45,8 @@ pub fn announce(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Proposes this node's libraries if the cluster has committed no function change yet. The caller must hold the `turn`
-/// lock.
+/// Proposes this node's function libraries, unless the cluster has already committed a change to its libraries. The
+/// caller must hold the `turn` lock, which serializes changes to cluster-wide state.
 ///
 /// # Errors
 /// Returns an error if a proposal fails.
@@ -58,8 +58,8 @@ pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     .await
 }
 
-/// Proposes each local function library whose name is missing from the cluster state. A conversion needs this, because
-/// the primaries of a Redis Cluster can have different libraries.
+/// Adds this node's function libraries to the cluster state, unless their names exist there already. Used when
+/// converting a Redis Cluster, because its primaries can have different libraries.
 pub(crate) async fn merge_libraries(cluster: &Cluster) -> Result<(), PlaneError> {
     propose(cluster, functions::local_only(&cluster.engine, &cluster.view())).await
 }

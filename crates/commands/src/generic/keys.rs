@@ -68,7 +68,8 @@ pub(crate) const DBSIZE: Command = Command {
     run: dbsize,
 };
 
-/// Locks one shard at a time. As with SCAN, a key that is created or deleted meanwhile may or may not be listed.
+/// Handles KEYS, locking one shard at a time. As with SCAN, a key that is created or deleted meanwhile may or may not
+/// be listed.
 fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let pattern = args.get(1);
     let db = ctx.data.db as usize;

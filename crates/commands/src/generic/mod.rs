@@ -1,4 +1,4 @@
-//! Keys of any type, and databases.
+//! Commands that work on keys of any type, or on whole databases.
 
 mod databases;
 mod del;

@@ -41,7 +41,7 @@ pub(crate) const SCAN: Command = Command {
     run: scan,
 };
 
-/// What a scan command iterates over, which determines its options.
+/// The kind of collection being scanned. It determines which options are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScanTarget {
     Keys,

@@ -108,11 +108,11 @@ pub(super) struct GeoQuery<'a> {
     sort: Sort,
     count: Option<usize>,
     any: bool,
-    /// Show distances.
+    /// True if the reply includes each member's distance from the centre (WITHDIST).
     pub with_dist: bool,
-    /// Show scores.
+    /// True if the reply includes each member's geohash, which is its score (WITHHASH).
     pub with_hash: bool,
-    /// Show coordinates.
+    /// True if the reply includes each member's coordinates (WITHCOORD).
     pub with_coord: bool,
     /// The key in which to store the result, if any.
     pub destination: Option<&'a [u8]>,

@@ -151,7 +151,7 @@ enum FieldExpireCondition {
     XxLt,
 }
 
-/// The arguments after the time.
+/// The arguments that follow the expiry time in HEXPIRE and its variants.
 struct FieldExpireOptions {
     condition: FieldExpireCondition,
     /// Argument index of the first field. `count` is the number of fields.

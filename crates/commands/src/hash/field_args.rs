@@ -68,14 +68,14 @@ pub(super) fn expiry_ms(
         .ok_or(CmdError::InvalidExpire(command))
 }
 
-/// Logs that fields were removed.
+/// Writes an HDEL of `fields` to the replication log, in place of the current command.
 pub(super) fn log_removed(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: &[&[u8]]) {
     let mut argv: Vec<&[u8]> = vec![b"HDEL", key];
     argv.extend(fields);
     ctx.log.rewrite(&argv);
 }
 
-/// Logs that fields expire at `at_ms`.
+/// Writes an HPEXPIREAT of `fields` to the replication log, in place of the current command.
 pub(super) fn log_expiry(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64, fields: &[&[u8]]) {
     let (mut at, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
     let (at, count) = (at.format(at_ms).as_bytes(), count.format(fields.len()).as_bytes());
@@ -84,7 +84,7 @@ pub(super) fn log_expiry(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64, fields: 
     ctx.log.rewrite(&argv);
 }
 
-/// Logs that fields were made persistent.
+/// Writes an HPERSIST of `fields` to the replication log, in place of the current command.
 pub(super) fn log_persisted(ctx: &mut Ctx<'_, '_>, key: &[u8], fields: &[&[u8]]) {
     let mut count = itoa::Buffer::new();
     let mut argv: Vec<&[u8]> = vec![b"HPERSIST", key, b"FIELDS", count.format(fields.len()).as_bytes()];

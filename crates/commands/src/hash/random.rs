@@ -38,8 +38,8 @@ pub(crate) const HRANDFIELD: Command = Command {
     run: hrandfield,
 };
 
-/// Maximum count argument when WITHVALUES is given. The limit is halved because each field then adds two strings to the
-/// reply.
+/// Maximum count argument when WITHVALUES is given. This is half of `i64::MAX`, because each field then adds two
+/// strings to the reply.
 const MAX_PAIRS: usize = (i64::MAX / 2) as usize;
 
 fn hrandfield(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

@@ -158,7 +158,7 @@ struct HashExArgs {
     times: Times,
     /// `Some(true)` for FNX, `Some(false)` for FXX, and `None` if neither was given.
     must_be_new: Option<bool>,
-    /// `Some(true)` for NX and `Some(false)` for XX, which Valkey added.
+    /// `Some(true)` for NX, `Some(false)` for XX, and `None` if neither was given. Both options come from Valkey.
     key_must_be_new: Option<bool>,
     /// Argument index of the first field. `count` is the number of fields.
     first: usize,

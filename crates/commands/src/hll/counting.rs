@@ -147,11 +147,11 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
     }
 }
 
-/// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A repeated key is looked up again but merged
-/// only once.
+/// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A large value is merged only once, even if
+/// its key is listed several times.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
-    // Values up to this size, in bytes, are merged again if their key is repeated. For small values, that is cheaper
-    // than detecting the repeated key.
+    // Maximum size of a value that skips the check for repeated keys, in bytes. Merging such a small value twice is
+    // harmless, and cheaper than the check.
     const MAX_REMERGED_BYTES: usize = 64;
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

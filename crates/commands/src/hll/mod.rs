@@ -1,4 +1,4 @@
-//! HyperLogLogs.
+//! The HyperLogLog commands.
 
 mod counting;
 mod debug;

@@ -47,7 +47,8 @@ impl<'a> Catalogue<'a> {
         })
     }
 
-    /// Returns the command or subcommand that `argv` invokes. Returns the container if no subcommand is given.
+    /// Returns the command or subcommand that `argv` invokes. If `argv` lacks a subcommand, as in a bare `CONFIG`,
+    /// returns the parent command.
     fn called(&self, argv: &Tail<'_, impl Argv + ?Sized>) -> Option<&'a Spec> {
         let listed = self
             .find(argv.arg(0))

@@ -73,9 +73,8 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Number of sets that SDIFF always subtracts by lookup. SDIFF can subtract a set in two ways: look up each member of
-/// the first set in it, or scan it. This many of the largest sets use lookups. The remaining sets are scanned if they
-/// are smaller than the first set.
+/// Minimum number of sets that SDIFF subtracts by lookup, starting with the largest set. To compute `A - B`, SDIFF
+/// either looks up each member of A in B, or scans B. Beyond this minimum, B is scanned if it is smaller than A.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.

@@ -39,8 +39,7 @@ pub(crate) const SPOP: Command = Command {
 const POPPED: Event = Event(Class::Set, "spop");
 /// Maximum number of members per logged SREM, as in Redis.
 const MAX_MEMBERS_PER_SREM: usize = 1024;
-/// Threshold that selects the SPOP strategy, as in Redis. It is compared with the number of popped members divided by
-/// the number of remaining members.
+/// Threshold for the ratio `popped members / remaining members`. It selects the SPOP strategy, as in Redis.
 ///
 /// Below this ratio, SPOP picks the members to remove. Otherwise it picks the members to keep and builds a new set from
 /// them. The choice is visible to clients, because the new set may have a different encoding.
@@ -117,8 +116,8 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn pick_remaining(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
-        // Make the new set start as a listpack instead of an intset. The empty string stands for any non-integer
-        // member.
+        // Tell the new set to expect a non-integer member (the empty string), so that it starts as a listpack instead
+        // of an intset.
         staying.expect(b"", 1, limits);
     }
     for _ in 0..count {

@@ -182,8 +182,8 @@ pub(crate) fn apply(
         let decided = match options.decide(old, given) {
             Ok(decided) => decided,
             Err(error) => {
-                // The set has not been modified yet. This error occurs only with INCR, which takes a single
-                // score-member pair.
+                // This error occurs only with INCR, which takes a single score-member pair. So no earlier pair can have
+                // modified the set.
                 set.unchanged();
                 return Err(error);
             }

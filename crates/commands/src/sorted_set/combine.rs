@@ -275,8 +275,8 @@ fn show(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name
 fn keep(ctx: &mut Ctx<'_, '_>, args: Args<'_>, operation: CombineOperation, name: &'static str) -> CmdResult {
     let mut request = CombineRequest::parse(ctx, args, 2, operation, CombineOutput::Store, name)?;
     let mut members = sorted(request.result(ctx));
-    // Preserve scores of -0 in the same cases as Redis. A listpack turns -0 into 0, so a result that will outgrow the
-    // listpack must not start as one. Inserting an oversized member first selects the final encoding immediately.
+    // If a member is too long for a listpack, insert it first, so that the result is never a listpack. A listpack would
+    // turn a score of -0 into 0, but Redis keeps -0 in this case.
     let longest = ctx.limits.zset.max_listpack_value;
     if let Some(long) = members.iter().position(|(member, _)| member.len() > longest) {
         members.swap(0, long);

@@ -177,9 +177,9 @@ enum PopReplyShape {
     Flat,
     /// An array of pairs.
     Pairs,
-    /// Key, member, score.
+    /// A single `[key, member, score]` array.
     KeyAndOne,
-    /// Key, and an array of pairs.
+    /// The key, followed by an array of `[member, score]` pairs.
     KeyAndPairs,
 }
 

@@ -183,8 +183,8 @@ pub(super) fn inter(
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
-    // The smallest input's key may appear several times in the command. Handle these duplicates without lookups,
-    // because their members and scores are already known.
+    // The command may name the smallest input more than once. The repeats need no lookups, because they have the same
+    // members and scores.
     let (same, others): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
     let plain = CombineInput {

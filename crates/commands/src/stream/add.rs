@@ -120,7 +120,7 @@ impl RequestedId {
     }
 }
 
-/// The arguments before the fields.
+/// The arguments of XADD that precede the field-value pairs.
 struct XaddArgs<'a> {
     create: bool,
     trim: TrimArgs,
@@ -202,8 +202,8 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let duplicate = message
         .as_ref()
         .and_then(|(producer, message)| match is_replaying {
-            // In a log written by Redis, an XADD whose entry ID is still `*` was a duplicate and added nothing. Treat
-            // it as a duplicate here too, even if the deduplication record has expired since.
+            // Redis replaces `*` with the real entry ID when it logs an XADD that added an entry. A logged XADD that
+            // still has `*` was therefore a duplicate. Treat it as one, even if its deduplication record has expired.
             true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
             false => stream.dedup().find(producer, message, now_ms),
         });

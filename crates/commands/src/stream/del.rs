@@ -135,7 +135,7 @@ pub(super) fn outcome(deleted: Deleted) -> i64 {
     }
 }
 
-/// Replies -1 for each ID, for use when the stream does not exist.
+/// Writes the reply for a stream that does not exist: an array with -1 for each ID.
 pub(super) fn all_missing(ctx: &mut Ctx<'_, '_>, count: usize) -> CmdResult {
     ctx.reply.array(count);
     (0..count).for_each(|_| ctx.reply.int(outcome(Deleted::Missing)));

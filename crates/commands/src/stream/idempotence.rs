@@ -58,7 +58,7 @@ pub(crate) const XIDMPRECORD: Command = Command {
     run: xidmprecord,
 };
 
-/// The producer and name of a message.
+/// Identifies a message for deduplication, by its producer and the name that the producer gave it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct IdempotencyKey<'a> {
     producer: &'a [u8],

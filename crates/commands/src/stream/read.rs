@@ -51,9 +51,9 @@ pub(crate) const XREAD: Command = Command {
 /// The position from which a stream is read.
 #[derive(Clone, Copy, Debug)]
 enum XreadStart {
-    /// After this ID.
+    /// Start with the first entry after this ID.
     After(StreamId),
-    /// The last entry (`+`).
+    /// Start with the stream's last entry (the ID `+`).
     Last,
 }
 

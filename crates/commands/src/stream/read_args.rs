@@ -33,7 +33,7 @@ pub(super) struct ReadArgs<'a> {
     /// The minimum idle time of the CLAIM option, in ms. Entries pending for other consumers are claimed once they have
     /// been idle this long.
     pub(super) claim_ms: Option<i64>,
-    /// Indices of the keys; the ids follow.
+    /// Argument indices of the keys. The stream ids come after the keys.
     pub(super) keys: Range<usize>,
 }
 
@@ -161,7 +161,7 @@ impl StreamReplyBudget {
         self.left == 0 || (self.written > 0 && reply.len().saturating_sub(self.begin) >= self.max_size)
     }
 
-    /// Records that an entry was written.
+    /// Counts one entry that was written to the reply.
     pub(super) fn spend(&mut self) {
         self.left = self.left.saturating_sub(1);
         self.written += 1;

@@ -76,8 +76,8 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
-    // With CLAIM, a blocked client must retry on a timer, because entries become claimable as time passes. An entry
-    // delivered right now becomes claimable after `claim_ms`, so wait no longer than that.
+    // With CLAIM, a blocked client retries on a timer, because entries become claimable as time passes. Retry within
+    // `claim_ms`: by then, even an entry that another consumer receives now can be claimed.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
         let place = StreamGroupName {

@@ -6,8 +6,8 @@ use super::id;
 use crate::args::ArgCursor;
 use crate::error::CmdError;
 
-/// Cap on the default LIMIT of an approximate trim, in entries. The default LIMIT is 100 times
-/// `stream-node-max-entries`, or `DEFAULT_LIMIT` if that setting is 0.
+/// Maximum number of entries that an approximate trim removes if no LIMIT is given. Below this cap, the limit is 100
+/// times `stream-node-max-entries`. If that setting is 0, the limit is `DEFAULT_LIMIT`.
 const MAX_DEFAULT_LIMIT: u64 = 1_000_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 
@@ -32,7 +32,8 @@ struct TrimArgPositions {
     limit: Option<usize>,
 }
 
-/// The MAXLEN or MINID arguments to log for a trim. They make a replica remove exactly the same entries.
+/// The MAXLEN or MINID arguments that are written to the replication log after a trim. With these arguments, a replica
+/// removes exactly the entries that the primary removed.
 #[derive(Debug)]
 pub(super) struct ExactBound {
     strategy: &'static [u8],

@@ -6,7 +6,7 @@ use crate::args::{self, ArgCursor};
 use crate::ctx::Ctx;
 use crate::error::CmdError;
 
-/// The unit and base of an expiry argument.
+/// The unit of an expiry argument, and whether the time is relative or absolute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExpiryUnit {
     /// EX: seconds from now.

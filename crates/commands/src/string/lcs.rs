@@ -241,7 +241,7 @@ impl Bits {
         }
     }
 
-    /// Appends the low `count` bits, 1 to 64.
+    /// Appends the lowest `count` bits of `bits`. `count` must be between 1 and 64.
     fn push(&mut self, bits: u64, count: usize) {
         let bits = bits & u64::MAX >> (64 - count);
         let at = self.len % 64;

@@ -32,8 +32,8 @@ pub(crate) fn change<R>(
 /// The value to pass as `touches` if any byte of the string may be modified.
 pub(crate) const ANYWHERE: Range<usize> = 0..usize::MAX;
 
-/// Calls `change` on the string at `key`. The callback returns `true` if it modified the string. Only in that case does
-/// this function record the modification, and create the key if it was missing.
+/// Calls `change` on the string at `key`. `change` returns `(modified, result)`. If `modified` is true, the change is
+/// recorded and a missing key is created.
 pub(crate) fn change_if<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],

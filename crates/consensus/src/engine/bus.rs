@@ -14,7 +14,8 @@ use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_MESSAGES_AWAITING_DISK: usize = 4096;
-/// Maximum number of voter addresses that this node has learned from other nodes and not yet contacted.
+/// Maximum number of voter hints. A hint is a voter's address that another node has reported, and that this node has
+/// not contacted yet.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
@@ -211,8 +212,8 @@ impl ConsensusEngine {
         );
         match kind {
             MessageType::MsgHeartbeat if message.commit > self.raft.raft.raft_log.last_index() => {
-                // This node has lost entries, but the leader believes that the node still has them. Reject the message,
-                // because it would make Raft abort the process.
+                // This node has lost entries that the leader believes it still has. Reject the message, because Raft
+                // aborts the process if the commit index is beyond the end of the log.
                 return Err(Malformed("a commit index beyond the log"));
             }
             MessageType::MsgAppendResponse

@@ -15,8 +15,8 @@ pub(super) struct LeaseFence {
     /// Sequence number of the disk write that last increased the stored lease duration (`fence_ms`). This node replies
     /// to a leader only after that write completes.
     written: u64,
-    /// `longest_ms` is the longest lease duration that any leader has announced after the time `since`. `since` is on
-    /// the `patient` clock.
+    /// Start of the current observation period, on the engine's `patient` clock. `longest_ms` is the longest lease
+    /// duration that any leader has announced in this period.
     since: u64,
     longest_ms: u64,
 }

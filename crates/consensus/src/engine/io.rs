@@ -31,7 +31,7 @@ pub struct ConsensusConfig {
 pub struct Seeds {
     /// Bus addresses from `cluster-seeds`. The node that is the first seed creates the cluster.
     pub at: Vec<BusAddress>,
-    /// The IDs of the nodes that may answer at the seed addresses, or `None` to accept any node.
+    /// If set, a node at a seed address is accepted only if its ID is in this set.
     pub known: Option<BTreeSet<NodeId>>,
 }
 
@@ -270,7 +270,7 @@ pub struct Restored {
     pub hard_state: Option<proto::HardState>,
     /// The newest snapshot.
     pub snapshot: Option<proto::Snapshot>,
-    /// The entries, contiguous, ascending.
+    /// The log entries in index order, without gaps.
     pub entries: Vec<proto::LogEntry>,
 }
 

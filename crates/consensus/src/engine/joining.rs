@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 /// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
-/// Error text for when an address from `nodes.conf` answers with an unknown node ID.
+/// Error text for a node that answers at an address from `nodes.conf`, but whose ID is not in that file.
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
@@ -45,8 +45,8 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
     pub(super) join_endpoints: Vec<Endpoint>,
-    /// If the target cluster consists of a single node, that node's ID. The join is abandoned if that node moves to
-    /// another cluster.
+    /// The ID of the target cluster's only node, or `None` if that cluster has several nodes. The join is abandoned if
+    /// this sole member moves to another cluster.
     pub(super) founder: Option<NodeId>,
     /// True once the target cluster has replied. From then on, this node must not abandon the join, because the cluster
     /// may have admitted it.
@@ -54,7 +54,7 @@ pub(super) struct JoinTarget {
 }
 
 impl JoinTarget {
-    /// Returns `true` if `cluster` may be the cluster being joined.
+    /// Returns `true` if this node is joining `cluster`. If no cluster ID was recorded, any cluster matches.
     pub(super) fn is(&self, cluster: ClusterId) -> bool {
         self.cluster.is_none_or(|wanted| wanted == cluster)
     }
@@ -79,7 +79,7 @@ impl JoinTarget {
 pub(super) struct Joining {
     /// Sequence number of the write that must be on disk before the request is sent.
     persist: u64,
-    /// True if the request should be sent as soon as the `persist` write completes.
+    /// True if the join request is waiting for the disk write identified by `persist`.
     is_due: bool,
     /// The challenge number sent by the target cluster, or 0 if it has not arrived yet. The join request echoes this
     /// number to prove that the cluster can reach this node.
@@ -239,7 +239,7 @@ impl ConsensusEngine {
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
             // Two separate clusters may have formed, so decide which one wins. The sender's cluster wins if it has
-            // slots. Without slots, it needs several nodes, a leader and the higher cluster ID.
+            // slots. It also wins if it has several nodes, a leader, and a higher cluster ID than this node's cluster.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
@@ -251,8 +251,8 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // The first node in `cluster-seeds` normally creates the cluster. If that node finds an existing cluster,
-            // it must have lost its files, so it joins that cluster instead.
+            // The first node in `cluster-seeds` normally creates the cluster. If a cluster already exists, the first
+            // node has evidently lost its files and restarted. It then joins the existing cluster instead.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -327,7 +327,8 @@ impl ConsensusEngine {
             return;
         };
         if wanted.is(cluster) {
-            // The sender is evidently reachable, so try its address next if the current address does not answer.
+            // This message shows that the sender is reachable. Put its address second in the list, as the first
+            // fallback.
             let known = std::mem::take(&mut wanted.join_endpoints);
             let (first, others) = known.split_at(known.len().min(1));
             let join_endpoints = [first, std::slice::from_ref(endpoint), others].concat();
@@ -560,8 +561,8 @@ impl ConsensusEngine {
             let peers = peers.filter_map(|peer| codec::decode_endpoint(peer).ok());
             let is_news = wanted.note_all(std::iter::once(from.clone()).chain(peers));
             if is_news || !wanted.has_answered {
-                // Record on disk that the cluster has answered. From now on this node must not abandon the join,
-                // because the cluster could admit it and the confirmation could be lost.
+                // Record on disk that the cluster has answered. From now on this node must not abandon the join. Even
+                // if no confirmation arrives, the cluster may have admitted the node.
                 wanted.has_answered = true;
                 self.persist_joining();
             }
@@ -618,8 +619,8 @@ impl ConsensusEngine {
             super::Log::new(Default::default(), Default::default()),
             ClusterState::empty(cluster),
         );
-        // Do not publish a new view until the new cluster's state arrives. The old view stays visible, but this node
-        // has no lease to serve it.
+        // Do not publish a new view until the new cluster's state arrives. The old view stays visible meanwhile. This
+        // node has no lease, so it serves none of the slots in that view.
         self.view_stale = false;
     }
 

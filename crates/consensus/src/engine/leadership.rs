@@ -24,10 +24,10 @@ use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGr
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// Arrival time of the node's latest status message, on the `patient` clock.
+    /// Arrival time of the node's latest status message. Measured by `ConsensusClock::patient`, which never runs fast.
     last_contact: u64,
-    /// Time at which the node last received a message from this leader, as reported by the node. Measured on the
-    /// `patient` clock.
+    /// Time at which the node last received a message from this leader, as reported by the node. Measured by
+    /// `ConsensusClock::patient`.
     reached: u64,
     sent: u64,
     boot: u64,
@@ -53,8 +53,8 @@ impl Evidence {
         self.last_contact.saturating_sub(self.reached) >= timing.lease_ms
     }
 
-    /// Returns `true` if this primary's data is authoritative for the node group. That is the case if the primary has
-    /// run continuously since its promotion. After a restart, it is the case once the primary has been granted a lease.
+    /// Returns `true` if this primary's data is authoritative for the node group. Either the primary has not restarted
+    /// since its promotion, or it has been granted a lease since its restart.
     fn has_data_of(&self, node_group: &NodeGroup) -> bool {
         self.admitted == node_group.epoch
             || (node_group.incarnation != 0 && node_group.incarnation == self.boot)
@@ -69,10 +69,11 @@ pub(crate) struct Leadership {
     /// terms.
     pub start_index: u64,
     since: u64,
-    /// Time by which all leases from previous leaders have expired, on the `patient` clock.
+    /// Time by which all leases from previous leaders have expired. Measured by `ConsensusClock::patient`.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// For each voter, the send time of the latest message that it has acknowledged, on this leader's `eager` clock.
+    /// For each voter, the time at which this leader sent the latest acknowledged message. Measured by
+    /// `ConsensusClock::eager`, which never runs slow.
     acked: BTreeMap<RaftId, u64>,
     /// Node groups for which a failover has been proposed, each with its epoch at the time of the proposal. The
     /// primaries of these groups get no further leases.
@@ -80,13 +81,13 @@ pub(crate) struct Leadership {
     /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
     pub down: Vec<RaftId>,
-    /// Replicas that hold their node group's data, which may be stale.
+    /// Replicas that have a copy of their node group's data. The copy may be stale.
     pub readable: Vec<RaftId>,
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// Raft log index of the last announcement to new slot owners. For all transfers up to this index, the leader has
-    /// announced that the previous owner has stopped serving the slots.
+    /// Slot transfers up to this Raft log index have been announced. An announcement tells the new owner that the
+    /// previous owner has stopped serving the slots.
     announced_safe_index: u64,
 }
 
@@ -121,15 +122,15 @@ impl Leadership {
         *newest = stamp.max(*newest);
     }
 
-    /// Records that a member received a message from this leader at time `at`, on the `patient` clock.
+    /// Records that a member received a message from this leader. The time `at` is from `ConsensusClock::patient`.
     pub(crate) fn reached(&mut self, member: RaftId, at: u64) {
         if let Some(evidence) = self.evidence.get_mut(&member) {
             evidence.reached = evidence.reached.max(at);
         }
     }
 
-    /// Returns `true` if the voter has recently acknowledged this leader, and therefore cannot vote for another
-    /// candidate yet. `now` is on the `eager` clock.
+    /// Returns `true` if the voter has recently acknowledged this leader. Such a voter cannot vote for another
+    /// candidate yet. `now` is from `ConsensusClock::eager`.
     pub(crate) fn has_recent_ack_from(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now

@@ -19,7 +19,7 @@ use crate::state::{ClusterEntry, Node};
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
-/// Maximum number of log entries that a node may lag behind and still be chosen as a voter.
+/// A node that lags by more than this many log entries is not chosen as a voter.
 const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
 impl ConsensusEngine {

@@ -1,5 +1,5 @@
-//! The in-memory log that Raft reads. It holds all entries since the last compaction. The log on disk may be less up to
-//! date, because the engine decides what to write.
+//! The in-memory log that Raft reads. It holds all entries since the last compaction. The consensus engine writes
+//! entries to disk separately, so the log on disk may lag behind.
 //!
 //! Must not know: what the entries mean.
 

@@ -24,8 +24,8 @@ pub(super) struct NodeMetadata {
     pub(super) joining: Option<JoinTarget>,
     /// The log index at which this node became a member.
     pub(super) floor: u64,
-    /// How long a leader's leases may remain valid after the leader's last message, in milliseconds. See the `fence`
-    /// module.
+    /// The maximum time from a leader's last message until all leases that it granted have expired, in milliseconds.
+    /// See the `fence` module.
     pub(super) fence_ms: u64,
 }
 

@@ -70,7 +70,7 @@ struct Contact {
     term: u64,
     leader: RaftId,
     stamp: u64,
-    /// Time of the contact, on the `patient` clock.
+    /// Time of the last contact, measured by `ConsensusClock::patient`.
     last_contact: u64,
 }
 
@@ -95,8 +95,8 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// Lease information received with each election vote: voter -> (term, time in ms until the previous leader's
-    /// leases expire).
+    /// Lease information that voters sent with their votes. For each voter, it holds the term and the time left on the
+    /// previous leader's leases, in ms.
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The member that another node has reported to be the leader.
     hint: Option<RaftId>,
@@ -114,8 +114,8 @@ pub struct ConsensusEngine {
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that have sent this node a message meant for another node. They have an outdated address for that other
-    /// node.
+    /// Members that mistake this node's address for another node's. Each has sent a message here that was meant for the
+    /// other node.
     mistaken: BTreeSet<RaftId>,
     /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,
@@ -126,10 +126,10 @@ pub struct ConsensusEngine {
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
     commit_unwritten: bool,
-    /// Time at which the pending disk writes began or last made progress, on the `patient` clock. `None` if no writes
-    /// are pending.
+    /// When the pending disk writes last made progress, or when they began if there was no progress yet. Measured by
+    /// `ConsensusClock::patient`. `None` if no writes are pending.
     unwritten_since: Option<u64>,
-    /// Index of a snapshot from the leader that is not yet on disk.
+    /// The log index of a snapshot received from the leader. Cleared once the snapshot is on disk.
     installed: Option<u64>,
     /// True after encountering an unreadable entry. The engine halts rather than diverge from the other nodes.
     halted: bool,

@@ -157,7 +157,7 @@ impl Proposals {
         }
     }
 
-    /// Returns `true` if a proposal is waiting to be sent and the limit on proposals in flight now allows it.
+    /// Returns `true` if an unsent proposal can now be sent without exceeding `MAX_IN_FLIGHT`.
     pub(super) fn can_send_more(&self) -> bool {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut window = self.pending.range(first..first + MAX_IN_FLIGHT);

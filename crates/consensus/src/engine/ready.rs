@@ -20,8 +20,8 @@ use crate::codec::{self, Malformed};
 use crate::proto;
 use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 
-/// Number of entries that compaction keeps before the snapshot index, so that slightly lagging members can catch up
-/// from the log.
+/// Compaction keeps this many entries before the snapshot index, so that a member that lags slightly can catch up from
+/// the log.
 const RETAINED_ENTRIES: u64 = 256;
 /// Size limit of the in-memory log, in bytes. A larger log is compacted early.
 const MAX_LOG_BYTES: usize = 32 << 20;

@@ -32,7 +32,8 @@ const ROUTE_TTL_TICKS: u64 = 12;
 /// A node's relay routes.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    /// Time at which the leader last answered a status message without a relay, on the `patient` clock.
+    /// Time of the leader's last direct reply to a status message. Uses the `patient` clock, which never runs faster
+    /// than real time (see the `timing` module).
     answered: u64,
     /// For each member that is reached through a relay: the relaying member, and the time of the last relayed message
     /// (on the `patient` clock).

@@ -16,7 +16,7 @@ use crate::ids::{NodeId, RaftId};
 use crate::slots::SlotSet;
 use crate::state::{ClusterChange, ClusterState};
 
-/// An entry that took slots from a node.
+/// A record of a Raft entry that took slots away from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     pub index: u64,

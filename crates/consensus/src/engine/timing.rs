@@ -1,5 +1,5 @@
-//! The control plane's timing parameters. They are all derived from the failover time, which is how soon a dead
-//! primary's slots become writable again.
+//! The control plane's timing parameters. They are all derived from the failover time: the time from a primary's
+//! failure until its slots are writable again.
 //!
 //! Must not know: clocks.
 
@@ -7,15 +7,15 @@
 /// would arrive late.
 pub const MIN_FAILOVER_MS: u64 = 200;
 
-/// Interval between leader heartbeats, and between a node's status messages, in ticks.
+/// Interval between leader heartbeats, in ticks. Nodes send their status messages at the same interval.
 pub(crate) const HEARTBEAT_TICKS: usize = 2;
 /// Election timeout, in ticks. After this long without contact, a voter may vote for a new leader, and a leader without
 /// a quorum steps down.
 pub(crate) const ELECTION_TICKS: usize = 10;
 /// Range of the random jitter added to the election timeout, in ticks.
 pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
-/// A learner (non-voter) gets only one in this many heartbeats. That is enough, because the leader also replies to the
-/// learner's status messages.
+/// A learner (non-voter) gets only every n-th heartbeat, where n is this value. That is enough, because the leader also
+/// replies to the learner's status messages.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
 /// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
@@ -41,11 +41,11 @@ pub struct Timing {
     pub lease_over_ms: u64,
     /// How long a leader's leases can remain valid after its last message to a majority of voters.
     pub fence_ms: u64,
-    /// Timeout after which a silent voter is replaced.
+    /// A voter that sends no message for this long is replaced.
     pub replace_voter_ms: u64,
     /// Timeout after which an unacknowledged snapshot is resent.
     pub snapshot_ms: u64,
-    /// Timeout after which a leader with a stalled disk transfers leadership.
+    /// If the leader's disk stalls for this long, the leader transfers leadership.
     pub stuck_ms: u64,
     /// Timeout after which a proposal's outcome is reported as unknown.
     pub proposal_ms: u64,
@@ -116,12 +116,12 @@ impl ConsensusClock {
         }
     }
 
-    /// Converts a time on the caller's clock to the eager clock.
+    /// Converts a reading of the caller's clock to the corresponding reading of the `eager` clock.
     pub(crate) fn eager_at(&self, now_ms: u64) -> u64 {
         self.eager + now_ms.saturating_sub(self.raw)
     }
 
-    /// Converts a time on the eager clock to the caller's clock.
+    /// Converts a reading of the `eager` clock to the corresponding reading of the caller's clock.
     pub(crate) fn raw_at(&self, eager: u64) -> u64 {
         (self.raw + eager).saturating_sub(self.eager)
     }

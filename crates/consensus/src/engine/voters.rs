@@ -160,8 +160,8 @@ mod tests {
         );
     }
 
-    /// Every node joins as its own node group. When nodes later become replicas, the voters must be spread across the
-    /// groups again.
+    /// Scenario: the voters were chosen while each node was alone in its node group. Some nodes then became replicas,
+    /// so several voters share a group. Checks that the voters are spread across the groups again.
     #[test]
     fn voters_are_spread_again_when_nodes_become_replicas() {
         let mut state = cluster(9, &[(2, 1), (3, 1), (5, 4), (6, 4), (8, 7), (9, 7)]);

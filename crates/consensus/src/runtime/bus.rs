@@ -214,7 +214,8 @@ impl PeerSender {
         Ok(BusClient::new(channel).max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Proves that this node knows the secret, if the bus has one.
+    /// If the bus uses a shared secret, requests a challenge from the peer and puts the answer in `metadata`. The
+    /// answer proves that this node knows the secret.
     async fn prove(&self, client: &mut BusClient<Channel>, metadata: &mut MetadataMap) -> Result<(), Status> {
         if self.security.secret().is_some() {
             let asked = client.ask(ChallengeRequest {});

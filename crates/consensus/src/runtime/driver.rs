@@ -95,7 +95,7 @@ impl Driver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let input = tokio::select! {
-                // This also fires when the handle is dropped.
+                // Dropping the cluster handle also completes `stop`, and thus stops the driver.
                 _ = &mut stop => return,
                 _ = ticks.tick() => {
                     let status = self.engine.status();
@@ -165,8 +165,8 @@ impl Driver {
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // Other threads must never combine a lease with the wrong view. So a shorter lease is stored before the new
-            // view is published, and a longer lease is stored afterwards.
+            // Other threads must never see a lease together with the wrong view. If the lease gets shorter, store it
+            // before publishing the view. If the lease gets longer, store it after publishing the view.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {

@@ -169,7 +169,7 @@ impl ClusterHandle {
     /// Reports this node's replication offset and readiness. Call this several times in each `failover_ms` period, and
     /// immediately whenever the data set becomes complete or incomplete.
     pub fn report(&self, report: DataPlaneReport) {
-        // If this report is dropped, the next one makes up for it.
+        // It is safe to drop this report if the queue is full, because the next report supersedes it.
         let _ = self.inputs.try_send(DriverCommand::Report(report));
     }
 

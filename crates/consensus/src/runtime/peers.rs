@@ -17,11 +17,11 @@ pub(super) struct PeerActivity {
     pub last_contact_ms: u64,
     /// The replication offset that the peer last reported.
     pub offset: u64,
-    /// The address to which this node last sent a message for the peer.
+    /// The address that this node used for its last message to the peer.
     pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
-    /// Length of the send queue when a message was last added.
+    /// Length of the send queue, sampled each time a message is queued.
     pub queued: usize,
 }
 

@@ -40,9 +40,9 @@ const THROTTLE_DIVISOR: usize = 4;
 /// Maximum size of the queue for one node, in bytes. The current size is estimated by multiplying the queue length by
 /// the size of the next message.
 const MAX_PEER_BYTES: usize = 64 << 20;
-/// Maximum size of a forwarded message, in bytes. Larger messages reach only local subscribers. The bus would treat
-/// such a message as an attack and close the stream, losing everything queued on it. With the default output buffer
-/// limits, no subscriber could receive a message of that size anyway.
+/// Maximum size of a forwarded message, in bytes. A larger message reaches only local subscribers. If it were
+/// forwarded, the bus would treat it as an attack and close the stream, losing all queued messages. With the default
+/// output buffer limits, no subscriber could receive such a large message anyway.
 const MAX_LEN: usize = MAX_MESSAGE_BYTES - (1 << 16);
 /// How long to wait for space in a slow node's queue. There is no wait if the node is known to be dead.
 const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(5);

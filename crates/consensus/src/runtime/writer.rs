@@ -19,7 +19,7 @@ use crate::storage::Store;
 const MAX_BATCH_WRITES: usize = 1024;
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Interval at which a persistent write error is logged again, in retries.
+/// Number of retries between repeated log messages about the same write error.
 const RETRIES_PER_LOG_LINE: u32 = 60;
 
 /// Starts the log writer thread, which exits when the returned sender is dropped. After completing a write, the thread

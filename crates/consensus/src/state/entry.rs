@@ -35,7 +35,7 @@ pub enum FailoverKind {
     Automatic,
     /// CLUSTER FAILOVER: both nodes cooperate, and the replica has all the data. Requires an in-sync replica.
     Manual,
-    /// CLUSTER FAILOVER FORCE or TAKEOVER: an operator accepts that writes are lost.
+    /// CLUSTER FAILOVER FORCE or TAKEOVER: the operator accepts that writes may be lost.
     Forced,
 }
 
@@ -59,12 +59,12 @@ pub enum ClusterEntry {
     NodeJoin(Newcomer),
     /// Removes a node that serves no slots (CLUSTER FORGET).
     NodeLeave {
-        /// The node.
+        /// The node to remove.
         node: NodeId,
     },
     /// Changes a node's addresses.
     NodeInfo {
-        /// The node.
+        /// The node whose addresses change.
         node: NodeId,
         /// The new addresses.
         endpoint: Endpoint,
@@ -77,7 +77,7 @@ pub enum ClusterEntry {
     },
     /// Assigns unowned slots to a node (CLUSTER ADDSLOTS).
     AssignSlots {
-        /// A primary.
+        /// The primary that receives the slots.
         node: NodeId,
         /// The slots.
         slots: SlotSet,
@@ -86,7 +86,7 @@ pub enum ClusterEntry {
     /// transaction). Another node group may still have keys in such a slot. The slot is then set to IMPORTING on that
     /// group.
     TakeSlots {
-        /// A primary.
+        /// The primary that receives the slots.
         node: NodeId,
         /// The slots.
         slots: SlotSet,
@@ -95,13 +95,13 @@ pub enum ClusterEntry {
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// If set, the entry is rejected unless this node's group owns all the slots (CLUSTER FLUSHSLOTS).
+        /// If a node is given, its group must own all of `slots`, or the entry is rejected. Used by CLUSTER FLUSHSLOTS.
         node: Option<NodeId>,
     },
     /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
     /// (CLUSTER SETSLOT NODE).
     MoveSlots {
-        /// A primary.
+        /// The primary that receives the slots.
         to: NodeId,
         /// The slots.
         slots: SlotSet,
@@ -113,14 +113,14 @@ pub enum ClusterEntry {
     MarkMigrating {
         /// The slot.
         slot: u16,
-        /// The primary of another node group.
+        /// The migration target, or `None` to clear the mark. The target must be the primary of another node group.
         to: Option<NodeId>,
     },
     /// Sets or clears a slot's importing mark (CLUSTER SETSLOT IMPORTING).
     MarkImporting {
         /// The slot.
         slot: u16,
-        /// A primary that does not own the slot.
+        /// The primary that imports the slot, or `None` to clear the mark. This primary must not own the slot.
         importer: Option<NodeId>,
     },
     /// Applies the CLUSTER SETSLOT changes of many slots at once.
@@ -134,7 +134,7 @@ pub enum ClusterEntry {
     /// Reports a node's former role in a Redis Cluster. Valid only while no slot is assigned. Roles and slots are
     /// restored once all of that cluster's nodes have reported.
     Former {
-        /// The node.
+        /// The node that reports its former role.
         node: NodeId,
         /// The node's former role and slots.
         former: Former,
@@ -148,14 +148,14 @@ pub enum ClusterEntry {
     },
     /// Makes a node a replica (CLUSTER REPLICATE). If the node has replicas, they also move to the new primary.
     SetReplica {
-        /// A node without slots, or a replica.
+        /// The node that becomes a replica. It must own no slots, or already be a replica.
         node: NodeId,
-        /// A primary.
+        /// The primary that `node` will replicate.
         primary: NodeId,
     },
     /// Makes a replica the primary of a new, empty node group (CLUSTER RESET, REPLICATE NO ONE).
     Detach {
-        /// The replica.
+        /// The replica that leaves its node group.
         node: NodeId,
         /// ID of the new node group.
         node_group: NodeGroupId,
@@ -174,19 +174,19 @@ pub enum ClusterEntry {
     Failover {
         /// The node group and its epoch, as seen by the proposer.
         fence: Fence,
-        /// The replica.
+        /// The replica to promote.
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// How many times the replica had started when the leader checked its data, or 0 if unknown. A higher count
-        /// later shows that the replica has restarted. The leader sets this field when it appends the entry.
+        /// The replica's restart counter at the time when the leader checked the replica's data, or 0 if unknown. Used
+        /// to detect a restart after that check. The leader sets this field when it appends the entry.
         incarnation: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).
     MigrationBegin {
         /// A new, unused ID.
         id: MigrationId,
-        /// The owner of all the slots.
+        /// The source node group. It must own all of `slots`.
         from: Fence,
         /// The target node group.
         to: Fence,
@@ -227,7 +227,7 @@ pub enum ClusterEntry {
         /// Library code by name.
         libraries: BTreeMap<Bytes, Bytes>,
     },
-    /// Sets or clears a cluster-wide CONFIG SET directive.
+    /// Sets or clears a configuration value for the whole cluster.
     Setting {
         /// The directive's name.
         name: String,
@@ -239,11 +239,11 @@ pub enum ClusterEntry {
 /// A Raft membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange<'a> {
-    /// See [`ClusterEntry::NodeJoin`].
+    /// Adds a node. See [`ClusterEntry::NodeJoin`].
     Join(&'a Newcomer),
-    /// See [`ClusterEntry::NodeLeave`].
+    /// Removes a node. See [`ClusterEntry::NodeLeave`].
     Leave(NodeId),
-    /// See [`ClusterEntry::SetVoters`].
+    /// Replaces the set of voters. See [`ClusterEntry::SetVoters`].
     Voters(&'a [NodeId]),
 }
 

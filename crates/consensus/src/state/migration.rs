@@ -82,8 +82,8 @@ impl ReshardPair {
     }
 }
 
-/// SETSLOT changes that the source or the target of a reshard commits in one Raft entry (ADR 0037). Each field states a
-/// precondition. Slots that do not meet it are skipped.
+/// A batch of SETSLOT changes, committed as one Raft entry (ADR 0037). The batch comes from either the source or the
+/// target of a reshard. A slot is skipped if it does not meet the precondition documented on its field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardBatch {
     /// The source and target node groups. If `pair.partner` has failed over, only the `release` field is applied.

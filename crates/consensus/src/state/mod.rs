@@ -56,7 +56,7 @@ pub const MAX_BLOBS: usize = 10_000;
 /// A node resends a proposal if the answer is lost. The window prevents such a proposal from being applied twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Window {
-    /// The highest number.
+    /// The highest proposal number that has been applied.
     pub last: u64,
     /// Bitmap in which bit `n` is set if proposal `last - n` was applied.
     pub bits: u64,
@@ -90,7 +90,8 @@ pub struct ClusterState {
     pub functions_index: u64,
     /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,
-    /// The nodes' roles in a former Redis Cluster. They are kept until the conversion is complete.
+    /// The roles that the nodes had in the Redis Cluster that is being converted. Kept until the conversion is
+    /// complete.
     pub former: FormerCluster,
     /// Each node's recently applied proposal numbers, for detecting duplicates.
     pub windows: BTreeMap<RaftId, Window>,
@@ -126,8 +127,8 @@ impl ClusterState {
         }
     }
 
-    /// Creates a cluster in which `founder` is the only node and the only voter. Every node has such a cluster until it
-    /// meets another node.
+    /// Creates a cluster in which `founder` is the only node and the only voter. Every node starts in its own
+    /// single-node cluster.
     ///
     /// # Errors
     /// Returns an error if the founder's address or slots are invalid.

@@ -17,7 +17,7 @@ pub struct Endpoint {
     pub tls_port: u16,
     /// Cluster bus port.
     pub bus_port: u16,
-    /// cluster-announce-hostname; empty if not set.
+    /// The value of `cluster-announce-hostname`, or an empty string if it is not set.
     pub hostname: String,
     /// The address that IPv4 clients see instead of `ip`.
     pub client_ipv4: Option<Ipv4Addr>,

@@ -16,7 +16,7 @@ pub struct NodeGroup {
     pub number: u16,
     /// The node that serves the group's slots.
     pub primary: NodeId,
-    /// The other members.
+    /// All members of the group except the primary.
     pub replicas: BTreeSet<NodeId>,
     /// The replicas that have every acknowledged write and so may be promoted.
     pub in_sync: BTreeSet<NodeId>,

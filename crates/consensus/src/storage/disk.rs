@@ -78,7 +78,7 @@ impl DiskStore {
         });
         if result.is_err() {
             let database = self.database.take();
-            // A database that has panicked may do so again when it is closed.
+            // Catch panics here too, because a database that has panicked once may panic again when it is closed.
             let _ = guard::catch(|| drop(database));
         }
         result
@@ -178,7 +178,7 @@ enum Contents {
     Nothing,
     /// A redb database.
     Database,
-    /// Something that another program has written.
+    /// The file was written by another program.
     Foreign,
 }
 
@@ -347,7 +347,8 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
-        /// After any sequence of writes, the disk store matches the in-memory store, even after the file is reopened.
+        /// Checks that the disk store matches the in-memory store after random writes, and again after reopening the
+        /// file.
         #[test]
         fn disk_store_matches_memory_store(batches in prop::collection::vec(prop::collection::vec(any_persist(), 1..3), 1..6)) {
             let folder = tempfile::tempdir().unwrap();
@@ -401,8 +402,8 @@ mod tests {
         }
     }
 
-    /// Reading a corrupt file must either fail or return one of the two most recent states. redb keeps both states, and
-    /// falls back to the older state if the newer state's header record is corrupt.
+    /// Checks that reading a corrupt file either fails or returns one of the two most recent states. redb keeps both
+    /// states, and falls back to the older one if the header of the newer one is corrupt.
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;
@@ -436,7 +437,7 @@ mod tests {
                 0 => bytes.truncate(random.random_range(10..bytes.len())),
                 1 => bytes.extend([0; 17]),
                 kind => {
-                    // The first page has the header.
+                    // If `kind` is 2, the damage starts in the first page, which holds the header.
                     let most = if kind == 2 { 4096 } else { bytes.len() };
                     let begin = random.random_range(9..most);
                     let end = (begin + random.random_range(1..5000)).min(bytes.len());

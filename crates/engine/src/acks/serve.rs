@@ -64,7 +64,7 @@ impl Acks {
     fn serve(&self, engine: &Engine) {
         let kinds: Vec<Kind> = self.waiters.lock().keys().copied().collect();
         for kind in kinds {
-            // Answering a waiter removes it from the table.
+            // `serve_if_met` removes the waiter that it answers, so each call to `first` returns the next waiter.
             while let Some(waiter) = self.first(kind)
                 && let Some(need) = &waiter.need
                 && self.serve_if_met(engine, need, &waiter)
@@ -72,14 +72,14 @@ impl Acks {
         }
     }
 
-    /// Returns the waiter with the lowest offset in one group. `kind` is the group's `numreplicas` and `numlocal`.
+    /// Returns the waiter with the lowest offset among those whose `numreplicas` and `numlocal` match `kind`.
     fn first(&self, kind: Kind) -> Option<Arc<Waiter>> {
         let waiters = self.waiters.lock();
         let (_, waiter) = waiters.get(&kind)?.first_key_value()?;
         Some(Arc::clone(waiter))
     }
 
-    /// Answers a waiter if its condition is met. Returns `false` otherwise.
+    /// Replies to the waiter if its condition is met. Returns `true` if a reply was sent.
     fn serve_if_met(&self, engine: &Engine, need: &AckCondition, waiter: &Arc<Waiter>) -> bool {
         let count = self.count(need);
         let is_met = need.is_met(count);

@@ -16,11 +16,11 @@ pub enum Origin {
     Client,
     /// EXEC is running the queued command. The user's rules may have changed since the command was queued.
     Exec,
-    /// Called by a script.
+    /// A script called the command.
     Script,
 }
 
-/// Checks whether a restricted user may run a command (see [`Session::is_unrestricted`]).
+/// Verifies that the session's user may run a command. Needed only if [`Session::is_unrestricted`] is `false`.
 ///
 /// # Errors
 /// Returns the error reply, including the error code. The denial has already been counted and logged.

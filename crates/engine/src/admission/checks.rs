@@ -198,8 +198,8 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
     Ok(())
 }
 
-/// Checks whether a script's command must be refused because of too few replicas, a disk error or full memory. The
-/// checks are skipped after the script's first write, because the script must then run to completion.
+/// Refuses a script's command if there are too few replicas, the disk has failed or memory is full. These checks are
+/// skipped after the script's first write, because the script must then run to completion.
 #[inline]
 pub(super) fn server_state_until_first_write(
     script: &ScriptState,
@@ -271,7 +271,8 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Check
     )
 }
 
-/// Checks again that this node serves the command's slot, in case that changed during the wait for the locks.
+/// Checks again that this node serves the command's slot. The slot may have moved while the command waited for its
+/// locks.
 #[inline]
 pub(super) fn recheck_slot(
     session: &Session,

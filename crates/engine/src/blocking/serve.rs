@@ -43,8 +43,8 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
-    /// The key cannot serve this client yet. Other clients that wait for the same condition can be skipped. Holds an
-    /// optional retry delay in ms.
+    /// The client stays blocked, because the key does not satisfy its command yet. Other clients that wait for the same
+    /// condition need not be tried. The field is an optional retry delay in ms.
     StillBlocked(Option<u64>),
 }
 

@@ -28,8 +28,8 @@ impl Blocking {
         self.clients.fetch_add(1, Ordering::Relaxed);
         client.set_flag(flag::BLOCKED, true);
         engine.acks.enter(engine, &need, &waiter);
-        // Store the waiter in the client last, because other threads can unblock the client as soon as they see the
-        // waiter.
+        // This assignment must come last. It makes the waiter visible to other threads, which may then unblock the
+        // client at once.
         *client.waits.lock() = Arc::downgrade(&waiter);
         waiter
     }

@@ -23,9 +23,9 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let pending_free_bytes = self.pending_free_bytes();
-        // Unsent replies do not count toward `maxmemory`, so their size is subtracted from the total. Other threads can
-        // change that size at any time. Read it before and after reading the total, and use the larger value to avoid
-        // needless evictions.
+        // Unsent replies do not count toward `maxmemory`, so their size is subtracted from the used memory.
+        // Other threads send replies concurrently, so the size is read twice. The larger reading avoids needless
+        // evictions.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());
@@ -143,7 +143,7 @@ impl Engine {
     }
 }
 
-/// Returns the bytes of unsent replies that do not count toward `maxmemory`.
+/// Returns how many of the `unsent` reply bytes are exempt from `maxmemory`.
 fn exempt_reply_bytes(unsent: u64, maxmemory: u64) -> u64 {
     unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }

@@ -51,7 +51,7 @@ impl Engine {
         }
     }
 
-    /// Publishes the hash fields of an event, in the formats of Redis 8.8.
+    /// Publishes the notifications that name the hash fields affected by an event. Uses the formats of Redis 8.8.
     fn publish_subkeys(
         &self,
         KeyEvent {

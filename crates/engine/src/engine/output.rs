@@ -69,7 +69,8 @@ impl Engine {
         steady_ms - since > limit.soft_seconds as i64 * 1000
     }
 
-    /// Returns `true` while the total pending output is so large that each client may buffer only a small amount.
+    /// Returns `true` if the combined pending output of all clients is high. Each client may then buffer only a small
+    /// amount.
     pub fn is_total_output_high(&self) -> bool {
         self.output_crowded.load(Ordering::Relaxed)
     }

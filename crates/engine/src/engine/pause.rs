@@ -24,7 +24,7 @@ pub enum PauseMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum WritePause {
-    /// FAILOVER.
+    /// A FAILOVER command is in progress.
     Failover = 1,
     /// The server is waiting for its replicas before shutdown.
     Shutdown = 2,

@@ -144,7 +144,7 @@ impl Engine {
         }
     }
 
-    /// Called when a promotable replica connects with data from before this server restarted.
+    /// Called when a replica connects that can be promoted and still has the data from before this server's restart.
     ///
     /// If this server has lost its data and is waiting for a failover, returns an error to send to the replica. A full
     /// sync must be refused, because it would erase the replica's data too.

@@ -103,8 +103,8 @@ impl Engine {
         w.policy = self.policy();
         w.effects.event_mask = self.event_mask();
         if w.source != Source::Clients {
-            // Disable the limits for commands from the AOF or the primary. They were accepted once, so they must not
-            // fail now.
+            // Disable the limits for commands from the AOF or the primary. These commands succeeded originally, so they
+            // must not fail when replayed.
             w.maxmemory = 0;
             w.limits.cluster = false;
             w.limits.max_string = usize::MAX >> 1;

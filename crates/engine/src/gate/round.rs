@@ -57,8 +57,8 @@ impl Round {
         self.number
     }
 
-    /// Returns `true` if the next fsync should be delayed, because more writes are expected from this group of clients.
-    /// `longest` is the maximum delay, measured from when the group was answered.
+    /// Returns `true` if the next fsync should wait for more writes from this group of clients. `longest` is the
+    /// maximum wait. It starts when the group receives its replies.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0

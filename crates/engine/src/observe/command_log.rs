@@ -18,7 +18,8 @@ pub struct CommandLogLimits {
     /// Maximum number of arguments per entry, at least 2. For a longer command, the last stored argument is replaced by
     /// a count of the omitted arguments.
     pub arguments: usize,
-    /// Maximum bytes per argument. A suffix says how many were omitted.
+    /// Maximum number of bytes stored per argument. A longer argument is truncated, and gets a suffix with the number
+    /// of omitted bytes.
     pub argument_bytes: usize,
 }
 
@@ -59,7 +60,7 @@ pub struct Sender {
     pub name: String,
 }
 
-/// One log.
+/// A bounded log of commands of one [`LogKind`], such as slow commands.
 #[derive(Debug, Default)]
 pub struct CommandLog {
     entries: Mutex<VecDeque<LogEntry>>,
@@ -111,7 +112,7 @@ impl CommandLog {
     }
 }
 
-/// The three logs.
+/// The logs of slow commands, large requests and large replies.
 #[derive(Debug, Default)]
 pub struct CommandLogs {
     slow: CommandLog,

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Number of keys tracked per requested key.
+/// Ratio of tracked keys to reported keys. For example, reporting the 10 hottest keys requires tracking 200 keys.
 const TRACKED_PER_REQUESTED_KEY: usize = 20;
-/// Maximum number of keys that can be requested.
+/// Maximum number of hot keys that HOTKEYS START can be asked to report.
 pub const MAX_REQUESTED_KEYS: u64 = 64;
 
 /// The options of HOTKEYS START.
@@ -47,7 +47,7 @@ pub struct Cost {
 #[derive(Debug, Default)]
 struct Top {
     costs: HashMap<Box<[u8]>, u64>,
-    /// Upper bound on the cost of any key not in the table.
+    /// The highest cost that an untracked key can have. A key that enters the table starts with this cost.
     floor: u64,
 }
 
@@ -208,7 +208,7 @@ impl HotKeys {
         true
     }
 
-    /// Returns the results, or `None` if there is no session.
+    /// Returns the results of hot key tracking, or `None` if no tracking session exists.
     pub fn report(&self, cpu: (u64, u64)) -> Option<Report> {
         let mut tracking = self.0.lock();
         let t = tracking.as_mut()?;
@@ -233,8 +233,8 @@ impl HotKeys {
         self.0.lock().as_ref().is_some_and(|t| t.ended.is_none())
     }
 
-    /// Records a command, splitting its cost among `keys` (pairs of key and slot). For `cpu`, see [`Self::start`].
-    /// Returns `false` if tracking has ended.
+    /// Records a command and splits its cost among `keys`, which are (key, slot) pairs. `cpu` returns the process's
+    /// user and system CPU time in ms. Returns `false` if tracking has ended.
     pub fn add(&self, cost: Cost, keys: &[(&[u8], u16)], cpu: impl FnOnce() -> (u64, u64)) -> bool {
         let mut tracking = self.0.lock();
         let Some(t) = tracking.as_mut().filter(|t| t.ended.is_none()) else {

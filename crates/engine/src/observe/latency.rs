@@ -12,11 +12,11 @@ const MAX_SAMPLES: usize = 160;
 /// A kind of operation whose latency is monitored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LatencyEvent {
-    /// A command.
+    /// A command that is not flagged `fast`.
     Command,
     /// A command that is flagged `fast`.
     FastCommand,
-    /// The command of a client that was blocked on a key.
+    /// The execution of a blocked client's command after its key became ready.
     CommandUnblocking,
     /// An active expiry cycle.
     ExpireCycle,

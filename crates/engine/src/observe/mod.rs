@@ -44,11 +44,11 @@ pub use self::redact::REDACTED;
 pub struct Observe {
     /// SLOWLOG and COMMANDLOG.
     pub logs: CommandLogs,
-    /// LATENCY.
+    /// The latency events that the LATENCY command reports.
     pub latency: LatencyMonitor,
-    /// MONITOR.
+    /// The clients that are in MONITOR mode.
     pub monitors: Monitors,
-    /// HOTKEYS.
+    /// The state behind the HOTKEYS command.
     pub hot_keys: HotKeys,
     /// Per-slot statistics.
     pub slot_stats: SlotStats,
@@ -115,8 +115,8 @@ pub struct Meter {
     mark: u64,
     /// The clock reading at the start of the batch, or 0 if the batch has not run a command yet.
     batch: u64,
-    /// The thresholds for duration (in ns) and size (in bytes). Commands below all of them skip the checks for SLOWLOG,
-    /// COMMANDLOG and LATENCY.
+    /// Thresholds for a command's duration (in ns), request size and reply size (in bytes). A command that stays below
+    /// all three skips the checks for SLOWLOG, COMMANDLOG and LATENCY.
     notice_ns: u64,
     notice_request: usize,
     notice_reply: usize,
@@ -138,7 +138,7 @@ const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
 #[derive(Clone, Copy, Debug)]
 pub struct CommandStart {
     ticks: u64,
-    /// Bytes in the reply buffer.
+    /// Length of the reply buffer when the command started, in bytes.
     reply: usize,
 }
 
@@ -204,7 +204,8 @@ impl Meter {
         }
     }
 
-    /// Calls [`Self::skip`]. Returns `true` if so much time has passed that the worker's cached time is stale.
+    /// Calls [`Self::skip`]. Returns `true` if the skipped interval was long enough to make the worker's cached clock
+    /// reading stale.
     fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();

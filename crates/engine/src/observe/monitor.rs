@@ -18,9 +18,9 @@ use crate::client::{Client, flag};
 /// Where a command comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum MonitorSource<'a> {
-    /// A connection.
+    /// This client sent the command.
     Client(&'a Client),
-    /// A script.
+    /// A script called the command.
     Script,
 }
 

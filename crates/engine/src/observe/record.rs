@@ -141,8 +141,8 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     }
 }
 
-/// Adds a command's cost to its keys and their slot. EXEC and scripts are skipped, because their inner commands are
-/// counted.
+/// Adds a command's cost to the statistics of its keys and their slot. Skips EXEC and scripts, because the commands
+/// that they run are counted individually.
 fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     if ended.entry.is(Flags::RUNS_QUEUE) || runs_script(ended.entry) {
         return;

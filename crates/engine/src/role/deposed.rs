@@ -31,7 +31,7 @@ const MAX_NAMES: usize = 16;
 /// The primary's details from a Sentinel hello message.
 #[derive(Debug, PartialEq, Eq)]
 struct Hello<'m> {
-    /// The name that the sentinels have for the primary.
+    /// The primary's name in the Sentinel configuration, such as `mymaster`.
     name: &'m [u8],
     address: SocketAddr,
     /// The configuration epoch, which increases with each failover.
@@ -59,8 +59,8 @@ impl<'m> Hello<'m> {
 /// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// The latest configuration epoch in which Sentinel announced this server as the primary. The key is the primary's
-    /// name in Sentinel.
+    /// Maps a Sentinel primary name, such as `mymaster`, to the latest configuration epoch in which this server was
+    /// announced as that primary.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
     /// Writes are refused until the monotonic clock reaches this time, in ms.
     until_ms: AtomicI64,
@@ -152,8 +152,8 @@ mod tests {
             "it is known"
         );
         assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
-        // A hello with an outdated epoch is ignored. A hello with a newer epoch that announces this server allows
-        // writes again.
+        // The hello with the outdated epoch 5 is ignored. The hello with epoch 7 makes this server the primary again,
+        // so writes are accepted.
         handle_hello(&deposed, "m", OWN, 5, 3000);
         assert!(deposed.refuses(3000));
         handle_hello(&deposed, "m", OWN, 7, 3000);

@@ -9,9 +9,9 @@
 
 use parking_lot::Mutex;
 
-/// How long a primary that started empty watches for signs of data loss, in ms. If a replica that still has data
-/// reconnects in this period, a failover is triggered. The period is short, because the failover discards all writes
-/// accepted since startup.
+/// Length of the period after startup in which a primary checks for data loss, in ms. It applies only to a primary that
+/// started with no data. If a replica that still has data reconnects in this period, a failover is triggered. The
+/// period is short, because the failover discards all writes accepted since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;

@@ -60,8 +60,8 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 
-/// Returns `true` if the slot is migrating to this node, as far as this node knows. The migration may just have
-/// finished.
+/// Returns `true` if this node's view shows that the slot is migrating here. The view can lag, so the migration may
+/// already have finished.
 pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
     let engine = &w.engine;
     let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
@@ -133,8 +133,8 @@ impl Session {
     }
 }
 
-/// Checks whether the command may run on this node. If the command has a single key and `hash` is `None`, also stores
-/// the key's hash there. Called only in cluster mode.
+/// Verifies that the command may run on this node. If the command has a single key and `hash` is `None`, also stores
+/// the key's hash in `hash`. Called only in cluster mode.
 ///
 /// # Errors
 /// Returns the redirect for the client, or the reason no node can serve the command.
@@ -186,7 +186,7 @@ pub fn locked_command(
     decide(session, w, Some(locked), commands, None, RoutedFor::Client).map(drop)
 }
 
-/// Checks whether all of the session's queued commands may run on this node.
+/// Verifies that this node may run all commands that the session has queued since MULTI.
 ///
 /// # Errors
 /// Returns the same errors as [`command`].
@@ -200,7 +200,7 @@ pub fn transaction(session: &Session, w: &mut Worker, locked: Option<&Locked<'_>
     queue(session, w, &multi.queue, locked)
 }
 
-/// Checks whether the given commands of a transaction may run on this node.
+/// Verifies that this node may run all commands in `queue` as one transaction.
 ///
 /// # Errors
 /// Returns the same errors as [`command`].
@@ -223,8 +223,8 @@ pub fn queue(
     decide(session, w, locked, commands, None, RoutedFor::Transaction).map(drop)
 }
 
-/// Checks whether a script may run this command. If the script is limited to one slot, `slot` tracks the slot of the
-/// keys used so far.
+/// Verifies that a script may run this command on this node. If the script is limited to one slot, `slot` tracks the
+/// slot of the keys used so far.
 ///
 /// # Errors
 /// Returns the error message for the script.
@@ -293,7 +293,7 @@ fn decide<'f>(
         writes |= entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
         routing.command(entry, by == RoutedFor::Transaction);
         let mut keys = KeyRefs::new();
-        // The handler reports malformed arguments.
+        // Ignore malformed arguments here, because the command's handler reports them.
         let _malformed = find_keys(entry.spec, &frame, &mut keys);
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
@@ -341,7 +341,7 @@ fn decide<'f>(
     }
 }
 
-/// Checks whether an import session may run these commands. All keys must belong to the slots being imported, and the
+/// Verifies that a session that imports slots may run these commands. All keys must belong to those slots, and the
 /// import must still be active.
 fn import<'f>(
     engine: &Engine,

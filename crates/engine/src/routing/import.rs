@@ -65,7 +65,8 @@ impl Importing {
         &self.over
     }
 
-    /// Returns `true` if the session may modify this slot. The result is reliable while the slot's shard is locked.
+    /// Returns `true` if the session may modify this slot. The caller can rely on the result only while it holds the
+    /// lock of the slot's shard.
     pub fn may_change(&self, slot: u16) -> bool {
         self.slots.contains(slot) && !self.over.load(Ordering::Acquire)
     }

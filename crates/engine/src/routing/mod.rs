@@ -37,7 +37,7 @@ pub struct SlotRouting {
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
     has_dead_owner: AtomicBool,
-    /// When this primary noticed that its lease had expired, in ms on the monotonic clock. 0 if no expiry is recorded.
+    /// The time at which this primary noticed that its lease had expired, in monotonic ms. 0 if no expiry is recorded.
     down_since_ms: AtomicI64,
     /// True if a blocked client was skipped during a brief write pause, and must be retried later.
     pub passed_over: AtomicBool,
@@ -176,7 +176,7 @@ impl SlotRouting {
         *self.incoming_slots.write() = Arc::new(slots);
     }
 
-    /// Records whether a slot's primary has been down for `cluster-node-timeout`.
+    /// Records whether any primary that owns slots has been down for `cluster-node-timeout`.
     pub fn set_dead_owner(&self, on: bool) {
         self.has_dead_owner.store(on, Ordering::Relaxed);
     }
@@ -195,9 +195,9 @@ pub fn failover_time(config: &Config) -> Duration {
 pub struct OutgoingMessage {
     /// The name of the channel.
     pub channel: Vec<u8>,
-    /// The content.
+    /// The body of the message.
     pub payload: Vec<u8>,
-    /// True if it was sent with SPUBLISH.
+    /// True if the message was published with SPUBLISH.
     pub is_sharded: bool,
 }
 
@@ -208,8 +208,8 @@ impl OutgoingMessage {
     }
 }
 
-/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. A message may announce an earlier
-/// write, so it is delayed until the replicas have received all earlier writes.
+/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. Each message waits until the
+/// in-sync replicas have all earlier writes, because the message may tell subscribers about one of those writes.
 pub trait MessageOutbox: Send + Sync {
     /// Sends `message` to the other nodes once the in-sync replicas have reached the current end of the log.
     fn send(&self, message: OutgoingMessage);

@@ -28,8 +28,8 @@ impl ReservedMarks {
         slots.contains(slot) && *fence == view.my_node_group().map(NodeGroup::fence)
     }
 
-    /// Calls `change` to edit the set of reserved slots. Reservations are valid for only one cluster epoch. `own`
-    /// identifies the current epoch; if it has changed, the set is cleared first.
+    /// Calls `change` to edit the set of reserved slots. `own` identifies this node's group and its epoch. If `own` has
+    /// changed since the last call, the old reservations are invalid and are cleared first.
     pub fn update<R>(&self, own: Fence, change: impl FnOnce(&mut SlotSet) -> R) -> R {
         let (fence, slots) = &mut *self.slots.write();
         if fence.replace(own) != Some(own) {

@@ -23,7 +23,7 @@ use crate::registry::CommandEntry;
 /// Why a command does not run here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Redirect {
-    /// Its keys are in several slots.
+    /// The command's keys are in several slots.
     CrossSlot,
     /// The slot is migrating, and only some of the keys are on this node.
     Unstable,
@@ -123,8 +123,8 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
-    /// True if the slot is *reserved*: this node set it to MIGRATING or IMPORTING early, to speed up resharding. The
-    /// reservation ends when CLUSTER SETSLOT arrives for the slot.
+    /// True if the slot is *reserved*. To speed up resharding, this node may mark a slot as MIGRATING or IMPORTING
+    /// before CLUSTER SETSLOT asks for it. The slot is reserved until that command arrives.
     is_reserved: bool,
 }
 
@@ -209,8 +209,8 @@ impl<'v, 'k> Routing<'v, 'k> {
     ///
     /// A reserved slot is marked IMPORTING before its migration starts, and has stricter rules.
     ///
-    /// ASKING is accepted only if the source has marked the slot as MIGRATING to this node. Such a source forgets the
-    /// reservation after a failover or restart, and then starts to redirect clients here.
+    /// ASKING is accepted only if the source has marked the slot as MIGRATING to this node. It must be accepted then,
+    /// because a failover or restart makes the source forget the reservation and redirect clients here.
     ///
     /// RESTORE-ASKING is always refused, because the source may already have cancelled the migration.
     fn may_import(&self, slot: u16, client_mode: ClientMode) -> bool {

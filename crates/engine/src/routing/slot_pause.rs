@@ -45,7 +45,8 @@ impl SlotPause {
         self.is_on() && self.slots.read().iter().any(|slots| slots.contains(slot))
     }
 
-    /// Returns `true` if a keyless command must wait because it modifies all slots.
+    /// Returns `true` if some slot is paused and the command writes to the whole keyspace, as FLUSHALL does. Such a
+    /// command must wait even though it names no keys.
     pub fn blocks_keyless(&self, entry: &CommandEntry) -> bool {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 pub enum ScriptKind {
     /// EVAL and its variants.
     Script = 0,
-    /// FCALL.
+    /// A function, run by FCALL.
     Function = 1,
 }
 
@@ -23,7 +23,7 @@ pub struct RunningScript {
     pub kind: ScriptKind,
     /// The script's digest or the function's name.
     pub name: String,
-    /// The command that runs it.
+    /// The command that started the script, with its arguments.
     pub command: Vec<Box<[u8]>>,
     /// Approximate start time.
     pub began: Instant,
@@ -54,7 +54,7 @@ pub enum Unkillable {
     None,
     /// SCRIPT KILL was sent while a function is running, or FUNCTION KILL while a script is running.
     Other(ScriptKind),
-    /// The script has already written.
+    /// The script has already run a write command.
     Wrote,
 }
 
@@ -69,8 +69,8 @@ pub struct Busy {
     /// Number of scripts that are over the time limit but are not in `running`, because the Lua hook has not run for
     /// them yet.
     silent: AtomicUsize,
-    /// For each thread, the kind of slow script that it is running, stored as [`ScriptKind`] plus 1. Covers only
-    /// scripts that are not in `running` yet. 0 means none.
+    /// One entry per thread. If the thread runs a slow script that is not in `running` yet, the entry is the script's
+    /// [`ScriptKind`] plus 1. Otherwise the entry is 0.
     silent_on: Box<[AtomicU8]>,
     /// True if SCRIPT KILL arrived for a slow script that is not in `running` yet. The next script that the Lua hook
     /// adds to `running` is killed.
@@ -85,7 +85,7 @@ pub const BUSY_FUNCTION: &str =
     "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.";
 
 impl Busy {
-    /// Creates the registry. `rows` is the number of threads.
+    /// Creates an empty registry of running scripts. `rows` is the number of threads.
     pub fn new(rows: usize) -> Self {
         Self {
             running: Mutex::default(),

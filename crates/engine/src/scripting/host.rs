@@ -75,7 +75,7 @@ pub(super) struct ScriptEffects {
     pub(super) must_restart: bool,
 }
 
-/// Why a command does not run.
+/// The reason why a command called by a script is not executed.
 enum Refusal {
     Error(String),
     Stop,
@@ -221,8 +221,8 @@ impl ScriptHost<'_, '_> {
         let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
-        // Restart the script if it has had no side effects yet. A read-only script is always restarted, so its Pub/Sub
-        // messages and log lines may appear twice.
+        // Restart the script if it has had no side effects yet. Restart a read-only script even if it has already
+        // published messages or written log lines. That output may then appear twice.
         if !self.state.wrote && (!self.seen.has_output || !self.state.may_write) {
             self.seen.must_restart = true;
             return Err(Refusal::Stop);

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Learned;
 
-/// One function.
+/// A function that a library has registered.
 #[derive(Debug)]
 pub struct Function {
     /// The function name.
@@ -23,7 +23,7 @@ pub struct Function {
     pub learned: Learned,
 }
 
-/// One library.
+/// A function library: its source code and the functions that it registered.
 #[derive(Debug)]
 pub struct Library {
     /// The library name.
@@ -103,8 +103,7 @@ impl LibrarySet {
         Ok(())
     }
 
-    /// Checks whether any function in `library` is already defined by another library. If so, returns that function's
-    /// name.
+    /// Looks for a function in `library` that another library already defines, and returns that function's name.
     pub fn collision(&self, library: &Library) -> Option<Vec<u8>> {
         let own = self.libraries.get(&library.name);
         let is_own = |function: &Arc<Function>| {

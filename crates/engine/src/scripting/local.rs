@@ -16,7 +16,7 @@ use crate::REDIS_VERSION;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
-/// The reply buffer for a script's commands is freed after use if it is larger than this, in bytes.
+/// `Local::reply` is reused up to this size, in bytes. A larger buffer is freed after use.
 const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
 
 /// A thread's Lua state and compiled scripts.
@@ -26,7 +26,7 @@ pub struct Local {
     pub vm: Vm,
     /// The libraries loaded into this state.
     pub libraries: Arc<LibrarySet>,
-    /// Buffer for the replies to script commands.
+    /// Buffer for the replies to the commands that a script calls.
     pub reply: Reply,
     by_source: HashMap<u64, CompiledScript, foldhash::fast::FixedState>,
     by_sha: HashMap<Sha, CompiledScript, foldhash::fast::FixedState>,

@@ -31,7 +31,7 @@ use libraries::Libraries;
 /// Scripting state shared by all threads.
 #[derive(Debug)]
 pub struct Scripts {
-    /// Sources of EVAL and SCRIPT LOAD.
+    /// The source code of scripts sent with EVAL or SCRIPT LOAD.
     pub cache: ScriptCache,
     /// Function libraries.
     pub libraries: Libraries,
@@ -77,8 +77,7 @@ impl Learned {
         )
     }
 
-    /// Returns `true` if source analysis has proven that the script uses only its declared keys, whatever its arguments
-    /// are.
+    /// Returns `true` if static analysis has proven that every run of the script uses only its declared keys.
     pub fn is_certain(&self) -> bool {
         self.0.load(std::sync::atomic::Ordering::Relaxed) == CERTAIN
     }

@@ -49,9 +49,9 @@ pub struct ScriptJob<'j> {
     pub read_only: bool,
     /// Whether the script uses only its declared keys.
     pub learned: &'j Learned,
-    /// The command that runs it.
+    /// The command that runs the script, such as EVAL or FCALL.
     pub command: Frame<'j>,
-    /// Number of keys, which begin at argument 3.
+    /// Number of keys. The first key is argument 3.
     pub keys: usize,
 }
 
@@ -155,8 +155,8 @@ pub fn run(
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
             // A script cannot be restarted once it has written. If it then uses an undeclared key, it has to lock more
-            // shards, which requires the `Extender` permit. Acquire the permit now, because that is not allowed while
-            // holding shard locks.
+            // shards, which requires the `Extender` permit. Acquire the permit now, because it must not be acquired
+            // while any shard is locked.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extend_permit_unless(&busy.flag);

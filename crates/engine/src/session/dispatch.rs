@@ -95,8 +95,8 @@ impl Session {
         self.reject(w, format!("EXECABORT Transaction discarded because of: {text}"))
     }
 
-    /// Redirects the client or makes it wait. A redirected EXEC discards its transaction, which must run entirely on
-    /// the other node.
+    /// Redirects the client or makes it wait. Redirecting an EXEC discards the queued commands, because the whole
+    /// transaction must run on the other node.
     fn redirect(
         &mut self,
         entry: &CommandEntry,

@@ -283,7 +283,7 @@ impl Session {
         }
     }
 
-    /// Locks a command's keys. If that fails, returns the connection's next step.
+    /// Locks a command's keys. On failure, returns a `Flow` that tells the connection what to do next.
     fn lock<'k>(
         &mut self,
         engine: &'k Engine,

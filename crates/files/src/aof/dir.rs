@@ -278,8 +278,8 @@ impl AofDir {
         &self.fs
     }
 
-    /// Starts a new AOF that will replace the existing files. They stay on disk until [`AofDir::finish_rewrite`]. New
-    /// incremental files cannot be loaded until the new base file exists.
+    /// Marks the existing files as obsolete, because a new AOF will replace them. The old files stay on disk until
+    /// [`AofDir::finish_rewrite`]. New incremental files cannot be loaded until the new base file exists.
     pub fn mark_obsolete(&mut self) {
         self.unsaved = true;
     }

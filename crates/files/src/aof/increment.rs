@@ -51,8 +51,7 @@ const BLOCK: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
 /// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
 const MAX_HEADER_BYTES: u64 = 64;
-/// Maximum number of zero bytes that a crash is assumed to leave at the end of a file. A longer run of zeros is not
-/// treated as a lost write.
+/// Maximum length of the trailing zeros in a file that are treated as a write lost in a crash, in bytes.
 const MAX_ZERO_BYTES: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
@@ -113,7 +112,7 @@ pub struct Increment {
     /// The file's length, if it has preallocated space.
     room_to: Option<u64>,
     is_synced: bool,
-    /// True until the file reports that it does not support preallocation.
+    /// Whether to try preallocation. Set to `false` once the file turns out not to support it.
     can_preallocate: bool,
     /// Moving average of the write size, in bytes.
     average_write_bytes: u64,
@@ -268,7 +267,8 @@ impl Increment {
             }
             // The disk is too full for preallocation. Fall back to a normal append, which needs less space.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
-                // Inflate the average write size, which disables preallocation for the next few hundred writes.
+                // Disable preallocation for the next few hundred writes. Only small writes use it, so set the average
+                // write size to a huge value.
                 self.average_write_bytes = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
                 // Sync the truncation. Otherwise pieces of the removed padding could reappear after a machine crash.
@@ -312,9 +312,9 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Checks whether a write that ends at offset `at` leaves only the line ending of a padding line. Such a remainder is
-/// not a valid annotation, because it has no leading `#`. Returns its length: 2 for CRLF, 1 for LF, and 0 in all other
-/// cases.
+/// Returns the number of line-ending bytes left over when a write overwrites padding up to offset `at`. The result is 2
+/// if only CRLF remains of the padding line, 1 if only LF remains, and 0 otherwise. Such leftover bytes are not a valid
+/// annotation, because they have no leading `#`.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -339,10 +339,10 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     bytes
 }
 
-/// The state of the tail of an incremental file that was not closed cleanly.
+/// Describes how an incremental file ends if it was not closed cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncrementTail {
-    /// Only preallocated space follows this offset.
+    /// The data ends at this offset. The rest of the file is unused preallocated space.
     Room(u64),
     /// An incomplete write follows this offset. The machine crashed, or the file was copied while being written.
     Torn(u64),
@@ -350,8 +350,8 @@ pub enum IncrementTail {
     Damaged(u64),
 }
 
-/// Checks how a file ends. Returns `None` if the file ends normally, or if another program modified the file after this
-/// server wrote it.
+/// Finds where the valid data ends in a file that was not closed cleanly, and classifies the bytes after it. Returns
+/// `None` if the file ends normally, or if another program modified the file after this server wrote it.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.

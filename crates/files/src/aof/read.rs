@@ -110,8 +110,8 @@ impl<R: BufRead> AofReader<R> {
         self.at
     }
 
-    /// Returns the number of lines that [`Self::next_item`] has read. An argument counts as one line regardless of its
-    /// content.
+    /// Returns the number of lines that [`Self::next_item`] has read. Line breaks inside a command argument are not
+    /// counted.
     pub fn lines(&self) -> u64 {
         self.lines
     }

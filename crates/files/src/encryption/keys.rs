@@ -123,7 +123,7 @@ impl KeyRing {
         Ok(Self { keys })
     }
 
-    /// Returns the encryption key and its ID.
+    /// Returns the first key and its ID. New data is encrypted with this key.
     pub(super) fn first(&self) -> (&str, &[u8; 32]) {
         let (id, key) = &self.keys[0];
         (id, key)

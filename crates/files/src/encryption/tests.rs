@@ -128,8 +128,8 @@ fn a_log_may_end_at_any_block_but_not_within_one() {
     }
 }
 
-/// A corrupt block length must not be mistaken for a partial write at the end of the file. The log would be truncated
-/// there, losing data permanently.
+/// Checks that a corrupt block length is not mistaken for a partial write at the end of the file. That mistake would
+/// truncate the log at the corrupt block and lose data permanently.
 #[test]
 fn a_changed_byte_is_never_taken_for_the_end_of_a_log() {
     let keys = ring(ONE);

@@ -62,7 +62,7 @@ impl FileContent {
 pub enum Survives {
     /// All written data survives, because only the process died. A later power loss can still drop unsynced data.
     Everything,
-    /// Only synced data.
+    /// Only synced data survives.
     Synced,
     /// Synced data and the first half of the unsynced changes survive. So do all directory changes (created, renamed
     /// and removed files).

@@ -36,8 +36,8 @@ pub fn log(data: &[u8]) {
     assert!(items.starts_with(&kept));
 }
 
-/// Fuzzes the search for the end of the valid data in an unfinished incremental file. Any reported offset must lie
-/// within the file.
+/// Fuzzes `ending`, which finds the end of the valid data in an unfinished incremental file. Any reported offset must
+/// lie within the file.
 pub fn log_end(data: &[u8]) {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let written = fs.create(path).and_then(|mut file| file.write_all(data));
@@ -119,7 +119,7 @@ pub fn encrypted(data: &[u8]) {
         if whole && end == AllowedEnd::Marked {
             assert!(data == file);
         }
-        // No data is returned after an error.
+        // Check that reading again after an error also fails, and yields no wrong data.
         if !whole {
             assert!(reader.read_to_end(&mut out).is_err());
             assert!(plain.starts_with(&out));

@@ -1,4 +1,4 @@
-//! Rebuilds a graph from untrusted links.
+//! Rebuilds a graph from each node's list of links. The lists are validated, because they are untrusted input.
 
 use super::{Graph, MAX_LEVEL, NodeLinks};
 

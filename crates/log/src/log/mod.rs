@@ -464,7 +464,7 @@ impl LogBlocks {
         self.blocks.push_back(Block { at, bytes });
     }
 
-    /// Drops the oldest block. If `tail` has run out of space, it reuses the dropped block's buffer.
+    /// Drops the oldest block. If `tail` has no space left, the block's buffer is reused as the new `tail`.
     fn drop_first(&mut self) {
         let Some(block) = self.blocks.pop_front() else {
             return;

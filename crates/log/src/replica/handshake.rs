@@ -15,9 +15,9 @@ const VALKEY_VERSION: &[u8] = b"9.0.0";
 /// Credentials for authenticating to the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Auth {
-    /// `masteruser`.
+    /// The user name from the `masteruser` directive.
     pub user: Option<Vec<u8>>,
-    /// `masterauth`.
+    /// The password from the `masterauth` directive.
     pub password: Vec<u8>,
 }
 
@@ -38,7 +38,7 @@ pub enum ResumePoint {
 /// The node IDs at both ends of a replication link in a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterLink {
-    /// The replica.
+    /// Node ID of the replica.
     pub replica: String,
     /// Node ID of the intended primary. The ID is checked because the primary's address may now belong to another node.
     pub primary: String,
@@ -51,7 +51,7 @@ pub struct Greeting {
     pub auth: Option<Auth>,
     /// The replica's client port.
     pub port: u16,
-    /// `replica-announce-ip`.
+    /// The address that the replica announces to its primary (`replica-announce-ip`).
     pub ip: Option<Vec<u8>>,
     /// Node IDs, in cluster mode only.
     pub cluster: Option<ClusterLink>,

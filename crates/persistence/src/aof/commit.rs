@@ -40,7 +40,8 @@ const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 pub const MAX_INLINE_WRITE_BYTES: u64 = 1 << 20;
 /// If the average write (without its sync) takes longer than this, workers leave writing to the writer thread.
 const MAX_INLINE_WRITE_TIME: Duration = Duration::from_millis(1);
-/// A worker normally writes the AOF when it becomes idle. Once this many clients are waiting, it writes immediately.
+/// Number of waiting clients that makes a worker write the AOF immediately. With fewer clients, the worker writes the
+/// AOF when it becomes idle.
 pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 
 /// Moving average of the duration of a disk operation.
@@ -96,7 +97,8 @@ impl Commits {
         self.progress.notify_all();
     }
 
-    /// Stores the average fsync time. While it is low, workers call fsync directly instead of using the writer thread.
+    /// Stores the average fsync time. As long as fsync is fast, workers call it directly instead of using the writer
+    /// thread.
     pub fn set_sync_time(&self, pace: DiskLatency) {
         let usual = u64::try_from(pace.usual().as_nanos()).unwrap_or(u64::MAX);
         self.usual_ns.store(usual, Ordering::Relaxed);
@@ -154,8 +156,8 @@ impl Aof {
     /// this when it cannot reply to its clients until the AOF reaches `offset`.
     pub fn commit(&self, persistence: &Persistence, offset: u64) {
         let in_place = match persistence.engine.config.appendfsync() {
-            // There is nothing to do while syncs are slow. The writer thread handles them, and every batch of commands
-            // already wakes it.
+            // Leave slow syncs to the writer thread. There is no need to wake that thread here, because every batch of
+            // commands already does so.
             Appendfsync::Always if !self.commits.quick.load(Ordering::Acquire) => return,
             Appendfsync::Always => true,
             Appendfsync::EverySecond | Appendfsync::No => {

@@ -31,8 +31,8 @@ const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the longest RDB magic, in bytes.
 const MAX_MAGIC_BYTES: u64 = 6;
 
-/// Why the data could not be loaded. The server then exits. The files are unchanged, except that an incomplete write at
-/// the end may have been truncated.
+/// An error that prevents loading the data and makes the server exit. The failed load may have cut off an incomplete
+/// final write, but has not changed the files in any other way.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The AOF directory could not be opened.
@@ -115,8 +115,8 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
     // can answer read commands. It refuses writes until space is available.
     let file = dir.begin_increment();
     persistence.aof.note_finished(&dir);
-    // As in Redis, measure growth for `auto-aof-rewrite-percentage` against the size of the base file. The total size
-    // after the last rewrite is not known after a restart.
+    // `auto-aof-rewrite-percentage` normally measures growth from the AOF's total size after the last rewrite. That
+    // size is unknown after a restart, so use the size of the base file, as Redis does.
     persistence.aof.rewriting.note_base(dir.base_len().unwrap_or(0));
     let (end, selected) = persistence.engine.log.cut();
     let reader = persistence.engine.log.reader(end);
@@ -224,8 +224,8 @@ pub fn load_parts(
             loader.failed
         );
     }
-    // Discard the replication position if any command failed. Replicas may have applied that command, so their data may
-    // differ.
+    // Discard the replication position if any command failed during the load. The command may have succeeded on the
+    // replicas, so their data may differ from this server's.
     let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
     drop(loader);
     memory::publish();
@@ -330,7 +330,8 @@ impl Loader<'_, '_> {
         }
         let mut file = whole;
         let options = LoadOptions {
-            // Keep expired keys, because the commands that are replayed next will delete them at the right point.
+            // Keep expired keys, because the commands that follow in the AOF may still use them. The AOF has a DEL at
+            // each point where the server expired a key.
             keep_expired: true,
             ..LoadOptions::new(&self.persistence.engine)
         };

@@ -106,8 +106,8 @@ pub struct Aof {
     written: AtomicU64,
     /// Writes up to this offset may have been acknowledged to clients before they were synced.
     relied_on: AtomicU64,
-    /// Total size of the base file and the finished incremental files, in bytes. `len` is the size of the current
-    /// incremental file.
+    /// Total size of the base file and the finished incremental files, in bytes. The current incremental file is
+    /// counted separately, in `len`.
     finished: AtomicU64,
     len: AtomicU64,
     syncing: AtomicBool,

@@ -48,7 +48,8 @@ pub struct Rewriting {
     not_before_ms: AtomicI64,
     /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
-    /// The rewrite started by `CONFIG SET appendonly yes`. The command uses it to wait until the snapshot has started.
+    /// A handle to the rewrite that `CONFIG SET appendonly yes` started. CONFIG SET waits on this handle until the
+    /// rewrite has started its snapshot.
     begun: Mutex<Option<Begun>>,
 }
 
@@ -88,7 +89,7 @@ impl Rewriting {
         self.base_size.load(Ordering::Relaxed)
     }
 
-    /// Sets the size against which growth is measured.
+    /// Sets the baseline AOF size in bytes. Growth relative to this size triggers the next automatic rewrite.
     pub fn note_base(&self, bytes: u64) {
         self.base_size.store(bytes, Ordering::Relaxed);
     }
@@ -222,7 +223,7 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
                 ),
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
             }
-            // Use a shorter backoff if clients cannot write until there is a new base.
+            // Use a shorter backoff if client writes are blocked until a rewrite succeeds.
             let needs_new_base = persistence.aof.needs_new_base.load(Ordering::Acquire);
             let most = if needs_new_base { 1 } else { MAX_BACKOFF_MINUTES };
             rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
@@ -315,7 +316,8 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
             Ok(())
         }
         Err(error) => {
-            // The new incremental file is useless without a base. Stop the AOF, so that the next attempt starts over.
+            // The new incremental file is useless without a base file. Stop the AOF, so that the next attempt starts
+            // over.
             let _of_no_use = persistence.aof.stop(persistence);
             // Remove the temporary base. If another thread stopped the AOF, that file may still exist and be as large
             // as the dataset.

@@ -53,8 +53,9 @@ fn rotation_after_stop_is_refused() {
     );
 }
 
-/// A rewrite first fixes its snapshot offset and then requests a new incremental file. A PING to replicas can be logged
-/// between these two steps, because it needs no shard lock.
+/// Scenario: a PING to replicas is logged in the middle of starting an AOF rewrite. The rewrite has chosen its snapshot
+/// offset, but has not requested a new incremental file yet. This is possible because logging a PING needs no shard
+/// lock.
 #[test]
 fn control_command_at_rotation_adds_no_write_to_the_old_increment() {
     let disk = MemoryFs::new();

@@ -60,7 +60,7 @@ pub enum Message {
     End(Sender<Result<(), String>>),
     /// Write and sync the pending log.
     Sync(Sender<Result<(), String>>),
-    /// Check whether `appendfsync` has changed or a new incremental file was requested.
+    /// Wakes the thread, so that it notices a change of `appendfsync` or a request for a new incremental file.
     Wake,
 }
 
@@ -73,7 +73,7 @@ pub enum WriterExit {
     LogGone,
 }
 
-/// Why a step failed.
+/// The reason why the writer could not copy the log to the file.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteFailure {
     #[error(transparent)]
@@ -115,9 +115,9 @@ pub struct Writer {
     pub(super) retry_state: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// The count of fsync attempts by workers, as last seen by [`Self::workers_are_syncing`].
+    /// Counts the fsync attempts that workers had made when [`Self::workers_are_syncing`] last ran.
     seen_visits: u64,
-    /// The written offset when the thread last slept.
+    /// The value of `written.offset` when the writer thread last went to sleep.
     offset_at_last_sleep: u64,
     /// Reply channel of the pending stop request.
     pub(super) ending: Option<Sender<Result<(), String>>>,
@@ -274,9 +274,9 @@ impl Writer {
         // file.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // The old file must end at offset `rotation.at`, so read the log only up to there. The writer may already
-            // be past that offset, in which case the read returns nothing. The old file is still correct, because the
-            // writer can only have passed commands that the AOF omits, such as PING.
+            // The old file must end at offset `rotation.at`, so read the log only up to there. If the writer is already
+            // past that offset, the read returns nothing. This is harmless: the writer gets past that offset only by
+            // skipping commands that the AOF omits, such as PING.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -402,8 +402,8 @@ impl Writer {
             .set_write_error(&self.persistence, Some(&failure.to_string()));
     }
 
-    /// Recovers from a disk error. Copies all log data after the safe position to a new incremental file, and truncates
-    /// the old file at that position.
+    /// Recovers from a disk error. `self.safe` marks the end of the synced data. All later log data is copied to a new
+    /// incremental file, and the old file is truncated at `self.safe`.
     ///
     /// The old file is normally truncated first, because a full disk may not have space for both copies. With
     /// `everysec`, however, its unsynced part may contain writes that were already acknowledged. In that case, the new
@@ -502,8 +502,8 @@ impl Writer {
         came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.retry_state.is_none()
     }
 
-    /// Returns how long the thread should sleep, up to `most`. Normally also arranges for new log data to wake the
-    /// thread early. A `BATCH_DELAY` sleep is the exception, because its purpose is to collect changes.
+    /// Returns how long the thread should sleep, up to `most`. Normally, new log data will wake the thread early. This
+    /// does not apply when the thread sleeps for `BATCH_DELAY` to collect changes.
     fn sleep_duration(&mut self, most: Duration) -> Duration {
         if self.retry_state.is_some() || most.is_zero() {
             return most;

@@ -36,7 +36,7 @@ impl From<FileError> for LoadFailure {
     }
 }
 
-/// Key counts by outcome.
+/// The numbers of keys that were loaded, skipped as expired, and skipped as empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LoadCounts {
     keys: u64,

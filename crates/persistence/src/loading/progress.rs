@@ -9,7 +9,7 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum sleep time. Shorter delays are added up until they reach this value, because a very short sleep always takes
 /// longer than requested.
 const MIN_SLEEP: Duration = Duration::from_micros(200);
-/// Interval at which a sleeping load rechecks `key-load-delay`.
+/// How often the loader rereads `key-load-delay` while it sleeps for that delay.
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Progress counters and the cancellation flag of one load.

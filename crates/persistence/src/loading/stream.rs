@@ -54,7 +54,7 @@ pub struct LoadOptions {
     /// If the file records a replication position, the log resumes from there. Replicas at that position still have
     /// every key in the file, so a DEL is logged for each key that is skipped during loading.
     pub log: Option<Arc<ReplicationLog>>,
-    /// Unix time in milliseconds.
+    /// The current Unix time in milliseconds.
     pub now_ms: i64,
     /// Number of decoder threads, at least 1.
     pub threads: usize,
@@ -250,7 +250,7 @@ fn read_all<R: Read>(
                 own.logs = shared.logs.load(Ordering::Relaxed);
                 if let Err(failure) = own.record(LockMode::Free, &mut effects, offset, record) {
                     shared.fail(failure);
-                    // Decode the pending batch too, because it may contain an earlier error.
+                    // Decode the pending batch too. It comes earlier in the file, so it may contain the first error.
                     shared.send(std::mem::take(&mut batch), alone, &mut own, &mut effects);
                     break;
                 }

@@ -12,8 +12,8 @@ use crate::skim::{Chain, Tee, skim};
 use crate::types::Type;
 use crate::value::{EncodingLimits, read_value};
 
-/// Maximum size in bytes of a key plus its value in a batch. A larger value is decoded immediately instead, so that
-/// large values cannot pile up in memory while they wait to be decoded.
+/// A key is added to a batch only if the key and its value fit in this many bytes. A larger value is decoded
+/// immediately, so that large values cannot pile up in memory.
 const MAX_RAW_BYTES: usize = if cfg!(test) { 64 } else { 4 << 20 };
 
 /// The result of one call to [`FileReader::next_raw`].

@@ -24,7 +24,7 @@ pub struct Clocks {
     pub lfu: bool,
     /// `lfu-decay-time` in minutes.
     pub lfu_decay_minutes: u32,
-    /// True if the access times are relevant (an LRU policy).
+    /// True if an LRU eviction policy is in use.
     pub lru: bool,
 }
 
@@ -120,7 +120,8 @@ impl FileWriter {
         result
     }
 
-    /// Returns the number of bytes waiting for [`FileWriter::drain`]. For staged data, the uncompressed size is used.
+    /// Returns the number of bytes waiting for [`FileWriter::drain`]. Keys that are not encoded yet count with their
+    /// uncompressed size.
     pub fn pending(&self) -> usize {
         self.w.get_ref().len() + self.stage.len()
     }

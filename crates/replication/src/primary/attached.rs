@@ -13,7 +13,7 @@ use holdfast_log::Introduction;
 pub enum ReplicaStage {
     /// Waiting for a snapshot.
     Waiting,
-    /// Receiving a snapshot.
+    /// The primary is sending a snapshot to the replica.
     Sending,
     /// Streaming the log.
     Online,

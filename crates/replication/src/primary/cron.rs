@@ -170,8 +170,8 @@ const STALL_TIMEOUT_MS: i64 = 10_000;
 /// than a quarter of their memory budget.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. The throttle's update interval is derived from it. The interval is short
-/// enough that writes at this rate fill at most a quarter of `repl-full-sync-buffer`.
+/// Assumed peak write rate, in bytes per ms. Used to choose the interval between throttle updates. At this rate, the
+/// writes of one interval should fill at most a quarter of `repl-full-sync-buffer`.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching

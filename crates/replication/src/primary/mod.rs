@@ -53,7 +53,7 @@ pub struct SyncCounts {
 #[derive(Debug, Default)]
 pub struct Primary {
     replicas: RwLock<BTreeMap<u64, Arc<AttachedReplica>>>,
-    /// Full synchronizations.
+    /// The state of full synchronizations with replicas.
     pub syncs: sync::Syncs,
     /// Replication counters.
     pub counts: SyncCounts,
@@ -163,9 +163,9 @@ impl Primary {
         if !replication.engine.role.has_backlog() || ttl_s <= 0 {
             return false;
         }
-        // Hold the lock until the backlog is dropped. This avoids a race with REPLICAOF or a new replica, both of which
-        // need the backlog. They first change the role or the replica list, and then enable the backlog. If the check
-        // below misses their change, they re-enable the backlog afterwards.
+        // Hold the lock until the backlog is dropped, to avoid a race with REPLICAOF or an attaching replica. Both
+        // operations first change the role or the replica list, and then enable the backlog. So either the check below
+        // sees the change and keeps the backlog, or the other operation re-enables the backlog after it is dropped.
         //
         // The lock also protects `alone_since_ms` when a replica disconnects.
         let replicas = self.replicas.write();
@@ -196,7 +196,7 @@ impl Primary {
         tracing::info!("Replica {name} asks for synchronization");
         session.is_replica = true;
         // Set the REPLICA flag before choosing between a full and a partial sync. A concurrent role change would
-        // invalidate that choice, so it must disconnect this client. It disconnects only clients that have the flag.
+        // invalidate that choice. The flag ensures that such a role change disconnects this client.
         client.set_flag(flag::REPLICA, true);
         replication.engine.apply_output_limit(&client);
         replication.engine.client_memory.forget(&client);
@@ -403,7 +403,7 @@ fn has_lost_writes(replication: &Replication, replica: &AttachedReplica, ask: Ps
     else {
         return false;
     };
-    // PSYNC counts bytes from 1.
+    // PSYNC numbers bytes from 1, so `offset == acked` requests the last acknowledged byte again.
     cluster
         .acknowledged_by(node)
         .is_some_and(|acked| offset.unsigned_abs() <= acked)

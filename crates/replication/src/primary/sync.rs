@@ -83,7 +83,7 @@ pub struct Start {
     pub mark: [u8; 40],
 }
 
-/// The properties that must match for replicas to share a snapshot.
+/// The properties of a requested snapshot. Replicas can share a snapshot only if these are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SyncKind {
     on_disk: bool,
@@ -374,8 +374,8 @@ async fn send(
             Err(SendTimeoutError::Closed(_)) => return false,
             Err(SendTimeoutError::Timeout(back)) => piece = back,
         }
-        // Check for cancellation here. The periodic job would eventually disconnect a stalled replica, but a cancelled
-        // scan must not wait that long.
+        // Stop waiting if the replica was disconnected or the snapshot was cancelled. Without this check, a cancelled
+        // scan would wait until the periodic job disconnects the stalled replica.
         if replica.client.is_killed()
             || !Progress(&replication.persistence).keys(replication.persistence.snapshots.keys().0)
         {

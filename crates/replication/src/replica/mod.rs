@@ -75,11 +75,11 @@ pub struct PrimaryLink {
     pub port: u16,
     /// The primary's node id in cluster mode. A server with a different id is rejected.
     node: Option<NodeId>,
-    /// The stop flag, set with every shard locked.
+    /// True once the link must stop. The flag is set while all shards are locked.
     stop: Arc<AtomicBool>,
     state: AtomicU8,
     socket: Mutex<Option<TcpStream>>,
-    /// The thread that waits for the connection.
+    /// The thread that is waiting for the connection to the primary to open.
     connecting: Mutex<Option<Thread>>,
     /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
@@ -245,8 +245,8 @@ impl Follower {
         self.is_whole.store(true, Ordering::Release);
     }
 
-    /// Marks the data as incomplete, because this server is about to replicate a different dataset. `_all` must hold
-    /// every shard.
+    /// Marks the data as incomplete, because this server is about to replicate a different dataset. The caller must
+    /// lock all shards and pass the guard as `_all`.
     pub fn mark_data_incomplete(&self, _all: &mut Locked<'_>) {
         self.is_whole.store(false, Ordering::Release);
     }
@@ -266,7 +266,7 @@ impl Follower {
     }
 
     /// Stops replication at shutdown, so that no command is applied after the final save begins. Does nothing on a
-    /// primary. `_all` must hold every shard lock.
+    /// primary. The caller must lock all shards and pass the guard as `_all`.
     pub fn halt(&self, _all: &mut Locked<'_>) {
         if let Some(link) = &*self.link.lock() {
             link.stop();

@@ -31,18 +31,18 @@ const AOF_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between acknowledgements sent to the primary, as in Redis.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of commands decoded before the first is applied.
+/// Maximum number of commands in a batch. The replica decodes a whole batch before applying it.
 const BATCH_COMMANDS: usize = 64;
 /// Minimum interval between log messages about failed replicated commands.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the current link until shutdown.
+/// The main loop of the replica thread. Replicates from the configured primary, if any, until shutdown.
 pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // The replication id under which this replica failed to apply the stream, if any. After such a failure, the data
-    // may differ from the primary's. The replica therefore requests a full sync until its id changes.
+    // Set to the current replication id when this replica fails to apply the stream. The replica's data may then differ
+    // from the primary's. The replica therefore keeps requesting a full sync until the replication id changes.
     let mut diverged_id = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
@@ -314,7 +314,7 @@ struct Mirror<'l> {
     ack_wanted: bool,
     /// The last offset acknowledged to the primary.
     acked_offset: u64,
-    /// When a failed command was last logged.
+    /// Time of the last log message about a failed command.
     error_logged_at: Option<Instant>,
 }
 
@@ -441,7 +441,7 @@ impl Mirror<'_> {
                     let mut decoder = std::mem::take(&mut self.decoder);
                     match decoder.next(&mut &*raw, &mut scratch, &LIMITS) {
                         Ok(Some(frame)) => self.command(frame, raw)?,
-                        // An empty command.
+                        // The command is empty, so there is nothing to execute.
                         Ok(None) => self.applier.aside(raw),
                         Err(_) => return Err(super::scan::BadStream::Length.into()),
                     }

@@ -63,7 +63,7 @@ pub enum LinkError {
 }
 
 impl LinkError {
-    /// Returns `true` if the most recently applied data may differ from what the primary sent.
+    /// Returns `true` if, after this error, the replica's data may no longer match the stream that the primary sent.
     pub fn invalidates_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
     }

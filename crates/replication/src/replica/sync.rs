@@ -81,8 +81,8 @@ pub fn full_sync(
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
     let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
 
-    // Cancel any running snapshot, because its data is about to be replaced. The exception is when replication has been
-    // stopped, because the snapshot may then be the final save at shutdown.
+    // Cancel any running snapshot, because its data is about to be replaced. Do not cancel it if replication has been
+    // stopped: the server may be shutting down, and the snapshot may be its final save.
     let claim = replication
         .persistence
         .snapshots

@@ -10,7 +10,7 @@ fn text(value: f64) -> String {
     String::from_utf8(out).unwrap()[1..].to_owned()
 }
 
-/// Values and their text in the replies of Redis 8.8.
+/// Scores, each paired with the text that Redis 8.8 prints for it.
 #[expect(clippy::excessive_precision, reason = "written as a client may send them")]
 const SCORES: &[(f64, &str)] = &[
     (0.0, "0"),

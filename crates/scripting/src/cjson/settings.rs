@@ -13,7 +13,7 @@ use crate::args::{LuaArgs, add};
 pub struct CjsonSettings {
     /// Whether an excessively sparse array is written as an object instead of raising an error.
     pub(super) sparse_convert: AtomicBool,
-    /// Sparseness limit. An array is too sparse if its length exceeds this ratio times its number of elements. 0
+    /// An array is too sparse if its highest index is greater than `sparse_ratio * number_of_elements`. A ratio of 0
     /// disables the check.
     pub(super) sparse_ratio: AtomicI32,
     /// Length threshold for the sparseness check. Arrays up to this length are never considered too sparse.

@@ -88,7 +88,7 @@ impl<'k> Call<'_, 'k> {
         }
     }
 
-    /// Replies OK and returns the handler's result.
+    /// Replies OK. A handler can return the result of this call directly.
     pub fn ok(&mut self) -> ServerResult {
         self.w.reply.ok();
         Ok(Flow::Continue)

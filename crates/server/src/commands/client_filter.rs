@@ -116,9 +116,9 @@ struct Test<'a> {
 /// Selects the parsing rules for filters, which differ slightly between CLIENT LIST and CLIENT KILL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// A non-numeric id is an error. An out-of-range id matches no client.
+    /// The rules of CLIENT LIST: a non-numeric id is an error, and an out-of-range id matches no client.
     List,
-    /// An id must be a number above 0.
+    /// The rules of CLIENT KILL: an id must be a positive number.
     Kill,
 }
 

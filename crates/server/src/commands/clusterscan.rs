@@ -138,7 +138,8 @@ fn tags() -> &'static [String] {
         let mut tags = vec![String::new(); usize::from(SLOTS)];
         let mut missing = tags.len();
         let mut length = 1;
-        // Try ever longer hash tags until every slot has one. A test verifies that three characters are enough.
+        // Try hash tags of increasing length until every slot has a tag. A test verifies that three characters are
+        // enough.
         while missing > 0 && length <= 4 {
             for mut n in 0..LETTERS.len().pow(length) {
                 let mut word = vec![0; length as usize];

@@ -30,7 +30,7 @@ const LOLWUT: ServerCommand = ServerCommand {
     run: Action::Server(lolwut),
 };
 
-/// Minimum, maximum and default number of columns and rows.
+/// Size limits of the picture, as (minimum, maximum, default).
 const COLUMNS: (i64, i64, i64) = (16, 160, 66);
 const ROWS: (i64, i64, i64) = (6, 60, 18);
 

@@ -139,8 +139,8 @@ fn is_unconfirmed_primary(server: &Server) -> bool {
     !server.cluster.get().is_some_and(serves)
 }
 
-/// Checks that the replica has connected to the right node, if the replica sent an expected node id. This node's
-/// address may previously have belonged to a different node.
+/// Returns an error if the replica expects a node id other than this node's. That can happen when this node's address
+/// previously belonged to a different node.
 fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerError> {
     let Some(wanted) = who.and_then(|who| who.primary.as_deref()) else {
         return Ok(());

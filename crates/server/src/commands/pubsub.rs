@@ -212,7 +212,7 @@ pub(super) struct SubscriptionKind {
     pub names: fn(&mut Session) -> &mut BTreeSet<Box<[u8]>>,
     pub join: fn(&PubSub, &[u8], &Arc<Client>),
     pub leave: fn(&PubSub, &[u8], u64),
-    /// Returns the subscription count shown in a confirmation.
+    /// Returns the subscription count to include in the reply to a subscribe or unsubscribe command.
     pub count: fn(&Session) -> usize,
 }
 
@@ -282,8 +282,8 @@ pub(super) fn subscribe(call: &mut Call<'_, '_>, args: Args<'_>, kind: &Subscrip
     send_if_muted(call, from);
     call.session.note_subscriptions();
     if !call.session.is_unrestricted() {
-        // Check the permissions again after subscribing, to avoid a race with ACL changes. Revoking access to a channel
-        // disconnects its subscribers, but this client may not have been subscribed yet at that moment.
+        // Check the permissions again, because access may have been revoked since the first check. A revocation
+        // disconnects only the existing subscribers, so it could have missed this client.
         let user = call.session.login.user();
         let is_pattern = kind.subscribe == PATTERNS.subscribe;
         if !args.from(1).all(|name| user.may_subscribe(name, is_pattern)) {

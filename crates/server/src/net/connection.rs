@@ -56,10 +56,10 @@ pub struct Connection {
     /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. The flag is `true` if
     /// any of these messages may report a write.
     mail: Option<bool>,
-    /// Used to detect a role change while replies are delayed. Holds the server's count of role changes at the time
-    /// when the replies were produced.
+    /// The value of the server's role-change counter when the delayed replies were produced. If the counter differs
+    /// now, the role changed while those replies were waiting.
     era: u64,
-    /// Input that has not been executed yet, starting at `taken`.
+    /// Buffered input. The bytes from index `taken` onward have not been executed yet.
     backlog: Vec<u8>,
     taken: usize,
     waiting: Waiting,
@@ -290,7 +290,7 @@ impl Connection {
         let client = Arc::clone(&self.session.client);
         client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
         if client.has_mail() {
-            // Send the queued messages first, because they were queued before these commands arrived.
+            // Send the messages in the client's mailbox first, because they are older than the commands in `input`.
             let mut mail = w.reply.take();
             self.note_mail(client.take_mail(&mut mail));
             w.reply.raw(&mail);

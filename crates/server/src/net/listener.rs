@@ -26,7 +26,7 @@ use crate::server::Server;
 pub enum Accepted {
     /// Over TCP.
     Tcp(std::net::TcpStream, SocketAddr),
-    /// Over TLS, before the handshake.
+    /// A TLS connection whose handshake has not run yet.
     Tls(std::net::TcpStream, SocketAddr),
     /// Over a unix socket.
     Unix(UnixStream),

@@ -30,7 +30,7 @@ pub struct Output {
     /// The position in `bytes` up to which output may be sent.
     free: usize,
     marks: VecDeque<Mark>,
-    /// The log offset for which a wakeup has been requested, if any. The wakeup comes when that offset is durable.
+    /// The log offset that the connection is waiting for, if any. The connection is woken once that offset is durable.
     asked: Option<u64>,
     /// Buffer size last reported to [`memory::note_unsent`], in bytes.
     noted: usize,
@@ -43,7 +43,7 @@ struct Mark {
     offset: u64,
     /// End of the range in the buffer.
     end: usize,
-    /// True if the output reflects a write, not just a read.
+    /// True if this range of output includes the reply to a write command.
     wrote: bool,
 }
 

@@ -25,7 +25,7 @@ struct Run {
     session: Session,
     /// Next number to be written.
     next: u32,
-    /// All numbers below this one have been acknowledged.
+    /// The test writes consecutive numbers. The server has acknowledged every number below this value.
     acknowledged: u32,
 }
 
@@ -299,7 +299,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
 #[test]
 fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
     let disk = MemoryFs::new();
-    // Let all file operations succeed until the first write command.
+    // Count the file operations of a trial run, so that the real run can start up before its disk fails.
     let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
     let failing = FailingFs::new(disk, counter.operations() - 1, InjectedFault::Full);
@@ -349,8 +349,8 @@ fn log_reset_triggers_a_new_base() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// After a full sync, a replica has no disk space for the new AOF base file. If the replica is promoted, it must refuse
-/// writes, because a restart would lose them.
+/// Scenario: after a full sync, a replica has no disk space for the new AOF base file. If the replica is promoted, it
+/// must refuse writes, because a restart would lose them.
 #[test]
 fn without_a_base_for_new_data_writes_are_refused() {
     let disk = MemoryFs::new();
@@ -440,8 +440,8 @@ fn unrelated_config_set_does_not_wait_for_aof_start() {
     server.persistence.aof.wait_until_started().expect("it begins");
 }
 
-/// Writes numbers to a server that keeps a replication backlog, then shuts the server down cleanly. Returns how many
-/// numbers were acknowledged, how many were written, and the final log offset.
+/// Starts a server with a replication backlog, runs five writes, and shuts the server down cleanly. Returns
+/// `(acknowledged writes, attempted writes, final log offset)`.
 fn write_until_shutdown(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let Ok(mut run) = Run::start(fs, ALWAYS) else {
         return (0, 0, 0);

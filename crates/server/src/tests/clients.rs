@@ -142,7 +142,7 @@ fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
     assert_eq!(fixture.server.engine.blocking.clients(), 0);
 }
 
-/// Replicas are served by different threads, so their acknowledgements may arrive simultaneously.
+/// Scenario: two replicas acknowledge a write at the same moment, on different threads. WAIT must reply only once.
 #[test]
 fn a_wait_that_two_acknowledgements_end_at_once_is_answered_once() {
     let mut fixture = ServerFixture::new();

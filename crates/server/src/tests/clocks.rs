@@ -1,4 +1,4 @@
-//! Tests which time commands see, and how durations behave when the wall clock is adjusted.
+//! Tests the current time as seen by commands. Also tests how adjusting the wall clock affects durations.
 
 use std::sync::Barrier;
 

@@ -9,7 +9,8 @@ use super::*;
 /// Number of clients in the small run. The large run has `SCALE_FACTOR` times as many.
 const CLIENTS: usize = 400;
 const SCALE_FACTOR: usize = 8;
-/// Maximum ratio of the large run's time to the small run's. Quadratic cost would give 64.
+/// The large run may take at most this many times as long as the small run. With quadratic cost, it would take 64 times
+/// as long.
 const MAX_TIME_RATIO: u32 = 28;
 
 /// A scenario with many waiting clients.
@@ -19,7 +20,8 @@ struct Crowd {
     before: &'static str,
     /// The commands that each client runs.
     joins: &'static str,
-    /// Commands that another client runs once per waiting client. May be empty.
+    /// Commands that a separate client runs afterwards, for example RPUSH to unblock a BLPOP. They are repeated once
+    /// for each waiting client. May be empty.
     then: &'static str,
 }
 
@@ -98,7 +100,8 @@ fn time(crowd: &Crowd, clients: usize) -> Duration {
     time
 }
 
-/// Fails only if the cost grows too fast in every attempt, because other processes may disturb some measurements.
+/// Asserts that the measured time grows roughly linearly with the number of clients. Makes several attempts, because
+/// other processes can disturb a measurement. One good attempt is enough.
 fn check_growth(what: &str, time: impl Fn(usize) -> Duration) {
     let mut seen = Vec::new();
     for _ in 0..6 {

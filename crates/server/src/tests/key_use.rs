@@ -1,5 +1,5 @@
-//! Tests which arguments the script analysis treats as keys. The analysis derives these positions from the command
-//! declarations.
+//! Checks that the script analysis finds the key arguments of each command. The analysis takes the key positions from
+//! the command declarations.
 
 use holdfast_engine::scripting::key_use::keys_of;
 use holdfast_scripting::KeyArgs;

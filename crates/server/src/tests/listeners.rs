@@ -1,4 +1,4 @@
-//! Tests which calls a change listener receives.
+//! Tests of the notifications that a change listener receives.
 
 use holdfast_engine::apply::{Applier, Source};
 use holdfast_engine::changes::{ChangeContext, ChangeListener};

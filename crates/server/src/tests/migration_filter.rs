@@ -162,7 +162,7 @@ fn incomplete_transaction_is_not_emitted() {
 }
 
 proptest! {
-    /// The output does not depend on how the log is split into reads.
+    /// Checks that the filter's output is the same however the log is split into chunks.
     #[test]
     fn chunk_boundaries_do_not_matter(
         picks in proptest::collection::vec(0usize..8, 0..40),

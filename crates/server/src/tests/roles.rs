@@ -17,7 +17,7 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
     drop(all);
-    // The key was chosen for eviction before the role changed.
+    // Simulate an eviction that picked its key before the role changed. The key must not be deleted.
     assert!(!execute::evict(&mut fixture.w, 0, b"k"));
     assert_eq!(fixture.run(&mut s, "EXISTS k"), ":1 ");
 }
@@ -32,7 +32,8 @@ fn clients_are_refused_writes_until_this_server_is_given_a_role() {
     };
     fixture.run(&mut sentinel, &hello("6379", 1));
     assert_eq!(fixture.run(&mut client, "SET k v"), "+OK ");
-    // A user without permission for REPLICAOF cannot make the server refuse writes.
+    // Check that a Sentinel hello message cannot make the server refuse writes if its sender lacks permission for
+    // REPLICAOF.
     fixture.run(&mut client, "ACL SETUSER p on nopass &* +publish\nAUTH p x");
     assert_eq!(fixture.run(&mut client, &hello("7000", 2)), ":0 ");
     assert_eq!(fixture.run(&mut sentinel, "SET k v"), "+OK ");

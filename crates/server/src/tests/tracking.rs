@@ -45,7 +45,7 @@ fn another_client_gets_the_messages_until_it_is_gone() {
         list.contains(" flags=t ") && list.contains(&format!(" redir={id} ")),
         "{list}"
     );
-    // In RESP2, a redirect target without subscriptions cannot receive invalidations.
+    // A RESP2 client that is the target of REDIRECT receives invalidations only while it has a subscription.
     fixture.run(&mut reader, "GET k");
     fixture.run(&mut target, "UNSUBSCRIBE");
     fixture.run(&mut writer, "SET k 2");
@@ -85,8 +85,8 @@ fn automatically_removed_keys_are_invalidated() {
     fixture.w.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"k"));
     assert_eq!(fixture.run(&mut reader, ""), K);
-    // The client's own GET finds the key expired and removes it. The invalidation arrives after the reply, and the key
-    // is tracked again.
+    // Scenario: the client's own GET removes an expired key. The invalidation must arrive after the reply, and the key
+    // must be tracked again afterwards.
     fixture.run(&mut reader, "SET k v PX 10\nGET k");
     fixture.ahead_ms = 2_000;
     assert_eq!(fixture.run(&mut reader, "GET k"), format!("_ {K}"));

@@ -14,7 +14,8 @@ impl Data<'_, '_> {
         Some((entry.value().duplicate(), entry.expire_at_ms()))
     }
 
-    /// Records a change to an additional key like [`Data::changed`], but without incrementing the dirty counter.
+    /// Records that the command has changed one more key. Unlike [`Data::changed`], this does not increment the dirty
+    /// counter.
     pub fn also_changed(&mut self, db: u32, key: &[u8], event: Event) {
         let before = self.effects.dirty;
         self.changed(db, key, event);
@@ -60,8 +61,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Moves partly scanned collections from the databases to the running snapshot, which still has to finish scanning
-    /// them. Returns the number of collections moved.
+    /// Removes the collections that the running snapshot has only partly scanned. The snapshot takes them over, so that
+    /// it can finish its scan. Returns the number of collections removed.
     fn remove_partly_scanned(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_snapshot() else {

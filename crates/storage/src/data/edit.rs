@@ -128,7 +128,7 @@ impl<T: Collection> Edit<'_, T> {
         self.effects.dirty += changes.max(1);
     }
 
-    /// Records an event before the change is finished.
+    /// Records a keyspace event, without finishing the edit.
     pub fn note(&mut self, event: Event) {
         self.announce();
         self.effects.event(self.db, event, self.key);
@@ -222,7 +222,8 @@ impl<T: Collection> Edit<'_, T> {
 }
 
 impl Edit<'_, Hash> {
-    /// Adds `fields` to the events of this change. The iterator runs only if subkey notifications are enabled.
+    /// Attaches `fields` to the keyspace events of this change. `fields` is not iterated unless subkey notifications
+    /// are enabled.
     #[inline]
     pub fn note_fields<'f>(&mut self, fields: impl IntoIterator<Item = &'f [u8]>) {
         if self.effects.want_subkeys {

@@ -35,8 +35,8 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Expired fields that are still stored matter only in `OnExpired::Remove` mode, where they must be removed
-        // before a write. In the other modes, a hash with hidden fields is never written to.
+        // Hidden fields have expired but are still stored. In `OnExpired::Remove` mode, they must be removed before a
+        // write. The other modes need no check, because they never write to a hash with hidden fields.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.has_hidden_fields())

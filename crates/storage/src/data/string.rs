@@ -87,7 +87,7 @@ impl Data<'_, '_> {
         as_string(self.get(key))
     }
 
-    /// Returns several strings, counting each lookup as [`Data::string`] does.
+    /// Returns the string at each of `keys`. Each lookup counts as a keyspace hit or miss, as in [`Data::string`].
     ///
     /// # Errors
     /// Returns an error if any of the keys holds another type.

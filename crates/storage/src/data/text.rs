@@ -8,7 +8,7 @@ use std::cell::Cell;
 use crate::encoding::entry::Entry;
 use crate::value::{HeapStr, Value, ValueRef};
 
-/// Maximum length in bytes up to which a string stays inline in its entry when a command modifies it.
+/// A modified string stays inline in its entry if it has at most this many bytes.
 ///
 /// An inline string is copied on every change, which takes tens of nanoseconds. A separate buffer would avoid the copy,
 /// but would use about 100 more bytes per key.

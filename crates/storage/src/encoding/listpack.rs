@@ -310,8 +310,8 @@ impl Listpack {
     /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison. To
     /// search only the fields of field/value pairs, start at a field and set `skip` to 1.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
-        // A string that is longer than the whole listpack cannot be in it. Integers are the exception, because they are
-        // stored in fewer bytes than their text.
+        // A string longer than the whole listpack cannot be stored in it. This shortcut is not valid for text that
+        // could be an integer, because an encoded integer can be shorter than its text.
         if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT_BYTES) {
             return None;
         }
@@ -578,14 +578,14 @@ impl<'a> IntoIterator for &'a Listpack {
 #[derive(Clone, Debug, Default)]
 pub struct ListpackIter<'a> {
     bytes: &'a [u8],
-    /// Start of the next entry from the front.
+    /// Byte offset of the entry that `next` will return.
     front: usize,
-    /// End of the next entry from the back.
+    /// Byte offset just past the entry that `next_back` will return.
     back: usize,
 }
 
 impl ListpackIter<'_> {
-    /// Returns the position of the next entry from the front.
+    /// Returns the position of the entry that `next` will return.
     pub fn position(&self) -> Option<Position> {
         (self.front < self.back).then_some(Position::new(self.front))
     }

@@ -362,7 +362,8 @@ mod tests {
     }
 
     proptest! {
-        /// A scan visits every member that is present throughout, even if others are added and removed between calls.
+        /// Checks that a scan visits every member that exists from the start of the scan to its end. Other members are
+        /// added and removed between the calls.
         #[test]
         fn scan_returns_all_stable_entries(
             stay in 1u32..600,

@@ -47,8 +47,8 @@ const ENTRIES_PER_BUCKET: usize = 8;
 /// A bucket is split when the average bucket size exceeds this many bytes. This rule applies only while the table has
 /// more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
-/// Two buckets are merged when the average entry count and byte size per bucket fall below these values. Both values
-/// are well below the split thresholds, so that small fluctuations in size cause no resizing.
+/// Two buckets are merged when the average bucket has fewer entries and fewer bytes than these two limits. The limits
+/// are well below the split thresholds, so that small fluctuations cause no resizing.
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
@@ -132,7 +132,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         if found.is_none() {
             self.len += 1;
         }
-        // Split up to two buckets, because one split may not be enough after a long entry is inserted.
+        // Allow two bucket splits, because one may not be enough after a long entry is inserted.
         for _ in 0..2 {
             if !self.should_split() {
                 break;
@@ -252,7 +252,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
             + self.sizes.large
     }
 
-    /// Returns the number of allocations, which measures the cost of dropping the table.
+    /// Returns the number of allocations, as an estimate of how expensive the table is to drop.
     pub fn allocations(&self) -> usize {
         1 + self.chunks.len() + self.buckets.min(self.len) + self.sizes.large_len
     }

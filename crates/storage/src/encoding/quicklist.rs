@@ -36,9 +36,9 @@ const UNCOMPACTED_END_NODES: usize = 2;
 /// Which end of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListEnd {
-    /// The head: LEFT.
+    /// The head of the list, which commands call LEFT.
     Front,
-    /// The tail: RIGHT.
+    /// The tail of the list, which commands call RIGHT.
     Back,
 }
 
@@ -105,8 +105,8 @@ impl Quicklist {
         all as usize + self.nodes.capacity() * size_of::<ListNode>()
     }
 
-    /// Removes and returns the list's only listpack. Returns `None` unless the list has a single packed node that is at
-    /// most half full.
+    /// If the list is a single packed node that is at most half full, removes and returns that node's listpack. An
+    /// empty list yields an empty listpack. Otherwise returns `None`.
     pub fn take_if_small(&mut self, limits: ListLimits) -> Option<Listpack> {
         if self.nodes.is_empty() {
             return Some(Listpack::new());
@@ -344,7 +344,8 @@ impl Quicklist {
         }
     }
 
-    /// Removes up to `most` elements equal to `value`, starting from `end`. Returns the number removed.
+    /// Removes elements equal to `value`, and returns the number removed. `most` limits that number. `end` selects
+    /// whether the search starts at the head or the tail.
     pub fn remove_equal(&mut self, end: ListEnd, value: &[u8], most: usize, limits: ListLimits) -> usize {
         let mut removed = 0;
         let count = self.nodes.len();

@@ -388,8 +388,9 @@ impl KeyTable {
         self.chunks.len()
     }
 
-    /// Appends to `out` up to `max` keys from chunk `index` that have expired by `now_ms`. Returns `false` if the chunk
-    /// may have more expired keys. Skips the search if the chunk's earliest expiry is in the future.
+    /// Finds the keys in chunk `index` that have expired by `now_ms`, and appends at most `max` of them to `out`.
+    /// Returns `false` if the chunk may have more expired keys. Skips the search if the chunk's earliest expiry is in
+    /// the future.
     pub fn expired_in_chunk(
         &mut self,
         index: usize,
@@ -424,14 +425,14 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // The expired keys in `out` are still in the table, so `min` may be too low once the caller removes them. That
-        // is harmless: the next call for this chunk recomputes it.
+        // `min` includes the expiry times of the keys in `out`, which the caller is about to remove. The stored minimum
+        // may then be too low. That is harmless, because the next call for this chunk recomputes it.
         chunk.min_expire_ms = min;
         true
     }
 
-    /// Returns the position of an expired entry in the bucket for `hash`. If the chunk has no expired entries, this
-    /// costs only one comparison.
+    /// Returns the position of an expired entry in the bucket for `hash`. Each chunk of buckets tracks its earliest
+    /// expiry time. If that time is in the future, the bucket is not read.
     #[inline]
     pub fn expired_in_bucket(&self, hash: u64, now_ms: i64) -> Option<Pos> {
         if self.volatile == 0 {
@@ -631,8 +632,9 @@ pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }
 
-/// Returns a mask with bit `8*i+7` set if tag i equals `tag`. In rare cases, a slot after a real match is a false
-/// positive. This is harmless because the caller also compares the keys.
+/// Compares all tags with `tag` at once. Returns one byte per slot, whose top bit is set if the slot's tag matches.
+/// Rarely, a slot that follows a real match is flagged by mistake. This is harmless because the caller also compares
+/// the keys.
 #[inline]
 fn match_tags(tags: &[u8; SLOTS], tag: u8) -> u64 {
     let mut bytes = [0u8; 8];

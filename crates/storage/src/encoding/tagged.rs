@@ -42,7 +42,7 @@ pub unsafe trait ThinOwner: Sized {
     const TAGS: u8;
 }
 
-// SAFETY: a ThinBuf is a `repr(transparent)` pointer that carries its format's tag.
+// SAFETY: a Listpack wraps a ThinBuf, a `repr(transparent)` pointer that carries its format's tag.
 unsafe impl ThinOwner for Listpack {
     const TAGS: u8 = 1 << Listpack::POINTER_TAG;
 }
@@ -365,7 +365,7 @@ mod tests {
         for which in 0..3 {
             let mut word = filled(which);
             for value in 100..400_i64 {
-                // Growing moves the allocation, so the word must be updated.
+                // A growing value may move to a new allocation. Checks that `word` then points to the new address.
                 match word.as_mut() {
                     OneOf3::A(set) => assert!(set.insert(value)),
                     OneOf3::B(pack) => pack.push_back(value.to_string().as_bytes()),

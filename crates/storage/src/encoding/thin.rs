@@ -34,9 +34,9 @@ const ALIGN: usize = 4;
 /// `size` must be a pure function of the `LEAD` bytes in `lead`: the same bytes must always give the same size. `TAG`
 /// must be below 4.
 pub(super) unsafe trait ThinFormat {
-    /// Number of leading bytes that decide the size.
+    /// Length of the header in bytes. The header determines the size of the buffer.
     const LEAD: usize;
-    /// The two low bits of the pointer.
+    /// The tag that is stored in the two low bits of the buffer's pointer.
     const TAG: usize;
     /// Returns the size of the whole buffer in bytes, given its header `lead`. The size includes the header, so it is
     /// at least `LEAD` for every allocated buffer.

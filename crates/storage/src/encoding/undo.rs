@@ -35,7 +35,7 @@ pub(crate) trait UndoLedger: Any + Send + Sync + std::fmt::Debug {
     fn add_bytes(&self, bytes: usize);
     /// Subtracts `bytes` from the counter of memory retained for the snapshot.
     fn sub_bytes(&self, bytes: usize);
-    /// Queues `spent` to be freed when the snapshot's thread holds no lock.
+    /// Queues data that the snapshot no longer needs. The snapshot's thread frees it later, while holding no lock.
     fn dispose(&self, spent: Box<dyn Send>);
     /// Marks the snapshot as failed. Only the first reason is kept.
     fn fail(&self, why: SnapshotError);
@@ -184,7 +184,8 @@ impl UndoPayload for f64 {
     }
 }
 
-/// The state of one snapshot scan. `C` is the cursor type and `V` is the element payload.
+/// The progress of a snapshot through one collection. `C` is the cursor type. `V` is the data stored with each element,
+/// such as the value of a hash field.
 pub(crate) struct Undo<C, V: UndoPayload> {
     origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.

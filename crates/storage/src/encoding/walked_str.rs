@@ -20,7 +20,8 @@ use crate::value::HeapStr;
 /// each scan step reads one piece.
 pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
-/// A long string that a snapshot is scanning, plus the old content of the pieces that have changed.
+/// A long string that a snapshot is scanning piece by piece. If a piece changes before it is scanned, its old content
+/// is kept here too.
 #[derive(Debug)]
 pub struct WalkedStr {
     pub(crate) text: HeapStr,

@@ -89,7 +89,7 @@ mod tests {
     use crate::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress, Walker};
     use crate::value::ValueRef;
 
-    /// Counts keys.
+    /// A snapshot sink that only counts the keys it receives.
     struct Keys(usize);
 
     impl SnapshotSink for Keys {

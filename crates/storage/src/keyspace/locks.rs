@@ -19,8 +19,8 @@ use super::{Keyspace, Shard};
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Maximum number of times that a thread releases its shards and retries because a slow command is in its way. The
-/// limit prevents starvation.
+/// Maximum number of backoffs while locking shards. If a slow command holds a needed shard, the waiting thread backs
+/// off: it releases its shards and retries. The limit prevents starvation.
 const MAX_BACKOFFS: usize = 4;
 
 /// The reason a lock wait was abandoned.

@@ -22,9 +22,10 @@ pub struct Db {
     pub fields: FieldIndex,
     /// The number of keys that need a newer file format.
     pub(crate) features: FeatureCounts,
-    /// This database's number when the running snapshot started.
+    /// The number that this database had when the running snapshot started. SWAPDB may have changed the number since.
     pub(crate) cut_db: u32,
-    /// The cursor at which the running snapshot resumes, or `None` if it has finished this table.
+    /// The position in this table where the running snapshot continues its scan. `None` once the table is fully
+    /// scanned.
     pub(crate) unwalked: Option<u64>,
 }
 
@@ -115,7 +116,8 @@ impl Shard {
         part
     }
 
-    /// Reverses [`Shard::split_off`], keeping the changes made to both parts.
+    /// Moves the keys that [`Shard::split_off`] put into `part` back into this shard. Changes made to either shard in
+    /// the meantime are kept.
     pub(super) fn join(&mut self, part: &mut Self, hash: impl Fn(&[u8]) -> u64) {
         for key in std::mem::take(&mut self.reserved) {
             part.move_key(&key, self, &hash);
@@ -271,7 +273,7 @@ impl Shard {
         !self.awaited.is_empty() && self.queue(db, key).is_some()
     }
 
-    /// Returns the keys in a database that clients are blocked on.
+    /// Returns each key in database `db` that has blocked clients.
     pub fn awaited(&self, db: u32) -> impl Iterator<Item = &[u8]> {
         let queues = self.awaited.get(&db).into_iter();
         queues.flat_map(HashMap::keys).map(|key| &**key)

@@ -1,6 +1,6 @@
-//! The state that write commands share with a running snapshot. It holds the old values that commands saved before
-//! changing them (pre-images). It also tracks the current key of each big collection, because a collection can be
-//! renamed while it is being scanned.
+//! The state that write commands share with a running snapshot. Before a command changes a value, it saves the old
+//! value (the pre-image) here. The state also tracks the current key of each big collection, because a collection can
+//! be renamed while it is being scanned.
 //!
 //! Must not know: sinks; the scan order.
 
@@ -160,7 +160,7 @@ impl SnapshotCut {
         self.free();
     }
 
-    /// Frees all queued data once it is no longer needed.
+    /// Frees all data that is queued for the snapshot. Call this only when the snapshot no longer needs the data.
     pub(super) fn free(&self) {
         while let Some(images) = self.images.pop() {
             self.sub_bytes(images.iter().map(|image| image.bytes).sum());

@@ -5,7 +5,7 @@
 /// A key and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyMeta<'a> {
-    /// Database number when the snapshot started.
+    /// The number of the database that held the key when the snapshot started.
     pub db: u32,
     /// Key.
     pub key: &'a [u8],

@@ -1,4 +1,4 @@
-//! Tracks the memory used by old values saved for a snapshot, and notifies a watcher when it crosses a threshold.
+//! Tracks the memory that a snapshot uses for old values. Notifies a watcher when the usage crosses a threshold.
 //!
 //! ```text
 //!   0 ........ limit/2 ........ limit ....
@@ -89,7 +89,7 @@ impl Gauge {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Checks whether the memory pressure has dropped. Called on every step of the snapshot scan.
+    /// Notifies the watcher if the memory pressure has dropped. Called on every step of the snapshot scan.
     pub(super) fn check_for_drop(&self) {
         if self.under_pressure.load(Ordering::Relaxed) {
             self.tell();
@@ -128,7 +128,7 @@ impl Gauge {
         }
     }
 
-    /// Clears the pressure and stops reporting when the snapshot ends.
+    /// Resets the pressure level and stops notifying the watcher. Called when the snapshot ends.
     pub(super) fn close(&self) {
         let before = self.last_reported.lock().take();
         if let (Some(before), Some(watched)) = (before, self.watched.get())

@@ -36,8 +36,8 @@ pub struct Walker<'k> {
 }
 
 impl<'k> Walker<'k> {
-    /// Starts a snapshot of the current keyspace, which takes microseconds. `locked` must hold all shards. Returns
-    /// `None` if another snapshot is running.
+    /// Starts a snapshot of the current keyspace. The call takes only microseconds. `locked` must hold all shards.
+    /// Returns `None` if another snapshot is running.
     ///
     /// # Panics
     /// Panics if any shard is not locked.
@@ -59,12 +59,12 @@ impl<'k> Walker<'k> {
         })
     }
 
-    /// Returns the state shared with writers.
+    /// Returns the snapshot state that this walker shares with threads that run write commands.
     pub fn cut(&self) -> &Arc<SnapshotCut> {
         &self.cut
     }
 
-    /// Returns the error that the next step will fail with, if any.
+    /// Returns the error if the snapshot has failed. The next scan step will return the same error.
     pub fn error(&self) -> Option<SnapshotError> {
         self.cut.failed.get().copied()
     }
@@ -99,8 +99,8 @@ impl<'k> Walker<'k> {
             self.emit_table(db, table, sink);
             return Ok(WalkProgress::More);
         }
-        // Scan the collections that were deleted during the snapshot first. Their memory can be freed as soon as they
-        // are scanned.
+        // Give priority to collections that were deleted during the snapshot, because their memory can be freed as soon
+        // as they are scanned.
         let removed = self.cut.removed.lock().keys().next().copied();
         let next_big = removed.or_else(|| self.cut.bigs.lock().keys().next().copied());
         if let Some(id) = next_big {
@@ -169,7 +169,8 @@ impl<'k> Walker<'k> {
         Some(self.keyspace.lock_one(0).shard(0).epoch)
     }
 
-    /// Starts a big collection and writes its first batch of elements. Returns `true` if none remain.
+    /// Writes the header and the first batch of elements of a big collection to the sink. Returns `true` if no elements
+    /// remain.
     fn begin_big(&mut self, id: u64, sink: &mut impl SnapshotSink) -> Result<bool, SnapshotError> {
         self.with_big(id, |big| {
             let origin = big.origin().ok_or(SnapshotError::Lost)?;
@@ -196,7 +197,8 @@ impl<'k> Walker<'k> {
         Ok(done)
     }
 
-    /// Calls `f` on a big collection, even if it has been moved or removed.
+    /// Finds the big collection `id` and calls `f` on it. This works even if the collection's key was renamed, moved or
+    /// deleted during the snapshot.
     fn with_big<R>(
         &mut self,
         id: u64,
@@ -243,7 +245,7 @@ impl Drop for Walker<'_> {
     }
 }
 
-/// Writes an unsaved entry to the sink. If the entry is large, queues it to be written later instead.
+/// Writes an entry that the snapshot does not have yet to the sink. A large entry is queued and written later.
 fn take(
     cut: &Arc<SnapshotCut>,
     entry: &mut Entry,
@@ -283,9 +285,9 @@ fn emit_image(image: Image, sink: &mut impl SnapshotSink) {
 
 impl Shard {
     fn begin_snapshot(&mut self, cut: &Arc<SnapshotCut>) {
-        // An entry counts as saved if its `epoch` equals the shard's. Aborted snapshots leave old epochs in the
-        // entries, and the 8-bit counter could eventually wrap around to one of them. Reset all entries before that can
-        // happen.
+        // An entry counts as saved if its `epoch` equals the shard's epoch. An aborted snapshot leaves some entries
+        // with an old epoch. If the shard's 8-bit epoch wrapped around to that value, those entries would wrongly count
+        // as saved. Reset all entries before that can happen.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
             for db in &mut self.dbs {

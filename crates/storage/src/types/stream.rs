@@ -433,7 +433,7 @@ fn radix_nodes(keys: &[[u8; 16]], depth: usize) -> usize {
     };
     let shared = (depth..16).take_while(|&i| first[i] == last[i]).count();
     if depth + shared == 16 {
-        // A single key needs one compressed node for its remaining bytes, if any, plus a leaf.
+        // A subtree with a single key has one leaf. It also has one compressed node if the key has bytes left.
         return usize::from(shared > 0) + 1;
     }
     let at = depth + shared;

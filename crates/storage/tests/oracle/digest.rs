@@ -22,8 +22,7 @@ fn text(rng: &mut SmallRng) -> Vec<u8> {
     }
 }
 
-/// Returns a score whose text is the same in Redis 7.0 and in later versions. The differential test covers the other
-/// scores.
+/// Returns a score that Redis 7.0 and later versions format identically. The differential test covers the other scores.
 fn score(rng: &mut SmallRng) -> f64 {
     match rng.random_range(0..4) {
         0 => f64::from(rng.random_range(-1000..1000)),

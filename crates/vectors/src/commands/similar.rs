@@ -13,7 +13,7 @@ use crate::set::VectorSet;
 
 const DEFAULT_COUNT: usize = 10;
 const DEFAULT_EF: usize = 100;
-/// The default of FILTER-EF, as a multiple of COUNT.
+/// If FILTER-EF is not given, it defaults to COUNT times this factor.
 const FILTER_EF_PER_RESULT: usize = 100;
 
 pub(super) const VSIM: Command = Command {
@@ -74,7 +74,8 @@ fn vsim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Parses the query vector. Applies the set's REDUCE projection if the number of dimensions differs from the set's.
+/// Parses the query vector. If the vector and the set have different numbers of dimensions, applies the set's REDUCE
+/// projection to the vector.
 fn parse_query(set: &VectorSet, cursor: &mut ArgCursor<'_>) -> Result<Vec<f32>, CmdError> {
     if cursor.accept("ELE") {
         let id = set

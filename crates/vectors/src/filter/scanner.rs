@@ -1,4 +1,4 @@
-//! A cursor with the lexical rules that expressions and JSON share.
+//! A text scanner that is used to parse both filter expressions and JSON.
 
 /// The unread part of a text.
 pub(super) struct FilterScanner<'a>(pub(super) &'a [u8]);

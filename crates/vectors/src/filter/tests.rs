@@ -1,4 +1,5 @@
-//! Tests hostile expressions and the syntax that Redis lacks. The transcripts cover the rest of the language.
+//! Tests malicious filter expressions, and syntax that Holdfast accepts but Redis rejects. The transcript tests cover
+//! the rest of the filter language.
 
 use super::*;
 

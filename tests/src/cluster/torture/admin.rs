@@ -12,7 +12,7 @@ use crate::wait::{poll_until, wait_for};
 
 /// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of extra slots that a key-by-key migration moves first, before the slot that the clients use.
+/// Number of extra slots that the test migrates key by key before it migrates the slot that the clients use.
 const PRECEDING_SLOTS: u16 = 4;
 
 impl Machines {
@@ -87,8 +87,8 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and replaces it with an empty node. The replacement needs a live primary for the node's slots. If
-    /// there is none, this function keeps the killed node's disk intact and returns `false`.
+    /// Kills a node and replaces it with an empty node. Returns `false` if the node group has no live primary within
+    /// `TAKEOVER_TIMEOUT` of the kill. The killed node is then not replaced, and keeps its disk.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards

@@ -37,13 +37,13 @@ pub struct TortureSettings {
     /// The random seed, which determines the faults, their targets and their durations. Process timing still varies
     /// between runs with the same seed.
     pub seed: u64,
-    /// How long the run keeps starting new groups of faults.
+    /// Duration of fault injection. No new group of faults starts after this time.
     pub duration: Duration,
     /// The faults to choose from. Empty means all.
     pub faults: Vec<ClusterFault>,
     /// A `redis-server` or `valkey-server` to run instead of Holdfast.
     pub other_server: Option<PathBuf>,
-    /// Number of replicas of each of the three primaries.
+    /// Number of replicas per primary. The cluster has three primaries.
     pub replicas: usize,
     /// Selects `appendfsync always` instead of `everysec`.
     pub syncs_always: bool,

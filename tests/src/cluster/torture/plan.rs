@@ -46,14 +46,14 @@ pub enum ClusterFault {
     FullDisk,
     /// On one node, every fsync is delayed by up to 1.5 s.
     SlowDisk,
-    /// One node is killed, and its append-only file ends in the middle of a command.
+    /// The test kills one node and leaves an incomplete command at the end of its append-only file.
     TornFile,
     /// A power loss, in which nodes lose their unsynced data. With `appendfsync always`, the test cuts power to any
     /// number of nodes. With `everysec`, it cuts power to only one node.
     PowerLoss,
     /// One node loses its disk and is removed with CLUSTER FORGET. A new node replaces it.
     ReplaceNode,
-    /// A slot in use moves with CLUSTER MIGRATESLOTS.
+    /// A slot that clients are using is migrated with CLUSTER MIGRATESLOTS.
     MigrateSlot,
     /// A slot that clients are using is migrated with CLUSTER SETSLOT and MIGRATE.
     MigrateKeys,
@@ -68,7 +68,7 @@ pub(super) struct Episode {
     pub faults: Vec<(ClusterFault, Duration)>,
     /// True if the cluster must fully recover from earlier faults before these faults start.
     pub starts_healthy: bool,
-    /// Determines the targets and the parameters of the faults.
+    /// The random seed that selects the affected nodes and the parameters of each fault.
     pub seed: u64,
 }
 

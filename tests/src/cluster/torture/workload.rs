@@ -21,7 +21,7 @@ use crate::wait::wait_for;
 const CLIENTS: usize = 18;
 /// Interval at which clients switch to new keys, in seconds. This keeps the lists short.
 const GENERATION_SECONDS: u64 = 20;
-/// Duration of the burst of unthrottled calls just before a fault. An equally long burst follows the fault.
+/// Clients run without a rate limit for this long before each fault, and for equally long after it.
 const BURST: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -75,8 +75,8 @@ impl TortureClients {
         }
     }
 
-    /// Lifts the rate limit for a short burst. Returns halfway through the burst, so that the next fault hits calls in
-    /// flight.
+    /// Lifts the rate limit for a short burst. Returns halfway through the burst, so that requests are still running
+    /// when the next fault is injected.
     pub fn burst(&self) {
         let until = self.control.started.elapsed() + 2 * BURST;
         self.control

@@ -22,7 +22,7 @@ const HEXPIRES: &[&str] = &["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"];
 enum Entry {
     /// The replies differ, but the data stays equal.
     Replies(Reason, fn(&Case<'_>) -> bool),
-    /// The keyspace events with these names differ.
+    /// The two servers are expected to differ in the keyspace events with these names.
     Events(Reason, &'static [&'static str], fn(&Call<'_>) -> bool),
     /// The command is not sent, because it would leave the two servers with different data.
     Skip(Reason, fn(&Call<'_>) -> bool),

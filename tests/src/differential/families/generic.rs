@@ -1,4 +1,5 @@
-//! Random generic key, database and TTL commands, and unknown commands.
+//! Generates random commands that are not tied to a data type: key, database and TTL commands. Also generates commands
+//! with unknown names.
 
 use super::{Maker, lookups};
 use crate::differential::pool::Kind::{Bits, Geo, Hash, Lexical, List, Log, Scored, Set, Sketch, Text};

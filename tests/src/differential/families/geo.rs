@@ -144,8 +144,8 @@ fn radius(command: Command, p: &mut Pool) -> Command {
     let command = command.arg(length(p)).arg(unit(p));
     if p.chance(1, 6) {
         let command = order_and_count(command, true, p);
-        // Do not store STOREDIST results in the geo keys. The stored scores are distances, and geo commands would
-        // decode them as almost identical positions.
+        // Send STOREDIST results to a key that geo commands do not read. The scores are distances, which those commands
+        // would misread as almost identical positions.
         return if p.chance(1, 2) {
             command.arg("STORE").arg(p.key_of(Geo))
         } else {

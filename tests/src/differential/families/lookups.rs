@@ -1,4 +1,4 @@
-//! Random commands that ask the server which arguments of another command are keys.
+//! Generates random commands such as COMMAND GETKEYS, which extracts the keys from another command.
 
 use crate::differential::pool::{Command, Pool, cmd};
 

@@ -205,9 +205,9 @@ fn load(ctx: &mut Ctx<'_, '_>, key: &[u8], options: &mut SortOptions<'_>) -> Res
             SortBy::Element | SortBy::Pattern(_) => whole(list.iter().map(text).collect()),
         },
         Some(ValueRef::Set(set)) => {
-            // Sort a set even if the BY pattern disables sorting, when the result must be deterministic. A set has no
-            // defined order of its own. With STORE, replicas must store the same list. In a script, later writes may
-            // depend on the result.
+            // A set has no defined order, but two cases need a deterministic result. With STORE, replicas must store
+            // the same list. In a script, later writes may depend on the result. In these cases, sort the set even if
+            // the BY pattern disables sorting.
             if matches!(options.by, SortBy::Nothing) && (options.store.is_some() || in_script) {
                 (options.by, options.alpha) = (SortBy::Element, true);
             }

@@ -9,12 +9,12 @@ use super::pattern::Pattern;
 use crate::args::ArgCursor;
 use crate::error::CmdError;
 
-/// The sort key.
+/// The values that SORT compares.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SortBy<'a> {
-    /// The elements themselves.
+    /// Sort by the elements themselves.
     Element,
-    /// Values of other keys.
+    /// Sort by the values of the keys that the BY pattern names.
     Pattern(Pattern<'a>),
     /// No sorting, because the BY pattern does not depend on the element.
     Nothing,
@@ -35,7 +35,7 @@ pub(super) struct SortOptions<'a> {
 
 impl<'a> SortOptions<'a> {
     /// Parses all arguments after the key. If an option is repeated, the last one wins. In a cluster, `slot` is the
-    /// slot of the sorted key.
+    /// key's hash slot.
     pub(super) fn parse(
         mut rest: ArgCursor<'a>,
         may_store: bool,

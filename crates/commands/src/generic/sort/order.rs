@@ -118,7 +118,8 @@ fn arrange<T>(
 /// A function that parses an element or a weight as a number.
 pub(super) type ReadNumber = fn(&[u8]) -> Result<f64, CmdError>;
 
-/// Parses a number for a SORT sent by a client. The entire text must be a number.
+/// Parses a number strictly: the entire text must be numeric. Used if the SORT comes from a client rather than from a
+/// log.
 pub(super) fn strict_number(text: &[u8]) -> Result<f64, CmdError> {
     numeric::parse_f64(text).ok_or_else(invalid_score_error)
 }

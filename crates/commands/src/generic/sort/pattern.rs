@@ -4,7 +4,7 @@
 use holdfast_storage::data::Data;
 use holdfast_storage::value::ValueRef;
 
-/// One pattern.
+/// A parsed BY or GET pattern.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pattern<'a> {
     /// `#`: the element itself.

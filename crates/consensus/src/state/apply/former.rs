@@ -67,9 +67,9 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // Keep this node as a replica of its former primary, even though that primary had no slots.
-                        // Make an exception if the replica has keys and the primary is empty, because a sync would
-                        // delete the only copy of those keys.
+                        // The former primary had no slots, but this node remains its replica. The exception is a
+                        // replica with keys whose primary is empty, because a sync would delete the only copy of those
+                        // keys.
                         let known = reports.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -282,7 +282,7 @@ mod tests {
         s.reports_with(0, 2, 2, &[(8001, 16383)], Some(9)).unwrap();
         s.reports_with(7, 3, 2, &[(8001, 16383)], Some(9)).unwrap();
         assert_eq!(s.state.assigned(), 0);
-        // Node 4 joined but never reports its former role.
+        // Remove node 4, which joined but never reported its former role. The conversion can then finish.
         s.apply(&ClusterEntry::NodeLeave { node: node(4) }).unwrap();
         assert_eq!(s.state.slots_of(node_group(3)).ranges(), [(8001, 16383)]);
         assert_eq!(s.primary_of(2), node(3));
@@ -346,7 +346,7 @@ mod tests {
             "a primary without slots has its replica"
         );
 
-        // Repeat with an owner that has lost its keys, so that its replica gets the slots.
+        // Second scenario: the owner of the slots has lost its keys. Its replica must get the slots.
         let successor = Former {
             primary: Some(node(1)),
             leaving: BTreeMap::new(),
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn empty_successor_follows_a_node_with_data() {
-        // Node 2 replaced node 1 while node 1 was down. Node 2 then restarted without keys.
+        // Scenario: node 2 took over as primary while node 1 was down. Node 2 then restarted without keys.
         let mut s = ConversionFixture::of(2);
         s.reports_with(9, 1, 3, &[(0, 16383)], None).unwrap();
         s.reports_with(0, 2, 7, &[(0, 16383)], None).unwrap();

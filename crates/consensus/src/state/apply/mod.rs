@@ -137,7 +137,8 @@ impl ClusterState {
 }
 
 impl super::Window {
-    /// Records a proposal number. Returns `false` if it was already recorded or is older than the window.
+    /// Records a proposal number. Returns `false` if the number was already recorded, or is too old to tell. Only the
+    /// latest 64 numbers are tracked.
     fn note(&mut self, number: u64) -> bool {
         if number > self.last {
             let ahead = number - self.last;
@@ -152,8 +153,8 @@ impl super::Window {
         true
     }
 
-    /// Returns `true` if this proposal number counts as already applied. Numbers that are too old for the window always
-    /// count as applied.
+    /// Returns `true` if this proposal number counts as already applied. Only the latest 64 numbers are tracked, and
+    /// all older numbers count as applied.
     pub(crate) fn has(&self, number: u64) -> bool {
         match self.last.checked_sub(number) {
             Some(behind) => behind >= 64 || self.bits >> behind & 1 == 1,

@@ -79,8 +79,8 @@ mod tests {
     use crate::state::testing::{founded, newcomer, node, node_group};
     use crate::state::{ClusterEntry, Fence, Rejected};
 
-    /// Creates a cluster in which slots can move from group 2 to group 1. Returns
-    /// `(state, source's pair, target's pair)`.
+    /// Creates a cluster in which slots can move from group 2 to group 1. Returns the cluster state, the `ReshardPair`
+    /// as the source sees it, and the `ReshardPair` as the target sees it.
     fn cluster() -> (ClusterState, ReshardPair, ReshardPair) {
         let mut state = founded();
         state

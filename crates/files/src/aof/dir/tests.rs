@@ -108,7 +108,8 @@ fn nothing_acknowledged_is_lost_at_any_point() {
             let numbers = found(&fs.after_crash(survives));
             let expected: Vec<u32> = (0..numbers.len() as u32).collect();
             assert_eq!(numbers, expected, "operation {stop}, {survives:?}");
-            // At most one extra command may be present: the one that was being written.
+            // The files must contain all acknowledged commands. They may also contain the one command that was still
+            // being written.
             assert!(
                 (acknowledged..=acknowledged + 1).contains(&(numbers.len() as u32)),
                 "operation {stop}, {survives:?}: {} of {acknowledged}",
@@ -225,7 +226,7 @@ fn parts_without_a_manifest_are_left_alone() {
     }
 }
 
-/// If the manifest is truncated or outdated, the files that it does not list must be kept.
+/// Scenario: the manifest is truncated or outdated, so it omits some AOF files. Those files must stay untouched.
 #[test]
 fn parts_that_the_manifest_lacks_are_neither_changed_nor_replaced() {
     let dir = Path::new(ROOT).join("appendonlydir");
@@ -322,7 +323,7 @@ fn increments_of_many_starts_are_joined_and_lose_nothing_at_any_point() {
     }
 }
 
-/// An incremental file is useless if its base file was never completed, so the next start must remove it.
+/// Checks that startup removes an incremental file whose base file was never completed. Such a file is useless.
 #[test]
 fn files_without_a_base_are_removed_at_next_start() {
     let fs = disk();
@@ -369,7 +370,8 @@ fn error_preserves_files_and_retry_succeeds() {
     }
 }
 
-/// A base file that cannot be installed must be removed, because it is as large as the data set.
+/// Checks that a new base file is deleted if installing it fails. A leftover file would waste as much disk space as the
+/// whole data set.
 #[test]
 fn base_that_cannot_be_installed_is_removed() {
     for fault in [InjectedFault::Full, InjectedFault::Error(io::ErrorKind::Other)] {

@@ -180,7 +180,7 @@ fn tolerates_external_changes() {
     put(&fs, &[&good[..], &command(5, 10)].concat());
     assert_eq!(ending(&fs, path()).unwrap(), None);
     assert_eq!(found(&fs), [0, 1, 2, 3, 4, 5]);
-    // An operator removes a command.
+    // Scenario: an operator edits the file and removes a command.
     let second = command(1, 1500);
     let place = good
         .windows(second.len())
@@ -225,8 +225,8 @@ fn padding_is_skipped_at_every_offset() {
     }
 }
 
-/// Copies a file from front to back while commands are being written. The copy ends up with a gap: stale padding,
-/// followed by newer commands.
+/// Scenario: a file is copied from front to back while commands are being written to it. The copy has a gap: stale
+/// padding, followed by newer commands.
 #[test]
 fn concurrent_copy_ends_at_its_first_hole() {
     let (fs, mut increment) = with_preallocation(20);

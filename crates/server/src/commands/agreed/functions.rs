@@ -150,8 +150,8 @@ fn memory(server: &Server) -> Option<&LibrarySync> {
     server.cluster.get().map(|cluster| cluster.wide.functions())
 }
 
-/// Uploads this node's function libraries to the cluster state. Does nothing once any change to functions has been
-/// committed in this cluster.
+/// Uploads this node's function libraries to the cluster state. Does nothing if the cluster has already committed a
+/// change to its libraries.
 async fn share_local_libraries(server: &Server) -> Result<(), String> {
     match server.cluster.get() {
         Some(cluster) => adopt(cluster).await.map_err(|error| error.to_string()),

@@ -133,7 +133,7 @@ fn in_ranges(ask: &ClusterCall<'_, '_>, taken: Option<bool>) -> Result<SlotSet, 
     named(ask, expand_ranges(&words)?.into_iter().map(Ok), taken)
 }
 
-/// Lists the slots of ranges that are given by their first and last slots.
+/// Expands `first last` pairs into a list of slots. For example, `1 3 7 8` becomes `[1, 2, 3, 7, 8]`.
 pub(super) fn expand_ranges(words: &[&[u8]]) -> Result<Vec<u16>, ServerError> {
     let mut all = Vec::new();
     for pair in words.chunks_exact(2) {
@@ -326,7 +326,7 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             agree(&cluster, release).await?;
         }
         match agree(&cluster, ClusterEntry::NodeLeave { node }).await {
-            // Another node may have removed it first.
+            // `UnknownNode` counts as success, because a concurrent CLUSTER FORGET may have removed the node first.
             Ok(_) | Err(PlaneError::Rejected(Rejected::UnknownNode(_))) => Ok("OK".to_owned()),
             Err(PlaneError::Rejected(Rejected::HasSlots(node))) => Err(PlaneError::Failed(format!(
                 "Node {node} owns slots: move them away first"
@@ -475,8 +475,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // A primary with keys must refuse CLUSTER RESET, but postpone that decision because a flush may be pending. This
-    // happens when redis-cli removes a replica from the cluster and then immediately resets it.
+    // A primary with keys must refuse CLUSTER RESET. Before refusing, wait for any pending flush, which would remove
+    // the keys. A flush can be pending when redis-cli removes a replica from the cluster and immediately resets it.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {

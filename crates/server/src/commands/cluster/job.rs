@@ -183,7 +183,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Decides whether the subcommand must wait before it runs, and for what. During resharding, earlier CLUSTER SETSLOT
+/// Returns what the subcommand must wait for, or `None` if it can run now. During resharding, earlier CLUSTER SETSLOT
 /// changes may not be committed yet, and some subcommands depend on them.
 fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
     match entry.short_name() {

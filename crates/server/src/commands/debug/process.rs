@@ -115,7 +115,8 @@ pub(super) fn config_rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
     }
 }
 
-/// Replies with a numeric allocator value. Only values that are safe to read are supported.
+/// Handles DEBUG MALLCTL, which reads a number such as `stats.allocated` from the allocator. Only the names that are
+/// safe to read are supported.
 pub(super) fn mallctl(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.len() > 3 {
         return Err(ServerError::new("ERR Operation not permitted"));

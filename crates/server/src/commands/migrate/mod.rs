@@ -281,9 +281,9 @@ fn check_and_serialize(
     Ok(dumps)
 }
 
-/// Returns `true` if the key's slot is reserved for an upcoming migration. To speed up resharding, a node sets slots to
-/// MIGRATING before CLUSTER SETSLOT asks for it. A reserved slot sends no ASK redirects yet, so clients could not find
-/// a key that was moved.
+/// Returns `true` if the key's slot is reserved for an upcoming migration. To speed up resharding, a reserved slot is
+/// set to MIGRATING before its CLUSTER SETSLOT arrives. The node sends no ASK redirects for such a slot yet. If a key
+/// were moved now, clients could not find it.
 fn is_reserved(engine: &Engine, key: &[u8]) -> bool {
     engine.routing.get().is_some_and(|cluster| {
         let (view, slot) = (cluster.view(), engine.keyspace.hash(key).slot);
@@ -449,7 +449,8 @@ impl BackgroundMigrate {
             let mut sent = send(target, &self.dumps, replace).await;
             let is_lost = sent.ended.is_err() && sent.arrived.is_empty() && sent.refused.is_none();
             if round == 0 && is_lost && target.is_old() && began.elapsed() < self.plan.address.time_limit {
-                // Reconnect and retry, because the target had probably closed the cached connection.
+                // Reconnect and retry. The failed connection came from the cache, and the target has probably closed it
+                // since its last use.
                 *target = MigrateTarget::open(&self.plan.address).await?;
                 sent = send(target, &self.dumps, replace).await;
             }

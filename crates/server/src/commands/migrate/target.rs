@@ -230,7 +230,7 @@ impl MigrateTarget {
         sent.map_err(|_| TargetError::Write)
     }
 
-    /// Reads the next single-line reply. The inner result holds the message of an error reply.
+    /// Reads the next single-line reply. Returns `Ok(Err(message))` if the target replied with an error.
     async fn reply(&mut self) -> Result<Result<(), String>, TargetError> {
         let line = match timeout(self.time_limit, self.line()).await {
             Ok(Ok(line)) => line,

@@ -124,9 +124,8 @@ impl Connection {
             return Awaits::Nothing;
         }
         let offset = match dependency_offset {
-            // It is unknown which write this output depends on, so wait for the latest write in the log. This happens
-            // for messages from other threads, which may report any write. It also happens on replicas, which do not
-            // track the last write to each shard.
+            // Wait for the latest write in the log, because the exact dependency is unknown in these two cases. A
+            // message from another thread may report any write. A replica does not track the last write to each shard.
             _ if mail.is_some() || engine.role.is_replica() => engine.log.last_change_offset(),
             Some(logged_to) => engine.gate.depends_on(logged_to),
             None => return Awaits::Nothing,
@@ -135,7 +134,7 @@ impl Connection {
         Awaits::new(open, offset, mail == Some(true) || w.logged)
     }
 
-    /// Records the condition for sending the most recently appended output.
+    /// Records what the newly appended output must wait for before it is sent.
     fn mark(&mut self, reply_dependency: Awaits, era: u64) {
         match reply_dependency {
             Awaits::Nothing => self.out.settle(),

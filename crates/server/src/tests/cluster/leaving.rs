@@ -32,7 +32,7 @@ impl Node {
         }
     }
 
-    /// Makes the other node the primary of all slots, and this one its replica.
+    /// Gives all slots to the other node, and turns this node into a replica of that node.
     fn follow(&mut self) {
         let other = self.other;
         let endpoint = Endpoint {
@@ -82,8 +82,8 @@ fn mail(s: &Session) -> String {
     String::from_utf8_lossy(&mail).replace("\r\n", " ")
 }
 
-/// Tests lease expiry at every point in a script. The lease expires at the first lease check, then at the second, and
-/// so on.
+/// Checks that a script makes all of its writes or none, no matter when the lease expires. In the first run, the first
+/// lease check fails. In the next run the second check fails, and so on.
 #[test]
 fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";
@@ -260,7 +260,7 @@ fn nothing_is_written_to_an_empty_slot_that_is_given_away() {
     assert!(!node.slot_pause().is_on());
 }
 
-/// Only in-sync replicas can be promoted, so acknowledgements from other replicas must not count.
+/// Checks that only acknowledgements from in-sync replicas count, because no other replica can be promoted.
 #[test]
 fn only_in_sync_replica_offsets_are_checked() {
     let mut node = Node::new();

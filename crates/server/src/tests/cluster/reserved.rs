@@ -1,5 +1,5 @@
-//! Tests the routing of reserved slots. To speed up resharding, a node reserves slots by setting them to MIGRATING
-//! before CLUSTER SETSLOT asks for it.
+//! Tests the routing of reserved slots. A reserved slot is set to MIGRATING in advance, before its CLUSTER SETSLOT
+//! arrives. Reserving slots speeds up resharding.
 
 use holdfast_consensus::state::FailoverKind;
 

@@ -35,7 +35,7 @@ const HEAD_INT64: u8 = 0xF4;
 pub enum Item<'a> {
     /// A string stored as an integer. Clients see its decimal representation.
     Int(i64),
-    /// The value is these bytes.
+    /// A string stored as plain bytes.
     Bytes(&'a [u8]),
 }
 
@@ -349,7 +349,7 @@ pub(super) fn item_from_parts(first: u8, rest: &[u8]) -> Item<'_> {
 /// Returns the start of the entry that ends right before `end` in a valid listpack.
 #[inline]
 pub(super) fn start_before(buf: &[u8], end: usize) -> usize {
-    // Nearly all backlens are a single byte.
+    // In nearly all entries, the `backlen` field takes a single byte.
     let last = buf[end - 1];
     if last & 0x80 == 0 {
         return end - 1 - usize::from(last);

@@ -64,7 +64,8 @@ fn bytes_match_redis() {
 
 #[test]
 fn backlens_match_redis() {
-    // Each case is the combined length of head and body, and the backlen that redis-server 7.0.15 writes for it.
+    // Each case has two parts: the length of an entry without its backlen, and the backlen bytes that redis-server
+    // 7.0.15 writes for that length.
     for (data_len, backlen) in [
         (127, &[0x7f][..]),
         (128, &[0x01, 0x80]),
@@ -94,7 +95,7 @@ fn find_skips_values_between_fields() {
     assert_eq!((field("c"), field(""), field("010")), (None, None, None));
     assert_eq!(pack.find(b"a", pack.seek(1).unwrap(), 0), pack.seek(-1));
     assert_eq!(Listpack::new().find_first(b"a", 1), None);
-    // The text of an integer may be longer than the whole listpack.
+    // Integers are stored in binary, so the search text may be longer than the whole listpack and still match.
     let long = pack_of([i64::MIN.to_string()]);
     assert!(long.find_first(i64::MIN.to_string().as_bytes(), 0).is_some());
 }

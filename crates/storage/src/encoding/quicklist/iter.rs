@@ -38,8 +38,7 @@ impl<'a> QuicklistIter<'a> {
         }
     }
 
-    /// Advances past the first element equal to `value` and returns its index relative to the iterator's starting
-    /// position.
+    /// Advances past the first element equal to `value`. Returns the number of elements skipped before the match.
     pub fn position_of(&mut self, value: &[u8]) -> Option<usize> {
         let needle = Needle::new(value);
         self.position(|item| needle.matches(&item))

@@ -366,7 +366,7 @@ impl ListNode {
         if let ListNodeStorage::SharedPacked(pack) = &self.inner
             && !pack.iter().any(|item| item.eq_bytes(value))
         {
-            // Avoid copying a shared node that has no match.
+            // No element matches. Return early, because `own` below would copy a shared node.
             return 0;
         }
         match self.inner.own() {

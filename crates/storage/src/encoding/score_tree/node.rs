@@ -113,7 +113,8 @@ impl TreeNode {
         }
     }
 
-    /// Removes up to `most` entries from one leaf, starting at `rank`, which must exist. Returns the number removed.
+    /// Removes consecutive entries from one leaf, and returns the number removed. `most` limits that number. The
+    /// removal starts with the entry at `rank`, which must exist.
     pub(super) fn remove_run<F: FnMut(ScoreEntry)>(
         &mut self,
         rank: usize,

@@ -8,7 +8,7 @@
 
 use super::MemberId;
 
-/// The target position of a search, defined by which entries come before it.
+/// A search for a position in the tree. An implementation decides which entries come before that position.
 pub(crate) trait TreeSearch {
     /// Returns how many of these sorted entries precede the target position. `scores` is longer than `ids` and padded
     /// with NaN. This lets a search compare a fixed number of scores without checking the entry count.

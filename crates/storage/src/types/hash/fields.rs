@@ -234,7 +234,7 @@ impl HashFields {
         }
     }
 
-    /// Returns the table if that is the encoding.
+    /// Returns the underlying table, or `None` if the hash uses a listpack.
     pub(super) fn as_table(&self) -> Option<&HashTable> {
         match self.0.as_ref() {
             OneOf2::B(table) => Some(table),

@@ -31,7 +31,7 @@ fn listpack_keeps_the_order_of_arrival() {
         assert!(hash.set(field.as_bytes(), value.as_bytes(), &DEFAULT));
     }
     assert!(!hash.set(b"a", b"a much longer value", &DEFAULT));
-    // A field lookup must not match a value.
+    // Lookups must compare only field names, never the stored values.
     assert!(!hash.contains(b"x") && !hash.remove(b"1"));
     assert!(hash.remove(b"7"));
     assert!(hash.set(b"7", b"again", &DEFAULT));

@@ -181,7 +181,7 @@ impl Dedup {
         self.duplicates = self.duplicates.saturating_add(1);
     }
 
-    /// Remembers that the message was added as `id`.
+    /// Records that `message` from `producer` was stored as the stream entry `id`.
     pub fn record(&mut self, producer: &[u8], message: &[u8], id: StreamId, now_ms: i64) {
         let before_ms = self.oldest_ms(now_ms);
         if !self.producers.contains_key(producer) {

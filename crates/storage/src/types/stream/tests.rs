@@ -415,7 +415,8 @@ proptest! {
         prop_assert!(copy.nodes().eq(stream.nodes()));
     }
 
-    /// Arbitrary bytes are either rejected or produce a stream that can be iterated and modified.
+    /// Checks that a corrupted node is harmless. It must either be rejected, or load as a stream that can be iterated
+    /// and modified.
     #[test]
     fn damaged_nodes_do_no_harm(at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in 0..4_usize) {
         let stream = numbered(4);

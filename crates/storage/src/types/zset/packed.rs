@@ -42,7 +42,7 @@ pub(super) fn find(pack: &Listpack, member: &[u8]) -> Option<(Position, f64)> {
 pub(super) fn insert(pack: &mut Listpack, member: &[u8], score: f64) {
     let mut buffer = ScoreText::new();
     let text = buffer.format(score);
-    // Members that arrive in order are appended without a scan.
+    // Fast path: if the new member sorts after the last one, append it without scanning the listpack.
     let last = pack.last().and_then(|text| pair_at(pack, pack.prev(text)?));
     if last.is_none_or(|pair| sorts_before(&pair, score, member)) {
         pack.push_back_pair(member, text);

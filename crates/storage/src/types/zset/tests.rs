@@ -7,8 +7,8 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::collections::BTreeSet;
 
-/// Three configurations: the set always stays a listpack, is converted after a few members, or is converted
-/// immediately.
+/// Three size limits to test. With the first, a sorted set always stays a listpack. With the second, it outgrows the
+/// listpack after a few members. With the third, it does so immediately.
 const LIMITS: [ZsetLimits; 3] = [
     ZsetLimits {
         max_listpack_entries: 100_000,
@@ -311,7 +311,8 @@ fn a_listpack_holds_whole_scores_as_integers_and_others_as_text() {
     assert_eq!(items, expected);
 }
 
-/// The expected listpack comes from DUMP on redis-server 7.0.15 after the same ZADD.
+/// Checks that the listpack has the same bytes as in Redis. The expected bytes come from DUMP on redis-server 7.0.15,
+/// after adding the same members.
 #[test]
 fn a_listpack_has_the_bytes_of_redis() {
     let members = [

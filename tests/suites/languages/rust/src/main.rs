@@ -1,4 +1,4 @@
-//! Tests the `redis` crate.
+//! Tests Holdfast with the Rust client library `redis`.
 
 use redis::{Commands, RedisResult, Script, Value, streams::StreamRangeReply};
 
