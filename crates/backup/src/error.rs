@@ -33,7 +33,8 @@ impl BackupError {
 
 impl From<std::io::Error> for BackupError {
     fn from(error: std::io::Error) -> Self {
-        failed(error)
+        // An error that has passed through `Read` or `Write` must keep its variant, which decides about a retry.
+        error.downcast::<Self>().unwrap_or_else(failed)
     }
 }
 
@@ -43,4 +44,17 @@ pub fn failed(reason: impl Display) -> BackupError {
 
 pub fn transient(reason: impl Display) -> BackupError {
     BackupError::Transient(reason.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BackupError, transient};
+
+    #[test]
+    fn a_transient_error_stays_transient_inside_an_io_error() {
+        let wrapped = std::io::Error::other(transient("cancelled"));
+        assert!(matches!(BackupError::from(wrapped), BackupError::Transient(_)));
+        let plain = std::io::Error::other("disk full");
+        assert!(matches!(BackupError::from(plain), BackupError::Failed(_)));
+    }
 }
