@@ -2,6 +2,7 @@
 //!
 //! A backup is complete if it has a manifest. The manifest is therefore written last and deleted first.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 
 use holdfast_consensus::SlotSet;
@@ -32,7 +33,7 @@ pub struct BackupManifest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BackupFile {
     pub name: String,
-    /// Inclusive ranges. A server outside a cluster has all slots.
+    /// Inclusive ranges in ascending order. A server outside a cluster has all slots.
     pub slots: Vec<(u16, u16)>,
     pub keys: u64,
     /// The size as stored, after encryption.
@@ -121,7 +122,15 @@ impl BackupManifest {
 
 fn check_files(files: &[BackupFile]) -> Result<()> {
     let mut covered = SlotSet::new();
+    let mut names = BTreeSet::new();
     for file in files {
+        if !names.insert(&file.name) {
+            return Err(failed("a file is listed twice"));
+        }
+        // Check this first, because expanding many overlapping ranges would take very long.
+        if file.slots.windows(2).any(|pair| pair[0].1 >= pair[1].0) {
+            return Err(failed("a file's slot ranges overlap or are not sorted"));
+        }
         let slots = SlotSet::from_ranges(file.slots.iter().copied())
             .filter(|_| is_file_name(&file.name))
             .ok_or_else(|| failed("a file has an invalid name or slot range"))?;
@@ -209,7 +218,7 @@ pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
 }
 
 /// Keeps `keep` backups, counting back from `latest`, and deletes older ones. Backups without keys are counted
-/// separately, so that they never replace backups with data.
+/// separately, so that they never replace backups with data. A backup with a missing or truncated file is not counted.
 pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
     let abandoned = new_name(latest.time * 1000 - ABANDONED_AFTER_MS)?;
     let (mut empty, mut with_keys) = (0, 0);
@@ -221,8 +230,11 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
                 } else {
                     &mut with_keys
                 };
-                *count += 1;
-                *count > keep
+                let has_enough = *count >= keep;
+                if !has_enough && manifest.check_sizes(store).is_ok() {
+                    *count += 1;
+                }
+                has_enough
             }
             Ok(None) => name < abandoned,
             Err(error) => {

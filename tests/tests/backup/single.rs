@@ -81,6 +81,8 @@ fn damage_is_found_before_anything_is_restored() -> Result<()> {
     fs::write(&files[0], &bytes[1..])?;
     is_refused("wrong size")?;
     let manifest = fs::read_to_string(&files[1])?;
+    let file = files[0].file_name().unwrap_or_default().to_string_lossy();
+    let repeated = format!(r#""files":[{{"name":"{file}","slots":[],"keys":0,"bytes":0,"sha256":""}},"#);
     for (from, to, reason) in [
         ("16383", "16382", "slot 16383 is in no file"),
         (
@@ -88,6 +90,8 @@ fn damage_is_found_before_anything_is_restored() -> Result<()> {
             r#""files":[{"name":"0000000000000000.rdb","slots":[[7,7]],"keys":0,"bytes":0,"sha256":""},"#,
             "slot 7 is in two files",
         ),
+        ("\"slots\": [", "\"slots\": [[0,16383],", "ranges overlap"),
+        ("\"files\": [", repeated.as_str(), "listed twice"),
         (".rdb", "/../x", "invalid name"),
         ("\"format\": 1", "\"format\": 2", "newer version"),
     ] {
@@ -119,4 +123,19 @@ fn retention_keeps_data_and_unrelated_files() -> Result<()> {
     wait_until("two scheduled backups replace the old ones", || {
         Ok(!kept[2].exists())
     })
+}
+
+#[test]
+fn retention_does_not_count_a_backup_with_a_missing_file() -> Result<()> {
+    let (dir, path) = directory()?;
+    let source = start(&[("backup-destination", &path), ("backup-keep", "2")])?;
+    run(&source, &["SET key value"])?;
+    let intact = dir.path().join(back_up(&source)?);
+    let damaged = dir.path().join(back_up(&source)?);
+    fs::remove_file(&entries(&damaged)?[0])?;
+    back_up(&source)?;
+    assert!(intact.exists());
+    back_up(&source)?;
+    assert!(!intact.exists() && !damaged.exists());
+    Ok(())
 }
