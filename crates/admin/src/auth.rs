@@ -179,25 +179,26 @@ impl HttpAuth {
         ))
     }
 
-    /// Refuses a remote user without a password if the client port would refuse the connection. Such a user accepts any
+    /// Refuses a user without a password if the client port would refuse the connection. Such a user accepts any
     /// password, so a login proves nothing.
     fn check_protection(&self, peer: HttpPeer, user: &User) -> HttpResult<()> {
-        if !user.needs_no_password() || peer.remote.ip().to_canonical().is_loopback() {
+        if !user.needs_no_password() {
             return Ok(());
         }
         let config = &self.engine.config;
         let needs_certificate = config.int(Param::Port) == 0
             && config.int(Param::TlsPort) != 0
             && config.int(Param::TlsAuthClients) == TlsAuthClients::Yes as i64;
+        let is_remote = !peer.remote.ip().to_canonical().is_loopback();
         let reason = if needs_certificate {
             "The server requires client certificates, which the admin port does not check."
-        } else if config.flag(Param::ProtectedMode) && self.engine.acl.users.default_is_open() {
-            "The server is in protected mode."
+        } else if is_remote && config.flag(Param::ProtectedMode) && self.engine.acl.users.default_is_open() {
+            "The server is in protected mode, and the request comes from another machine."
         } else {
             return Ok(());
         };
         Err(HttpError::unauthorized(format!(
-            "{reason} From another machine, log in as a user that has a password."
+            "{reason} Log in as a user that has a password."
         )))
     }
 

@@ -177,3 +177,22 @@ fn https_uses_the_certificate_of_the_server() -> Result<()> {
     assert!(admin.get("/livez", &[]).is_err());
     Ok(())
 }
+
+#[test]
+fn the_admin_port_does_not_bypass_mandatory_client_certificates() -> Result<()> {
+    let authority = Authority::new()?;
+    authority.sign("server", &["localhost"])?;
+    let path = |name: &str| authority.path(name).display().to_string();
+    let options = Options::new()
+        .directive("tls-port", &holdfast_tests::ports::free_port()?.to_string())
+        .directive("tls-cert-file", &path("server.crt"))
+        .directive("tls-key-file", &path("server.key"))
+        .directive("tls-ca-cert-file", &path("ca.crt"));
+    let admin = AdminFixture::start(options)?;
+    admin.run("ACL SETUSER ann on >secret +info")?;
+    assert_eq!(admin.get("/metrics", &[])?.status, 200);
+    admin.run("CONFIG SET port 0")?;
+    assert_eq!(admin.get("/metrics", &[])?.status, 401);
+    assert_eq!(admin.get("/metrics", &[&basic("ann:secret")])?.status, 200);
+    Ok(())
+}
