@@ -31,8 +31,9 @@ async function request(path, body, timeoutMs = TIMEOUT_MS) {
     throw new RequestError('The server did not answer.', 0);
   });
   connection.dispatchEvent(new Event(response.status === 401 ? 'expired' : 'online'));
-  const result = await response.json().catch(() => ({}));
-  if (!response.ok) throw new RequestError(result.error ?? `HTTP status ${response.status}`, response.status);
+  const result = await response.json().catch(() => null);
+  if (!response.ok) throw new RequestError(result?.error ?? `HTTP status ${response.status}`, response.status);
+  if (!result) throw new RequestError('The answer of the server is incomplete.', 0);
   return result;
 }
 

@@ -38,7 +38,7 @@ function escape(value, limit, special) {
 }
 
 /** Returns one line of text. Invisible characters are escaped, because they could disguise a name. */
-export const display = (value, limit = 200) => escape(value, limit, /[\p{Cc}\p{Cf}]/gu) || '""';
+export const display = (value, limit = 200) => escape(value, limit, /[\p{Cc}\p{Cf}\\]/gu) || '""';
 /** Returns the value in double quotes, in the syntax that `splitLine` reads. */
 export const quote = (value, limit = 200) => `"${escape(value, limit, /[\p{Cc}\p{Cf}"\\]/gu)}"`;
 
