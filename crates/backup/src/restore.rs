@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use holdfast_files::encryption::KeyRing;
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{FileReader, RdbItem, RdbRecord};
@@ -45,6 +45,11 @@ pub struct RestoreTool {
     target: RestoreConnection,
     #[command(flatten)]
     s3: S3Options,
+}
+
+/// Describes the tool's arguments for the man page and the shell completions.
+pub fn command_line() -> clap::Command {
+    RestoreTool::command()
 }
 
 /// Runs the tool if the command line selects it. `args` starts with the program name.

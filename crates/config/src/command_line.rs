@@ -1,7 +1,7 @@
 //! Parses the command line like redis-server: `[FILE] [--directive value ...] [-]`.
 //!
-//! The file is read first, then standard input (`-` as the first or last argument), then the options. Later sources
-//! override earlier ones.
+//! The file is read first, then standard input (`-` as the first or last argument), then secrets from the
+//! environment, then the options. Later sources override earlier ones.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::file::{ConfigError, Settings, UserCheck};
-use super::{Config, words};
+use super::{Config, environment, words};
 
 /// The action requested on the command line.
 #[derive(Debug)]
@@ -45,6 +45,7 @@ pub fn parse_command_line(
     }
     let mut settings = Settings::default();
     settings.user_check = Some(user_check);
+    environment::read_defaults(&mut settings)?;
     let mut rest = args;
     if let Some((first, after)) = args.split_first()
         && !first.as_bytes().starts_with(b"-")
@@ -59,6 +60,7 @@ pub fn parse_command_line(
     if from_stdin {
         settings.read_stream(stdin)?;
     }
+    environment::read_secrets(&mut settings)?;
     settings.read_text("command line", &options)?;
     settings.check()?;
     Ok(Invocation::Run {
@@ -105,6 +107,7 @@ pub fn help_text() -> &'static str {
     "Usage: holdfast [FILE] [--DIRECTIVE VALUE ...] [-]\n\
      \x20      holdfast check-rdb|check-aof|encrypt|decrypt|generate-key|healthcheck|recover-cluster ...   (see their --help)\n\
      \x20      holdfast restore DESTINATION ...   (see its --help)\n\
+     \x20      holdfast completions SHELL | man-pages DIRECTORY\n\
      \n\
      \x20 FILE                    read this configuration file (the format of redis.conf)\n\
      \x20 --DIRECTIVE VALUE ...   set a directive, overriding the file\n\

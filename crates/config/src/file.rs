@@ -349,7 +349,7 @@ fn obsolete(name: &[u8], args: usize) -> Result<&'static str, Fault> {
     Err(Fault::line(BAD_DIRECTIVE))
 }
 
-fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, ConfigError> {
+pub(super) fn read_all(stream: &mut dyn Read, path: &Path) -> Result<Vec<u8>, ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable {
         path: path.to_path_buf(),
         reason,

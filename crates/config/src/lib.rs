@@ -17,6 +17,7 @@ mod access;
 mod choices;
 mod command_line;
 mod composite;
+mod environment;
 mod file;
 mod params;
 mod rewrite;

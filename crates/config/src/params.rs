@@ -216,6 +216,8 @@ table! {
         .ignored(NO_REPLICA_MIGRATION);
     ClusterAnnounceBusPort => Directive::new("cluster-announce-bus-port", PORT, "0",
         "Cluster bus port to advertise; 0 uses the actual port.");
+    ClusterAnnounceClientExternalOnly => Directive::new("cluster-announce-client-external-only", Bool, "no",
+        "Do not advertise the cluster-announce-client-* addresses to clients in this node's IPv4 subnets or on loopback. A change applies to new connections.");
     ClusterAnnounceClientIpv4 => Directive::new("cluster-announce-client-ipv4", Text, "",
         "Address to advertise to IPv4 clients; empty uses the address advertised to nodes.").check(ipv4_address);
     ClusterAnnounceClientIpv6 => Directive::new("cluster-announce-client-ipv6", Text, "",

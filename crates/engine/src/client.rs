@@ -68,6 +68,8 @@ pub mod flag {
     pub const TRACKING_MODES: u32 = TRACKING_BCAST | TRACKING_OPTIN | TRACKING_OPTOUT | TRACKING_NOLOOP;
     /// Connected over TLS.
     pub const TLS: u32 = 1 << 16;
+    /// The client sees the nodes' own addresses because of `cluster-announce-client-external-only`.
+    pub const LOCAL_SUBNET: u32 = 1 << 28;
     /// The client is subscribed to shard channels whose slots have moved to another node.
     pub const SHARD_CHANNELS_MOVED: u32 = 1 << 17;
     /// `a`: replies to this client are sent without waiting for replicas to acknowledge the writes.

@@ -121,6 +121,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
         tracing::warn!(path, %error, "Failed to write PID file");
     }
     set_title(&server);
+    holdfast_process::health_file::write(&server.engine.config, false);
     tracing::info!("Server initialized");
 
     let reclaimer = {
@@ -181,11 +182,15 @@ server.update_oom_score();
                     }
                     server.engine.check_empty_start();
                     server.engine.set_loading(false);
+                    holdfast_process::health_file::write(&server.engine.config, true);
                     log_ready(&server.engine.config);
                     server.supervisor.ready();
                 }
                 Some(reply) = rebinds.recv() => {
                     let result = rebind_now(&server, &mut accepting).await;
+                    if result.is_ok() {
+                        holdfast_process::health_file::write(&server.engine.config, loading.is_none());
+                    }
                     let _asker_left = reply.send(result.map_err(|e| e.to_string()));
                 }
             }

@@ -22,6 +22,16 @@ pub enum Tool {
     RecoverCluster(RecoverCluster),
     /// Check whether a server is ready to serve requests. Exit with code 0 if it is.
     Healthcheck(Healthcheck),
+    /// Print a completion script for a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages into a directory.
+    ManPages {
+        /// The directory, which is created if necessary.
+        directory: PathBuf,
+    },
 }
 
 /// The arguments of the `check-rdb` subcommand.
@@ -89,14 +99,29 @@ pub struct RecoverCluster {
 }
 
 /// The arguments of the `healthcheck` subcommand.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Parser)]
 pub struct Healthcheck {
-    /// The server's host.
-    #[arg(long, default_value = "127.0.0.1")]
-    pub host: String,
-    /// The server's client port.
-    #[arg(long, default_value_t = 6379)]
-    pub port: u16,
+    /// The server's host. Defaults to 127.0.0.1.
+    #[arg(long)]
+    pub host: Option<String>,
+    /// The server's client port. Defaults to 6379.
+    #[arg(long)]
+    pub port: Option<u16>,
+    /// Connect to this Unix socket.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["host", "port", "tls"])]
+    pub socket: Option<PathBuf>,
+    /// Connect with TLS. The server's certificate is not verified.
+    #[arg(long)]
+    pub tls: bool,
+    /// The client certificate.
+    #[arg(long, value_name = "FILE", requires = "key", requires = "tls")]
+    pub cert: Option<PathBuf>,
+    /// The private key of the client certificate.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub key: Option<PathBuf>,
+    /// Also accept a server that is loading its data. Use this for liveness probes.
+    #[arg(long)]
+    pub live: bool,
     /// Reply timeout, in milliseconds.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub timeout_ms: u64,

@@ -1,77 +1,99 @@
-//! `healthcheck`: checks whether a server is ready to serve requests. It is intended for a container's HEALTHCHECK. The
-//! tool does not authenticate, so a server that asks for a password is considered healthy.
+//! `healthcheck`: sends PING to a server. It is intended for container health checks.
+//!
+//! Every reply except LOADING counts as healthy. A server that refuses writes because its disk is full must not be
+//! restarted, because its memory may hold the only copy of acknowledged writes.
 //!
 //! Must not know: passwords.
 
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::{Duration, Instant};
+mod tls;
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use clap::Parser;
 
 use crate::cli::Healthcheck;
 
-/// Maximum reply length, in bytes. A Holdfast server replies with a single line.
-const MAX_REPLY_BYTES: usize = 1024;
+/// Maximum number of reply bytes to read.
+const MAX_REPLY_BYTES: u64 = 4096;
 
-/// Runs the check. Returns `true` if the server is ready to serve requests. Returns `false` if the server replies but
-/// is not ready, for example while loading data.
+/// Runs the check. Returns `false` if the server is loading its data, or if the reply is not RESP.
 ///
 /// # Errors
 /// Returns a descriptive error if the server is unreachable or does not reply in time.
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
-    let line = ask(options).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-            format!("no answer from {}:{} in time", options.host, options.port)
+    let timeout = Duration::from_millis(options.timeout_ms);
+    let line = match read_health_file(options) {
+        None => ask_within(options.clone(), timeout)?,
+        Some(text) if text.is_empty() => "-LOADING The server is starting".to_owned(),
+        Some(text) => {
+            let target = Healthcheck::try_parse_from(["healthcheck"].into_iter().chain(text.lines()));
+            ask_within(
+                target.map_err(|error| format!("HOLDFAST_HEALTH_FILE: {error}"))?,
+                timeout,
+            )?
         }
-        _ => format!("{}:{}: {error}", options.host, options.port), // the OS message is clear enough
-    })?;
-    writeln!(out, "{line}").map_err(|e| e.to_string())?;
-    Ok(serves(&line))
-}
-
-fn ask(options: &Healthcheck) -> io::Result<String> {
-    let time_limit = Duration::from_millis(options.timeout_ms);
-    let deadline = Instant::now() + time_limit;
-    let left = || {
-        deadline
-            .saturating_duration_since(Instant::now())
-            .max(Duration::from_millis(1))
     };
-    let mut failed = io::Error::new(io::ErrorKind::AddrNotAvailable, "no such host");
-    for address in (options.host.as_str(), options.port).to_socket_addrs()? {
-        let mut stream = match TcpStream::connect_timeout(&address, left()) {
-            Ok(stream) => stream,
-            Err(error) => {
-                failed = error;
-                continue;
-            }
-        };
-        stream.set_write_timeout(Some(left()))?;
-        stream.write_all(b"*1\r\n$4\r\nPING\r\n")?;
-        let mut line = Vec::new();
-        while !line.ends_with(b"\r\n") && line.len() < MAX_REPLY_BYTES {
-            stream.set_read_timeout(Some(left()))?;
-            let mut byte = [0];
-            if stream.read(&mut byte)? == 0 {
-                break;
-            }
-            line.push(byte[0]);
-        }
-        return Ok(String::from_utf8_lossy(&line).trim_end().to_owned());
-    }
-    Err(failed)
+    writeln!(out, "{line}").map_err(|e| e.to_string())?;
+    Ok(line == "+PONG" || line.starts_with('-') && (options.live || !line.starts_with("-LOADING")))
 }
 
-/// Returns `true` if the reply to PING shows that the server is working. Besides PONG, the errors for these conditions
-/// are accepted:
-/// - A password is required.
-/// - The user lacks permission.
-/// - A replica has lost its primary.
-/// - A long script is running.
-fn serves(line: &str) -> bool {
-    line == "+PONG"
-        || ["-NOAUTH", "-NOPERM", "-MASTERDOWN", "-BUSY", "-WRONGPASS"]
-            .iter()
-            .any(|word| line.starts_with(word))
+/// Reads the options that the server has written for this tool, unless the command line selects a server.
+fn read_health_file(options: &Healthcheck) -> Option<String> {
+    if options.host.is_some() || options.port.is_some() || options.socket.is_some() || options.tls {
+        return None;
+    }
+    std::fs::read_to_string(std::env::var_os("HOLDFAST_HEALTH_FILE")?).ok()
+}
+
+/// Uses a separate thread, so that one timeout covers the name lookup, the handshake and the reply.
+fn ask_within(target: Healthcheck, timeout: Duration) -> Result<String, String> {
+    let (host, port) = tcp_address(&target);
+    let name = match &target.socket {
+        Some(path) => path.display().to_string(),
+        None => format!("{host}:{port}"),
+    };
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(ask(&target)));
+    let reply = receiver
+        .recv_timeout(timeout)
+        .map_err(|_| format!("no answer from {name} in time"))?;
+    reply.map_err(|error| format!("{name}: {error}"))
+}
+
+fn tcp_address(target: &Healthcheck) -> (&str, u16) {
+    (
+        target.host.as_deref().unwrap_or("127.0.0.1"),
+        target.port.unwrap_or(6379),
+    )
+}
+
+fn ask(target: &Healthcheck) -> io::Result<String> {
+    if let Some(path) = &target.socket {
+        return ping(UnixStream::connect(path)?);
+    }
+    let socket = TcpStream::connect(tcp_address(target))?;
+    if !target.tls {
+        return ping(socket);
+    }
+    match ping(tls::wrap(socket, target).map_err(io::Error::other)?) {
+        Err(error) if tls::is_alert(&error) => Ok(format!("-NOAUTH {error}")),
+        reply => reply,
+    }
+}
+
+fn ping(mut stream: impl Read + Write) -> io::Result<String> {
+    // A server with too many clients sends an error and closes the connection. That error can still be read.
+    if let Err(error) = stream.write_all(b"*1\r\n$4\r\nPING\r\n")
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        return Err(error);
+    }
+    let mut line = Vec::new();
+    BufReader::new(stream.take(MAX_REPLY_BYTES)).read_until(b'\n', &mut line)?;
+    Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
 }
 
 #[cfg(test)]
@@ -80,52 +102,45 @@ mod tests {
 
     use super::*;
 
-    fn asked(answer: &'static [u8]) -> Result<bool, String> {
+    fn check(port: u16, flags: &str) -> Result<bool, String> {
+        let line = format!("healthcheck --port {port} {flags}");
+        run(&Healthcheck::parse_from(line.split_whitespace()), &mut Vec::new())
+    }
+
+    fn is_healthy(answer: &'static [u8], flags: &str) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let server = std::thread::spawn(move || {
+        std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let mut asked = [0; 14];
-            stream.read_exact(&mut asked).unwrap();
-            assert_eq!(&asked, b"*1\r\n$4\r\nPING\r\n");
+            stream.read_exact(&mut [0; 14]).unwrap();
             stream.write_all(answer).unwrap();
         });
-        let options = Healthcheck {
-            host: "127.0.0.1".into(),
-            port,
-            timeout_ms: 10_000,
-        };
-        let result = run(&options, &mut Vec::new());
-        server.join().unwrap();
-        result
+        check(port, &format!("--timeout-ms 60000 {flags}")).unwrap()
     }
 
     #[test]
-    fn reports_whether_the_server_is_serving() {
-        assert_eq!(asked(b"+PONG\r\n"), Ok(true));
-        assert_eq!(asked(b"-NOAUTH Authentication required.\r\n"), Ok(true));
-        assert_eq!(
-            asked(b"-LOADING Redis is loading the dataset in memory\r\n"),
-            Ok(false)
+    fn every_reply_except_loading_is_healthy() {
+        assert!(is_healthy(b"+PONG\r\n", ""));
+        assert!(is_healthy(b"-NOAUTH Authentication required.\r\n", ""));
+        assert!(is_healthy(b"-MISCONF The disk is full\r\n", ""));
+        assert!(!is_healthy(b"-LOADING\r\n", ""));
+        assert!(is_healthy(b"-LOADING\r\n", "--live"));
+        assert!(!is_healthy(b"HTTP/1.1 400 Bad Request\r\n", "--live"));
+        assert!(!is_healthy(b"", ""));
+        assert!(!is_healthy(&[b'x'; 5000], ""));
+    }
+
+    #[test]
+    fn reports_a_silent_or_unreachable_server() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        assert!(
+            check(port, "--timeout-ms 10")
+                .unwrap_err()
+                .starts_with("no answer")
         );
-        assert_eq!(asked(b"HTTP/1.1 400 Bad Request\r\n"), Ok(false));
-        assert_eq!(asked(b""), Ok(false));
-        assert_eq!(asked(&[b'x'; 5000]), Ok(false));
-    }
-
-    #[test]
-    fn reports_an_unreachable_server() {
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
-        let options = Healthcheck {
-            host: "127.0.0.1".into(),
-            port,
-            timeout_ms: 1000,
-        };
-        let text = run(&options, &mut Vec::new()).unwrap_err();
+        drop(listener);
+        let text = check(port, "--timeout-ms 60000").unwrap_err();
         assert!(text.starts_with(&format!("127.0.0.1:{port}: ")), "{text}");
     }
 }

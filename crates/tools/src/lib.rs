@@ -5,6 +5,7 @@
 //! | `check-rdb FILE` | [`check_rdb`] |
 //! | `check-aof [--fix] FILE` | [`check_aof`] |
 //! | `encrypt`, `decrypt`, `generate-key` | [`convert`] |
+//! | `completions SHELL`, `man-pages DIRECTORY` | [`manual`] |
 //! | `healthcheck` | [`healthcheck`] |
 //! | `recover-cluster FILE` | [`recover_cluster`] |
 //!
@@ -22,6 +23,7 @@ mod convert;
 mod files;
 mod healthcheck;
 mod log_keys;
+mod manual;
 mod progress;
 mod recover_cluster;
 mod summary;
@@ -34,9 +36,12 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use cli::Tool;
+pub use manual::ManualParts;
 
 /// Tool names accepted as the first argument.
-pub const TOOLS: [&str; 7] = [
+pub const TOOLS: &[&str] = &[
+    "completions",
+    "man-pages",
     "check-rdb",
     "check-aof",
     "encrypt",
@@ -51,7 +56,9 @@ pub const TOOLS: [&str; 7] = [
 ///
 /// A tool can be selected by a subcommand, as in `holdfast check-rdb FILE`. It can also be selected by running the
 /// binary through a link with a name such as `redis-check-rdb`.
-pub fn run(args: &[OsString]) -> Option<ExitCode> {
+///
+/// `parts` is called only for the man page and the completions.
+pub fn run(args: &[OsString], parts: fn() -> ManualParts) -> Option<ExitCode> {
     let args = tool_arguments(args)?;
     let tool = match Tool::try_parse_from(args) {
         Ok(tool) => tool,
@@ -67,6 +74,8 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
     };
     let mut out = io::stdout().lock();
     let done = match tool {
+        Tool::Completions { shell } => manual::print_completions(&parts(), shell, &mut out),
+        Tool::ManPages { directory } => manual::write_man_pages(&parts(), &directory),
         Tool::CheckRdb(options) => check_rdb::run(&options, &mut out),
         Tool::CheckAof(options) => check_aof::run(&options, &mut io::stdin().lock(), &mut out),
         Tool::Encrypt(options) => convert::encrypt(&options, &mut out),

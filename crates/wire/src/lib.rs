@@ -8,5 +8,6 @@ pub mod bind;
 pub mod certificate;
 pub mod outbound;
 pub mod stream;
+pub mod subnet;
 pub mod tls;
 mod x509_v1;

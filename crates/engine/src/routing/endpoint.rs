@@ -17,6 +17,8 @@ pub struct ClientNetwork {
     pub tls: bool,
     /// True if the connection uses IPv6.
     pub ipv6: bool,
+    /// True if `cluster-announce-client-*` does not apply to this client.
+    pub local_subnet: bool,
 }
 
 impl ClientNetwork {
@@ -26,12 +28,16 @@ impl ClientNetwork {
         Self {
             tls: client.has_flag(flag::TLS),
             ipv6: client.addr.starts_with('['),
+            local_subnet: client.has_flag(flag::LOCAL_SUBNET),
         }
     }
 
     /// Returns a node's addresses as the client sees them, with `cluster-announce-client-*` applied.
     pub fn endpoint_of(self, node: &Node) -> Endpoint {
         let mut endpoint = node.endpoint.clone();
+        if self.local_subnet {
+            return endpoint;
+        }
         let ip = match self.ipv6 {
             true => endpoint.client_ipv6.map(IpAddr::V6),
             false => endpoint.client_ipv4.map(IpAddr::V4),

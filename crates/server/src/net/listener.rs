@@ -132,6 +132,14 @@ fn enter(
         unix,
     ));
     client.set_flag(flag::TLS, matches!(stream, ClientStream::Tls(_)));
+    if server
+        .engine
+        .config
+        .flag(Param::ClusterAnnounceClientExternalOnly)
+    {
+        let is_local = unix || client.addr.parse().is_ok_and(holdfast_wire::subnet::is_local);
+        client.set_flag(flag::LOCAL_SUBNET, is_local);
+    }
     server.engine.apply_output_limit(&client);
     server.engine.clients.add(Arc::clone(&client));
     tracing::debug!(client = client.id, addr = client.addr, "accepted");
