@@ -1,30 +1,50 @@
-# Holdfast image: a single binary that runs as a non-root user and stores its data in /data.
+# The Holdfast image. It takes the same arguments as the official Redis and Valkey images. See docs/install.md.
 #
 #   docker build -t holdfast .
-#   docker run -p 6379:6379 -v holdfast-data:/data holdfast
-#   docker run ... holdfast --appendonly yes          # directives, as in redis.conf
+#   docker run -p 127.0.0.1:6379:6379 -v holdfast-data:/data holdfast --appendonly yes
 #
 # If you cannot pull the default images, override them. BUILD_IMAGE must be able to run BUILD_COMMAND, and
-# RUNTIME_IMAGE needs a C library.
+# RUNTIME_IMAGE must be based on Debian.
 ARG BUILD_IMAGE=rust:1-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 FROM ${BUILD_IMAGE} AS build
 # Puts the binary into target/dist.
-ARG BUILD_COMMAND="cargo build --profile dist --locked -p holdfast"
+ARG BUILD_COMMAND=deploy/build-binary
+# The commit for --version. It is needed only if the build context has no .git directory.
+ARG HOLDFAST_GIT_SHA
 WORKDIR /src
 COPY . .
-RUN eval "${BUILD_COMMAND}" && mkdir -p /image/data /image/usr/local/bin && cp target/dist/holdfast /image/usr/local/bin/holdfast
+RUN eval "${BUILD_COMMAND}"
 
 FROM ${RUNTIME_IMAGE}
-COPY --from=build /image/usr/local/bin/holdfast /usr/local/bin/holdfast
-# Numeric IDs, because the image may have no /etc/passwd. A new volume inherits this directory's owner.
-COPY --from=build --chown=999:999 /image/data /data
-USER 999:999
+# Backups to S3 need the CA certificates.
+ARG EXTRA_PACKAGES=ca-certificates
+# The Sentinel profile of docker-compose.yml needs socat.
+# The user has the same ID as in the official images, so that their volumes keep working.
+RUN set -eu; \
+    packages="redis-sentinel redis-tools socat $EXTRA_PACKAGES"; \
+    if ! dpkg -s $packages >/dev/null 2>&1; then \
+        apt-get update; \
+        DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends $packages; \
+        rm -rf /var/lib/apt/lists/*; \
+    fi; \
+    groupmod -o -g 999 redis; \
+    usermod -o -u 999 redis; \
+    install -d -o redis -g redis -m 1777 /data; \
+    cd /usr/local/bin; \
+    for family in redis valkey; do \
+        for name in server check-aof check-rdb; do ln -s holdfast $family-$name; done; \
+        for name in cli benchmark; do ln -s /usr/bin/redis-$name $family-$name; done; \
+    done
+COPY deploy/docker/ /usr/local/bin/
+COPY --from=build /src/target/dist/holdfast /usr/local/bin/
+# As in the Redis image, protected mode is off and the container network controls access to the port.
+# /dev/shm is writable even if the root file system is read-only.
+ENV HOLDFAST_DEFAULTS="protected-mode no" HOLDFAST_HEALTH_FILE=/dev/shm/holdfast-health
 WORKDIR /data
 VOLUME /data
-# Client port and cluster bus port.
-EXPOSE 6379 16379
-HEALTHCHECK --interval=5s --timeout=3s --start-period=30s CMD ["/usr/local/bin/holdfast", "healthcheck"]
-# As in the Redis image, protected mode is off and the container network controls access to the port.
-ENTRYPOINT ["/usr/local/bin/holdfast", "--protected-mode", "no"]
+EXPOSE 6379
+HEALTHCHECK --interval=5s --timeout=3s --start-period=10m CMD ["holdfast", "healthcheck"]
+ENTRYPOINT ["docker-entrypoint.sh"]
+CMD ["redis-server"]

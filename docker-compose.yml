@@ -1,76 +1,152 @@
-# A cluster of three primaries with one replica each. It forms automatically.
+# Three setups for development, each usable from the host and from containers. See docs/install.md.
 #
-#   docker-compose up -d
-#   docker-compose exec node-1 /usr/local/bin/holdfast healthcheck
+#   docker compose --profile single up      redis-cli; console at http://localhost:9121
+#   docker compose --profile cluster up     redis-cli -c -p 7001; console at http://localhost:9001
+#   docker compose --profile sentinel up    redis-cli -p 26380 sentinel get-master-addr-by-name mymaster
 #
-# Clients must be on the containers' network, because the nodes advertise addresses on that network. For example:
-#
-#   docker run --rm -it --network PROJECT_default redis:7 redis-cli -c -h node-1
-#
-# Each node stores its identity on its own volume, so containers can be stopped, removed and recreated with new
-# addresses. See docs/cluster.md for details.
-#
-# HOLDFAST_IMAGE        image to run; built from the Dockerfile if it does not exist
-# HOLDFAST_BUS_SECRET   shared secret for the cluster bus; without it, any host on the network can use the bus
+# HOLDFAST_IMAGE        local image to run; built from the Dockerfile if it does not exist
+# HOLDFAST_BUS_SECRET   shared secret for the cluster bus; without it, any container on the network can use the bus
+# FAILOVER_TIME_MS      cluster-failover-time; raise it on a very busy machine
+# *_PORT                the published ports
 # BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND   for machines that cannot pull images, see the Dockerfile
-version: "3.4"
+
+# Only one service of each profile builds the image.
+x-build: &build
+  context: .
+  args: [BUILD_IMAGE, RUNTIME_IMAGE, BUILD_COMMAND, HOLDFAST_GIT_SHA]
+
+x-common: &common
+  image: ${HOLDFAST_IMAGE:-holdfast}
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 1m
 
 x-node: &node
-  image: ${HOLDFAST_IMAGE:-holdfast}
-  build:
-    context: .
-    args:
-      BUILD_IMAGE: ${BUILD_IMAGE:-rust:1-bookworm}
-      RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
-      BUILD_COMMAND: ${BUILD_COMMAND:-cargo build --profile dist --locked -p holdfast}
-  # The image's unprivileged user.
-  user: "999:999"
-  restart: unless-stopped
+  <<: *common
+  profiles: [cluster]
+  environment:
+    HOLDFAST_BUS_SECRET: ${HOLDFAST_BUS_SECRET:-}
+    # The host is redirected to published ports. Containers are redirected to container addresses.
+    HOLDFAST_EXTRA_FLAGS: >-
+      --appendonly yes
+      --admin-port 9121 --admin-bind 0.0.0.0
+      --cluster-enabled yes
+      --cluster-failover-time ${FAILOVER_TIME_MS:-1000}
+      --cluster-seeds node-1:6379,node-2:6379,node-3:6379,node-4:6379,node-5:6379,node-6:6379
+      --cluster-initial-primaries 3
+      --cluster-replicas-per-primary 1
+      --cluster-announce-client-ipv4 127.0.0.1
+      --cluster-announce-client-external-only yes
   healthcheck:
-    test: ["CMD", "/usr/local/bin/holdfast", "healthcheck"]
-    interval: 5s
-    timeout: 3s
-    retries: 3
-    start_period: 30s
-  command:
-    - --cluster-enabled
-    - "yes"
-    # The first seed creates the cluster, and the other nodes join it.
-    - --cluster-seeds
-    - node-1:6379,node-2:6379,node-3:6379,node-4:6379,node-5:6379,node-6:6379
-    - --cluster-initial-primaries
-    - "3"
-    - --cluster-replicas-per-primary
-    - "1"
-    - --cluster-bus-secret
-    - "${HOLDFAST_BUS_SECRET:-}"
-    - --appendonly
-    - "yes"
+    test: redis-cli cluster info | grep cluster_state:ok
+
+x-member: &member
+  <<: *common
+  profiles: [sentinel]
+  user: redis
+  entrypoint: [compose-sentinel-member]
+  environment:
+    MEMBERS: >-
+      server-1:${SERVER_1_PORT:-6380}
+      server-2:${SERVER_2_PORT:-6381}
+      server-3:${SERVER_3_PORT:-6382}
+      sentinel-1:${SENTINEL_1_PORT:-26380}
+      sentinel-2:${SENTINEL_2_PORT:-26381}
+      sentinel-3:${SENTINEL_3_PORT:-26382}
 
 services:
+  holdfast:
+    <<: *common
+    profiles: [single]
+    build: *build
+    command: --appendonly yes --admin-port 9121 --admin-bind 0.0.0.0
+    ports: ["127.0.0.1:${SINGLE_PORT:-6379}:6379", "127.0.0.1:${SINGLE_ADMIN_PORT:-9121}:9121"]
+    volumes: ["holdfast:/data"]
+
   node-1:
     <<: *node
+    build: *build
+    command: --cluster-announce-client-port ${NODE_1_PORT:-7001}
+    ports: ["127.0.0.1:${NODE_1_PORT:-7001}:6379", "127.0.0.1:${NODE_1_ADMIN_PORT:-9001}:9121"]
     volumes: ["node-1:/data"]
   node-2:
     <<: *node
+    command: --cluster-announce-client-port ${NODE_2_PORT:-7002}
+    ports: ["127.0.0.1:${NODE_2_PORT:-7002}:6379", "127.0.0.1:${NODE_2_ADMIN_PORT:-9002}:9121"]
     volumes: ["node-2:/data"]
   node-3:
     <<: *node
+    command: --cluster-announce-client-port ${NODE_3_PORT:-7003}
+    ports: ["127.0.0.1:${NODE_3_PORT:-7003}:6379", "127.0.0.1:${NODE_3_ADMIN_PORT:-9003}:9121"]
     volumes: ["node-3:/data"]
   node-4:
     <<: *node
+    command: --cluster-announce-client-port ${NODE_4_PORT:-7004}
+    ports: ["127.0.0.1:${NODE_4_PORT:-7004}:6379", "127.0.0.1:${NODE_4_ADMIN_PORT:-9004}:9121"]
     volumes: ["node-4:/data"]
   node-5:
     <<: *node
+    command: --cluster-announce-client-port ${NODE_5_PORT:-7005}
+    ports: ["127.0.0.1:${NODE_5_PORT:-7005}:6379", "127.0.0.1:${NODE_5_ADMIN_PORT:-9005}:9121"]
     volumes: ["node-5:/data"]
   node-6:
     <<: *node
+    command: --cluster-announce-client-port ${NODE_6_PORT:-7006}
+    ports: ["127.0.0.1:${NODE_6_PORT:-7006}:6379", "127.0.0.1:${NODE_6_ADMIN_PORT:-9006}:9121"]
     volumes: ["node-6:/data"]
 
+  server-1:
+    <<: *member
+    build: *build
+    command: server-1
+    ports: ["127.0.0.1:${SERVER_1_PORT:-6380}:${SERVER_1_PORT:-6380}"]
+    volumes: ["server-1:/data"]
+  server-2:
+    <<: *member
+    command: server-2
+    ports: ["127.0.0.1:${SERVER_2_PORT:-6381}:${SERVER_2_PORT:-6381}"]
+    volumes: ["server-2:/data"]
+  server-3:
+    <<: *member
+    command: server-3
+    ports: ["127.0.0.1:${SERVER_3_PORT:-6382}:${SERVER_3_PORT:-6382}"]
+    volumes: ["server-3:/data"]
+  sentinel-1:
+    <<: *member
+    depends_on: [server-1, server-2, server-3]
+    command: sentinel-1
+    ports: ["127.0.0.1:${SENTINEL_1_PORT:-26380}:${SENTINEL_1_PORT:-26380}"]
+    volumes: ["sentinel-1:/data"]
+  sentinel-2:
+    <<: *member
+    depends_on: [server-1, server-2, server-3]
+    command: sentinel-2
+    ports: ["127.0.0.1:${SENTINEL_2_PORT:-26381}:${SENTINEL_2_PORT:-26381}"]
+    volumes: ["sentinel-2:/data"]
+  sentinel-3:
+    <<: *member
+    depends_on: [server-1, server-2, server-3]
+    command: sentinel-3
+    ports: ["127.0.0.1:${SENTINEL_3_PORT:-26382}:${SENTINEL_3_PORT:-26382}"]
+    volumes: ["sentinel-3:/data"]
+  # A container with `network_mode: service:sentinel-client` can use the same addresses as the host.
+  sentinel-client:
+    <<: *member
+    command: sentinel-client
+    healthcheck:
+      test: redis-cli -p ${SENTINEL_1_PORT:-26380} sentinel ckquorum mymaster | grep ^OK
+
 volumes:
+  holdfast:
   node-1:
   node-2:
   node-3:
   node-4:
   node-5:
   node-6:
+  server-1:
+  server-2:
+  server-3:
+  sentinel-1:
+  sentinel-2:
+  sentinel-3:

@@ -1,0 +1,68 @@
+#!/bin/sh
+# The image's entry point. It selects the program, applies the variables in docs/install.md and drops root.
+set -euf
+
+# Prints a secret file. Root reads it, because a mounted file is often unreadable for the server's user.
+read_secret() {
+    secret=$(tr -d '\r' <"$1")
+    [ -n "$secret" ] || { echo "$1 is empty, but it must contain a secret." >&2; exit 1; }
+    printf %s "$secret"
+}
+
+load_secrets() {
+    file=${HOLDFAST_PASSWORD_FILE:-${REDIS_PASSWORD_FILE:-${VALKEY_PASSWORD_FILE:-}}}
+    if [ -n "$file" ]; then HOLDFAST_PASSWORD=$(read_secret "$file"); fi
+    if [ -n "${HOLDFAST_BUS_SECRET_FILE:-}" ]; then HOLDFAST_BUS_SECRET=$(read_secret "$HOLDFAST_BUS_SECRET_FILE"); fi
+    export HOLDFAST_PASSWORD HOLDFAST_BUS_SECRET
+    unset HOLDFAST_PASSWORD_FILE HOLDFAST_BUS_SECRET_FILE
+}
+
+# Succeeds if the argument is meant for the server: an option, a configuration file or nothing.
+is_server_argument() {
+    case $1 in
+        '' | -* | *.conf) return 0 ;;
+        */*) [ ! -x "$1" ] ;;
+        *) return 1 ;;
+    esac
+}
+
+if [ "${1:-}" = valkey-sentinel ]; then
+    shift
+    set -- redis-sentinel "$@"
+elif is_server_argument "${1:-}" || ! command -v "$1" >/dev/null; then
+    set -- holdfast "$@"
+fi
+
+case ${1##*/} in
+    holdfast | redis-server | valkey-server)
+        case " $* " in *" --sentinel "*) shift; set -- redis-sentinel "$@" ;; esac ;;
+esac
+
+case ${1##*/} in
+    holdfast | redis-server | valkey-server)
+        load_secrets
+        # Tools keep the caller's user, so that they can read any mounted file.
+        is_server_argument "${2:-}" || [ -f "$2" ] || exec "$@"
+        set -- "$@" ${REDIS_ARGS:-} ${REDIS_EXTRA_FLAGS:-} ${VALKEY_EXTRA_FLAGS:-} ${HOLDFAST_EXTRA_FLAGS:-}
+        ;;
+    redis-sentinel)
+        # Sentinel does not write the file for the health check.
+        port=$(sed -n 's/^port  *//p' "${2:-/dev/null}" | tail -n 1)
+        echo "--port=${port:-26379}" >"$HOLDFAST_HEALTH_FILE" || true
+        ;;
+    *) exec "$@" ;;
+esac
+
+if [ "$(umask)" = 0022 ]; then umask 0077; fi
+if [ "$(id -u)" = 0 ] && [ -z "${SKIP_DROP_PRIVS:-}" ]; then
+    as_redis="setpriv --reuid redis --regid redis --clear-groups --no-new-privs"
+    if $as_redis true 2>/dev/null; then
+        if [ -z "${SKIP_FIX_PERMS:-}" ]; then
+            find /data -xdev ! -user redis -exec chown -h redis:redis {} + ||
+                echo "Some files in /data keep their owner. The server runs as user 999." >&2
+        fi
+        exec $as_redis "$@"
+    fi
+    echo "The server runs as root, because this container may not change users. Start it with --user 999:999." >&2
+fi
+exec "$@"
