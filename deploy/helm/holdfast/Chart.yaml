@@ -1,0 +1,8 @@
+apiVersion: v2
+name: holdfast
+description: A Redis-compatible data store, as a single server or a cluster
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+kubeVersion: ">=1.25.0-0"
+home: https://github.com/holdfast-db/holdfast

@@ -1,0 +1,57 @@
+{{/* The name is short enough for the suffixes that Kubernetes adds. */}}
+{{- define "holdfast.name" -}}
+{{ contains "holdfast" .Release.Name | ternary .Release.Name (printf "%s-holdfast" .Release.Name) | trunc 52 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "holdfast.secret" -}}
+{{ .Values.auth.existingSecret | default (include "holdfast.name" .) }}
+{{- end }}
+
+{{- define "holdfast.selector" -}}
+app.kubernetes.io/name: holdfast
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "holdfast.metadata" -}}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "holdfast.selector" . | nindent 2 }}
+  app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "holdfast.initialNodes" -}}
+{{ mul .Values.cluster.primaries (add1 .Values.cluster.replicasPerPrimary) }}
+{{- end }}
+
+{{- define "holdfast.config" -}}
+dir /data
+appendonly yes
+admin-port 9121
+admin-bind 0.0.0.0
+{{- if .Values.tls.existingSecret }}
+port 0
+tls-port 6379
+tls-cert-file /etc/holdfast/tls/tls.crt
+tls-key-file /etc/holdfast/tls/tls.key
+tls-ca-cert-file /etc/holdfast/tls/ca.crt
+tls-auth-clients {{ .Values.tls.requireClientCertificates | ternary "yes" "no" }}
+tls-auto-reload-interval 60
+tls-replication yes
+tls-cluster yes
+admin-tls yes
+{{- end }}
+{{- if eq .Values.mode "cluster" }}
+{{- $name := include "holdfast.name" . }}
+{{- $seeds := list }}
+{{- range until (include "holdfast.initialNodes" . | int) }}
+{{- $seeds = append $seeds (printf "%s-%d.%s-pods:6379" $name . $name) }}
+{{- end }}
+cluster-enabled yes
+cluster-seeds {{ join "," $seeds }}
+cluster-initial-primaries {{ .Values.cluster.primaries }}
+cluster-replicas-per-primary {{ .Values.cluster.replicasPerPrimary }}
+shutdown-on-sigterm failover
+{{- end }}
+{{ .Values.config }}
+{{- end }}

@@ -1,0 +1,8 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+data:
+  holdfast.conf: |
+    {{- include "holdfast.config" . | nindent 4 }}

@@ -1,0 +1,121 @@
+{{- $cluster := eq .Values.mode "cluster" }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ include "holdfast.name" . }}-pods
+  {{- if $cluster }}
+  replicas: {{ add (include "holdfast.initialNodes" .) .Values.cluster.extraNodes }}
+  # A restarted replica needs a few seconds to rejoin the in-sync set.
+  minReadySeconds: 10
+  {{- else }}
+  replicas: 1
+  {{- end }}
+  # No cluster node is ready until a majority is running.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "holdfast.selector" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      affinity:
+        {{- if .Values.affinity }}
+        {{- toYaml .Values.affinity | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "holdfast.selector" . | nindent 20 }}
+        {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: holdfast
+          image: "{{ required "Set image.repository to your copy of the image." .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [holdfast, /etc/holdfast/config/holdfast.conf]
+          env:
+            - { name: HOLDFAST_PASSWORD_FILE, value: /etc/holdfast/secret/password }
+            {{- if $cluster }}
+            - { name: HOLDFAST_BUS_SECRET_FILE, value: /etc/holdfast/secret/bus-secret }
+            {{- end }}
+          ports:
+            - { name: redis, containerPort: 6379 }
+            - { name: admin, containerPort: 9121 }
+            {{- if $cluster }}
+            - { name: bus, containerPort: 16379 }
+            {{- end }}
+          # This probe passes while the data is loading and while the disk is full. It tolerates five minutes of silence.
+          livenessProbe:
+            exec:
+              command: [holdfast, healthcheck, --live]
+            periodSeconds: 15
+            timeoutSeconds: 5
+            failureThreshold: 20
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: admin
+              scheme: {{ empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
+            periodSeconds: 3
+            timeoutSeconds: 3
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: config, mountPath: /etc/holdfast/config, readOnly: true }
+            - { name: secret, mountPath: /etc/holdfast/secret, readOnly: true }
+            {{- if .Values.tls.existingSecret }}
+            - { name: tls, mountPath: /etc/holdfast/tls, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: config
+          configMap:
+            name: {{ include "holdfast.name" . }}
+        - name: secret
+          secret:
+            secretName: {{ include "holdfast.secret" . }}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

@@ -1,0 +1,51 @@
+# `standalone` or `cluster`. Do not change it after the installation.
+mode: standalone
+
+image:
+  # Required, because there is no public image yet.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+cluster:
+  # The initial layout. Do not change it after the installation.
+  primaries: 3
+  replicasPerPrimary: 1
+  # Additional nodes. They join without slots. Move their slots away before you lower this number.
+  extraNodes: 0
+
+auth:
+  # The default user's password. If it is empty, the chart generates one.
+  # A cluster stores its users, so change its password as described in docs/cluster.md before you change it here.
+  password: ""
+  # Your own secret, with the key `password`. A cluster also needs the key `bus-secret`.
+  existingSecret: ""
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt. If it is set, all ports use TLS.
+  # In a cluster, the certificate must allow both server and client authentication.
+  existingSecret: ""
+  requireClientCertificates: false
+
+# More lines for holdfast.conf. They override the chart's lines. Keep `maxmemory` well below the memory limit.
+config: ""
+
+persistence:
+  size: 8Gi
+  # Empty selects the default storage class.
+  storageClass: ""
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 256Mi
+
+# Time for the failover and the final save.
+terminationGracePeriodSeconds: 120
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# By default, the pods prefer different machines. Two pods on one machine can be a primary and its only replica.
+affinity: {}
