@@ -5,13 +5,16 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::server::{Binary, Role, tool};
 use crate::wait::wait_until;
 
-const INSTALL_HINT: &str = "apt-get install docker.io docker-compose busybox-static, and start the engine";
+const INSTALL_HINT: &str = "apt-get install docker.io docker-compose mmdebstrap, and start the engine";
+/// The files that the Dockerfile needs in addition to the binary.
+const CONTEXT_FILES: [&str; 3] = ["Dockerfile", ".dockerignore", "deploy/docker"];
 
 /// Returns the repository root.
 pub fn repository() -> PathBuf {
@@ -41,17 +44,31 @@ pub fn docker(words: &[&str]) -> Result<String> {
     run(Command::new(tool("docker", INSTALL_HINT)?).args(words))
 }
 
-/// Two Docker images: the server under test, and its base image. The base image contains a shell and redis-cli.
+/// Polls like [`wait_until`], but only twice a second, because each check starts a process.
+///
+/// # Errors
+/// Fails if `condition` fails or the wait times out.
+pub fn poll_slowly(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
+    wait_until(what, || {
+        let holds = condition()?;
+        if !holds {
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        Ok(holds)
+    })
+}
+
+/// Two Docker images: the server under test, and its base image.
 #[derive(Debug)]
 pub struct Images {
-    /// The base image, with a shell and redis-cli.
+    /// A minimal Debian system with systemd and Redis.
     pub base: String,
     /// The server image, built from the repository's Dockerfile.
     pub server: String,
 }
 
 impl Images {
-    /// Builds the images, at most once per process. Later test runs reuse the same image names.
+    /// Returns the images. They are built only if their inputs have changed since the last build by any process.
     ///
     /// # Errors
     /// Fails if Docker is unavailable or the build fails.
@@ -68,33 +85,63 @@ impl Images {
         // Derive the tag from the repository path, so that each checkout on this machine has its own images.
         let mut hasher = DefaultHasher::new();
         root.canonicalize()?.hash(&mut hasher);
-        let tag = format!("{:08x}", hasher.finish() as u32);
         let images = Self {
-            base: format!("holdfast-test-base:{tag}"),
-            server: format!("holdfast-test:{tag}"),
+            base: run(&mut Command::new(root.join("tests/docker/base-image")))?,
+            server: format!("holdfast-test:{:08x}", hasher.finish() as u32),
         };
-        run(Command::new(root.join("tests/docker/base-image")).arg(&images.base))?;
         let binary = Binary::find(Role::Subject)?;
-        let context = tempfile::tempdir()?;
-        // Put only the files that the Dockerfile needs in the context, rather than the whole tree with its build
-        // directories.
-        for name in ["Dockerfile", ".dockerignore"] {
-            std::fs::copy(root.join(name), context.path().join(name))?;
+        let inputs = images.hash_inputs(binary.path())?;
+        let inspect = |format| docker(&["image", "inspect", "-f", format, &images.server]).ok();
+        if inspect("{{.Config.Labels.inputs}}").as_ref() != Some(&inputs) {
+            let outdated = inspect("{{.Id}}");
+            images.build(binary.path(), &inputs)?;
+            if let Some(id) = outdated {
+                let _still_in_use = docker(&["rmi", &id]);
+            }
         }
-        std::fs::create_dir_all(context.path().join("target/image"))?;
-        std::fs::copy(binary.path(), context.path().join("target/image/holdfast"))?;
-        let base = &images.base;
+        Ok(images)
+    }
+
+    /// Hashes the base image's name, and the sizes and modification times of all files in the build context.
+    fn hash_inputs(&self, binary: &Path) -> Result<String> {
+        let files = run(Command::new("find")
+            .args(CONTEXT_FILES.map(|name| repository().join(name)))
+            .arg(binary.canonicalize()?)
+            .args(["-printf", "%p %s %T@\n"]))?;
+        let mut hasher = DefaultHasher::new();
+        (&self.base, files).hash(&mut hasher);
+        Ok(format!("{:x}", hasher.finish()))
+    }
+
+    fn build(&self, binary: &Path, inputs: &str) -> Result<()> {
+        let context = tempfile::tempdir()?;
+        run(Command::new("cp")
+            .current_dir(repository())
+            .args(["-r", "--parents"])
+            .args(CONTEXT_FILES)
+            .arg(context.path()))?;
+        let target = context.path().join("target/image");
+        std::fs::create_dir_all(&target)?;
+        run(Command::new("strip")
+            .arg("-o")
+            .arg(target.join("holdfast"))
+            .arg(binary))?;
         run(Command::new(tool("docker", INSTALL_HINT)?)
             .env("DOCKER_BUILDKIT", "0")
-            .args(["build", "-q", "-t", &images.server])
-            .args(["--build-arg", &format!("BUILD_IMAGE={base}")])
-            .args(["--build-arg", &format!("RUNTIME_IMAGE={base}")])
             .args([
-                "--build-arg",
-                "BUILD_COMMAND=mkdir -p target/dist && cp target/image/holdfast target/dist",
+                "build",
+                "-q",
+                "-t",
+                &self.server,
+                "--label",
+                &format!("inputs={inputs}"),
             ])
+            .args(["--build-arg", &format!("BUILD_IMAGE={}", self.base)])
+            .args(["--build-arg", &format!("RUNTIME_IMAGE={}", self.base)])
+            .args(["--build-arg", "BUILD_COMMAND=mv target/image target/dist"])
+            .args(["--build-arg", "EXTRA_PACKAGES="])
             .arg(context.path()))?;
-        Ok(images)
+        Ok(())
     }
 }
 
@@ -143,10 +190,10 @@ impl Container {
     /// Waits until the container's health check passes.
     ///
     /// # Errors
-    /// Fails if it does not pass within a minute. The error includes the container's log.
+    /// Fails if it does not pass in time. The error includes the container's log.
     pub fn wait_until_healthy(&self) -> Result<()> {
         let mut status = String::new();
-        wait_until("the container is healthy", || {
+        poll_slowly("the container is healthy", || {
             status = docker(&["inspect", "-f", "{{.State.Health.Status}}", &self.name])?;
             Ok(status == "healthy")
         })

@@ -1,0 +1,65 @@
+//! Tests everything in docs/install.md with Docker: the image, the Compose profiles, the packages and the Helm chart.
+
+mod compose;
+mod image;
+mod project;
+mod writer;
+
+use std::process::Command;
+
+use anyhow::Result;
+use holdfast_tests::docker::{Container, Images, repository, run};
+use holdfast_tests::machine_lock;
+use holdfast_tests::server::{Binary, Role};
+
+/// Returns a command that runs in the repository, with the tools from tests/docker/install-tools in its PATH.
+fn with_tools(program: &str) -> Result<Command> {
+    let _installing = machine_lock::acquire("deploy-tools")?;
+    let path = run(&mut Command::new(repository().join("tests/docker/install-tools")))?;
+    let mut command = Command::new(program);
+    command.env("PATH", path).current_dir(repository());
+    Ok(command)
+}
+
+#[test]
+fn packages_run_under_systemd_and_never_delete_data() -> Result<()> {
+    let packages = tempfile::tempdir()?;
+    for revision in ["1", "2"] {
+        run(Command::new(repository().join("deploy/debian/build"))
+            .envs([("DEB_REVISION", revision), ("DEB_COMPRESSION", "none")])
+            .arg(Binary::find(Role::Subject)?.path())
+            .arg(packages.path().join(revision)))?;
+    }
+    let mount = format!("--volume={}:/packages:ro", packages.path().display());
+    // systemd needs these capabilities to mount its control groups and to sandbox services.
+    let options = [
+        &mount,
+        "--cap-add=SYS_ADMIN",
+        "--cap-add=SYS_PTRACE",
+        "--security-opt=apparmor=unconfined",
+        "--cgroupns=private",
+        "--network=none",
+        "--tmpfs=/run",
+        "--env=container=docker",
+    ];
+    let boot = "umount -R /sys/fs/cgroup && exec /lib/systemd/systemd";
+    let machine = Container::start("systemd", &options, &Images::get()?.base, &["sh", "-c", boot])?;
+    machine
+        .exec(&["bash", "-c", include_str!("package.sh")])
+        .map(drop)
+}
+
+fn check_chart(mode: &str) -> Result<()> {
+    let image = &Images::get()?.server;
+    run(with_tools("python3")?.args(["tests/tests/deploy/chart.py", image, mode])).map(drop)
+}
+
+#[test]
+fn chart_runs_a_standalone_server() -> Result<()> {
+    check_chart("standalone")
+}
+
+#[test]
+fn chart_runs_a_cluster_with_tls() -> Result<()> {
+    check_chart("cluster")
+}
