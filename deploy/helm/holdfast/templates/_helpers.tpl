@@ -48,6 +48,7 @@ admin-tls yes
 {{- $seeds = append $seeds (printf "%s-%d.%s-pods:6379" $name . $name) }}
 {{- end }}
 cluster-enabled yes
+cluster-port 16379
 cluster-seeds {{ join "," $seeds }}
 cluster-initial-primaries {{ .Values.cluster.primaries }}
 cluster-replicas-per-primary {{ .Values.cluster.replicasPerPrimary }}
