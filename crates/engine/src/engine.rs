@@ -9,7 +9,7 @@
 //!
 //! Must not know: sockets; the bytes of a command.
 
-mod eviction;
+pub(crate) mod eviction;
 mod notify;
 mod output;
 mod pause;

@@ -143,6 +143,8 @@ pub struct Session {
     /// True if this client's next command is delayed by a pause or write throttling. If a command is delayed for
     /// another reason, it is simply retried after a short time.
     pub is_held: bool,
+    /// True if this client's next command waits for eviction. Each retry evicts more keys, so it needs no delay.
+    pub waits_for_eviction: bool,
     /// `Some` if pending mailbox messages were copied to the reply buffer before a command ran. The value is `true` if
     /// those messages may reveal the result of a write.
     pub early_mail: Option<bool>,
@@ -189,6 +191,7 @@ impl Session {
             is_monitor: false,
             released_at_ms: i64::MIN / 2,
             is_held: false,
+            waits_for_eviction: false,
             early_mail: None,
             awaited_command: None,
             arrival: Arrival::NotAwaited,

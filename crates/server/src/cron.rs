@@ -301,7 +301,7 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     let over = w.maxmemory > 0 && engine.is_over(w.maxmemory);
     engine.stats.note_exceeded(over, w.steady_ms);
     if w.maxmemory > 0 && w.policy != EvictionPolicy::NoEviction {
-        engine.make_room(w, &|| false);
+        engine.make_room(w);
     }
 }
 

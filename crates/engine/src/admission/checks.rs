@@ -8,6 +8,7 @@ use holdfast_storage::keyspace::{KeyHash, Locked};
 use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
+use crate::engine::eviction::EvictionOutcome;
 use crate::registry::CommandEntry;
 use crate::routing::route::Redirect;
 use crate::routing::{check, waiters};
@@ -143,18 +144,30 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
     Ok(())
 }
 
-/// Evicts keys if memory is over `maxmemory`. If that fails, refuses commands that need memory.
+/// Evicts keys if memory is over `maxmemory`. If that fails, refuses commands that need memory. If eviction makes
+/// progress but is behind, postpones them.
 #[inline]
-pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
+pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
+    if w.maxmemory == 0 {
+        return Ok(());
+    }
     let needs_memory = || match &session.multi {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) => !entry.is(Flags::NOT_QUEUED),
         None => entry.is(Flags::DENYOOM),
     };
-    deny_if(
-        w.maxmemory > 0 && !session.engine.make_room(w, &needs_memory) && needs_memory(),
-        OOM,
-    )
+    match session.engine.run_eviction(w) {
+        EvictionOutcome::Proceed => Ok(()),
+        EvictionOutcome::OutOfMemory => deny_if(needs_memory(), OOM),
+        EvictionOutcome::Unfinished => {
+            let can_wait = w.source == Source::Clients && !session.is_replica;
+            if session.engine.eviction_keeps_up(w.maxmemory) || !can_wait || !needs_memory() {
+                return Ok(());
+            }
+            session.waits_for_eviction = true;
+            Err(Denial::Wait)
+        }
+    }
 }
 
 /// Refuses a command that the server's state does not allow. Possible reasons are a disk error, too few replicas, the
@@ -188,7 +201,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
             true => w.engine.is_over(w.maxmemory),
-            false => !w.engine_handle().make_room(w, &|| true),
+            false => !w.engine_handle().make_room(w),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);
     if declares_writes(script) {

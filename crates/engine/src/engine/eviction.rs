@@ -2,6 +2,7 @@
 //!
 //! Must not know: how keys are chosen for eviction.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -13,6 +14,17 @@ use super::{Engine, EvictionLow};
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
+
+/// The result of one time-limited eviction run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EvictionOutcome {
+    /// Commands may run.
+    Proceed,
+    /// Keys were evicted until the time limit, and memory use is still over `maxmemory`.
+    Unfinished,
+    /// Memory use is over `maxmemory`, and no key can be evicted.
+    OutOfMemory,
+}
 
 impl Engine {
     /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `uncounted_bytes` are excluded.
@@ -58,63 +70,65 @@ impl Engine {
         self.role.is_replica() && self.config.flag(Param::ReplicaIgnoreMaxmemory)
     }
 
-    /// Evicts keys until memory use is within the limit. Returns `false` if that is impossible. The caller must hold no
-    /// locks.
-    ///
-    /// Eviction has a time limit. If `needs_memory` returns `true`, the limit applies only while eviction keeps up.
-    pub fn make_room(&self, w: &mut Worker, needs_memory: &dyn Fn() -> bool) -> bool {
-        memory::publish();
-        if !self.is_over(w.maxmemory) {
-            return true;
-        }
-        if self.ignores_maxmemory() {
-            return true;
-        }
-        if w.import_mode || self.is_frozen_at(w.steady_ms) {
-            // Eviction is currently not allowed. Report success anyway, so that the command does not fail with OOM.
-            return true;
+    /// Evicts keys until memory use is within `maxmemory` or the time limit is reached. Returns `false` if memory is
+    /// full and no key can be evicted. The caller must hold no locks.
+    pub fn make_room(&self, w: &mut Worker) -> bool {
+        self.run_eviction(w) != EvictionOutcome::OutOfMemory
+    }
+
+    /// Like [`Engine::make_room`], but also reports whether the time limit was reached.
+    pub(crate) fn run_eviction(&self, w: &mut Worker) -> EvictionOutcome {
+        if !self.should_evict(w) {
+            return EvictionOutcome::Proceed;
         }
         if w.policy == EvictionPolicy::NoEviction {
             self.stats.note_exceeded(true, w.steady_ms);
-            return false;
+            return EvictionOutcome::OutOfMemory;
         }
         self.evicting.store(true, Ordering::Relaxed);
-        let began = Instant::now();
         let cycle = self.observe.begin_event(&self.config);
-        let samples = self.config.int(Param::MaxmemorySamples) as usize;
-        let limit_us = eviction_limit_us(self.config.int(Param::MaxmemoryEvictionTenacity));
-        let mut done = false;
-        for round in 0u32.. {
-            memory::publish();
-            if !self.is_over(w.maxmemory) || self.ignores_maxmemory() {
-                done = true;
-                break;
-            }
-            if round.is_multiple_of(16)
-                && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us)
-                && (self.eviction_keeps_up(w.maxmemory) || !needs_memory())
-            {
-                // The time limit for eviction is reached. Let this command run, and continue evicting before the next
-                // command.
-                self.stats.note_exceeded(true, w.steady_ms);
-                done = true;
-                break;
-            }
-            if !self.evict_one(w, samples) {
-                break;
-            }
-        }
+        let outcome = self.evict_until_time_limit(w);
         self.evicting.store(false, Ordering::Relaxed);
         self.observe
             .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
         w.meter.skip(); // eviction does not count toward the command's duration
-        done
+        outcome
+    }
+
+    /// Returns `true` if memory is full and eviction is allowed. While it is not allowed, commands do not fail with OOM.
+    fn should_evict(&self, w: &Worker) -> bool {
+        memory::publish();
+        self.is_over(w.maxmemory)
+            && !self.ignores_maxmemory()
+            && !w.import_mode
+            && !self.is_frozen_at(w.steady_ms)
+    }
+
+    fn evict_until_time_limit(&self, w: &mut Worker) -> EvictionOutcome {
+        const KEYS_PER_TIME_CHECK: usize = 16;
+        let began = Instant::now();
+        let samples = self.config.int(Param::MaxmemorySamples) as usize;
+        let limit_us = eviction_limit_us(self.config.int(Param::MaxmemoryEvictionTenacity));
+        loop {
+            for _ in 0..KEYS_PER_TIME_CHECK {
+                if let ControlFlow::Break(outcome) = self.evict_one(w, samples) {
+                    return outcome;
+                }
+                if !self.should_evict(w) {
+                    return EvictionOutcome::Proceed;
+                }
+            }
+            if limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us) {
+                self.stats.note_exceeded(true, w.steady_ms);
+                return EvictionOutcome::Unfinished;
+            }
+        }
     }
 
     /// Returns `true` if memory use is within 0.5% of the limit, or at its lowest since the last configuration change.
     /// The second case lets writes continue after `maxmemory` has been lowered.
     #[cold]
-    fn eviction_keeps_up(&self, maxmemory: u64) -> bool {
+    pub(crate) fn eviction_keeps_up(&self, maxmemory: u64) -> bool {
         let used = memory::used().saturating_sub(self.uncounted_bytes());
         let config_version = self.config.version();
         let mut low = self.eviction_low.lock();
@@ -125,21 +139,24 @@ impl Engine {
         used.saturating_sub(maxmemory) <= maxmemory / 200
     }
 
-    fn evict_one(&self, w: &mut Worker, samples: usize) -> bool {
+    /// Returns `Continue` only if a key was evicted.
+    fn evict_one(&self, w: &mut Worker, samples: usize) -> ControlFlow<EvictionOutcome> {
         let decay = w.access.lfu_decay_minutes;
         for _ in 0..32 {
             let chosen = w
                 .pool
                 .choose(&self.keyspace, w.policy, samples, decay, w.steady_ms, &mut w.rng);
-            let Some(candidate) = chosen else { return false };
+            let Some(candidate) = chosen else {
+                return ControlFlow::Break(EvictionOutcome::OutOfMemory);
+            };
             let began = self.observe.begin_event(&self.config);
             if execute::evict(w, candidate.db, &candidate.key) {
                 self.observe.end_event(LatencyEvent::EvictionDel, began, w.now_ms);
-                return true;
+                return ControlFlow::Continue(());
             }
         }
-        // Other threads have already evicted all the candidate keys.
-        true
+        // The candidates are hidden, or other threads have evicted them. The next command tries again.
+        ControlFlow::Break(EvictionOutcome::Proceed)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Must not know: how output reaches the socket.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Context;
@@ -27,7 +27,8 @@ pub(super) enum Waiting {
     },
     Pause {
         frame: OwnedFrame,
-        timer: Pin<Box<Sleep>>,
+        /// `None` if the command is retried in every iteration of the event loop.
+        timer: Option<Pin<Box<Sleep>>>,
         /// True if the command is waiting because of a client pause or throttling. False if the command was postponed
         /// for another reason, and only waits for the timer.
         held: bool,
@@ -42,6 +43,7 @@ impl Connection {
 
     pub(super) fn wait_for_unpause(&mut self, frame: OwnedFrame) {
         let held = std::mem::take(&mut self.session.is_held);
+        let needs_timer = !std::mem::take(&mut self.session.waits_for_eviction);
         let engine = &self.session.engine;
         self.session
             .client
@@ -55,7 +57,7 @@ impl Connection {
         self.waiting = Waiting::Pause {
             frame,
             held,
-            timer: Box::pin(tokio::time::sleep(Duration::from_millis(ms))),
+            timer: needs_timer.then(|| Box::pin(tokio::time::sleep(Duration::from_millis(ms)))),
         };
     }
 
@@ -88,7 +90,7 @@ impl Connection {
             }
             Waiting::Pause { timer, held, .. } => {
                 if (!*held || self.session.engine.is_paused_or_throttled())
-                    && timer.as_mut().poll(cx).is_pending()
+                    && timer.as_mut().is_some_and(|t| t.as_mut().poll(cx).is_pending())
                 {
                     return false;
                 }
@@ -102,7 +104,12 @@ impl Connection {
                 if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
                     self.run_one(&frame, cx);
                 }
-                cx.waker().wake_by_ref();
+                if matches!(self.waiting, Waiting::Pause { timer: None, .. }) {
+                    // Unlike a direct wakeup, a yield makes the runtime poll the other sockets first.
+                    let _pending = pin!(tokio::task::yield_now()).poll(cx);
+                } else {
+                    cx.waker().wake_by_ref();
+                }
                 matches!(self.waiting, Waiting::Nothing)
             }
         }
