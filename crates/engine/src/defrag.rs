@@ -11,8 +11,10 @@ use holdfast_storage::keyspace::Keyspace;
 
 use crate::memory;
 
-/// Delay after a pass that moved nothing, because the remaining waste is then outside the keyspace.
+/// Delay after a pass that moved little, because the remaining waste is then outside the keyspace.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// A pass that moves at most this percentage of the examined allocations is followed by [`RETRY_DELAY`].
+const LOW_HIT_PERCENT: u64 = 1;
 /// Upper bound on the work per tick, because the other periodic jobs wait meanwhile.
 const MAX_WORK_PER_TICK: Duration = Duration::from_millis(100);
 
@@ -69,7 +71,8 @@ struct RunningPass {
     started: Instant,
     /// The highest fragmentation during the pass, in percent. Using it keeps the pass from slowing down as it succeeds.
     peak_percent: i64,
-    has_moved: bool,
+    moved: u64,
+    examined: u64,
 }
 
 impl DefragJob {
@@ -87,14 +90,16 @@ impl DefragJob {
                 pass,
                 started: Instant::now(),
                 peak_percent: 0,
-                has_moved: false,
+                moved: 0,
+                examined: 0,
             });
         }
         let Some(running) = &mut self.running else { return };
         running.peak_percent = running.peak_percent.max(percent.unwrap_or(0));
         running.work(keyspace, config, stats, pause);
         if running.pass.is_complete(keyspace) {
-            let retry_at = (!running.has_moved).then(|| Instant::now() + RETRY_DELAY);
+            let moved_little = running.moved * 100 <= running.examined * LOW_HIT_PERCENT;
+            let retry_at = moved_little.then(|| Instant::now() + RETRY_DELAY);
             self.stop(stats, retry_at);
         }
     }
@@ -127,7 +132,10 @@ impl RunningPass {
             let counts = self
                 .pass
                 .advance(keyspace, max_allocations, || Instant::now() >= unlock_at);
-            self.has_moved |= counts.hits > 0;
+            // Waiting for a locked shard would delay the other periodic jobs.
+            let Some(counts) = counts else { break };
+            self.moved += counts.hits;
+            self.examined += counts.hits + counts.misses;
             stats.add(counts);
         }
         let elapsed_ms = self.started.elapsed().as_millis() as u64;

@@ -74,15 +74,17 @@ impl DefragPass {
 
     /// Locks one shard and works until it is finished or `should_pause` returns `true`. A value can be interrupted once
     /// `max_allocations` of its allocations have been examined. The pass must not be complete.
+    ///
+    /// Returns `None` without waiting if the shard is already locked.
     pub fn advance(
         &mut self,
         keyspace: &Keyspace,
         max_allocations: u64,
         should_pause: impl Fn() -> bool,
-    ) -> DefragCounts {
+    ) -> Option<DefragCounts> {
         let mut counts = DefragCounts::default();
         let shard = self.shard as u16;
-        let mut locked = keyspace.lock_one(shard);
+        let mut locked = keyspace.try_lock_one(shard)?;
         loop {
             let Some(db) = locked.shard(shard).dbs.get_mut(self.db) else {
                 (self.shard, self.db) = (self.shard + 1, 0);
@@ -98,7 +100,7 @@ impl DefragPass {
         }
         counts.hits = std::mem::take(&mut self.relocator.hits);
         counts.misses = std::mem::take(&mut self.relocator.misses);
-        counts
+        Some(counts)
     }
 
     fn step_table(&mut self, table: &mut KeyTable, max_allocations: u64, counts: &mut DefragCounts) {

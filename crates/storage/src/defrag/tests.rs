@@ -85,7 +85,7 @@ fn a_pass_moves_every_element_in_small_steps() {
         let before = contents(&keyspace);
         let (mut pass, mut keys) = (forced_pass(), 0);
         while !pass.is_complete(&keyspace) {
-            let counts = pass.advance(&keyspace, 4, || true);
+            let counts = pass.advance(&keyspace, 4, || true).unwrap();
             assert!(counts.hits < 80, "{counts:?}");
             keys += counts.key_hits;
         }
@@ -120,4 +120,15 @@ fn an_unfinished_key_may_be_replaced_by_any_smaller_value() {
                 .all(|(old, new)| old.1 == new.1)
         );
     }
+}
+
+#[test]
+fn a_pass_does_not_wait_for_a_locked_shard() {
+    let keyspace = Keyspace::new(1, 1);
+    let mut pass = forced_pass();
+    let locked = keyspace.lock_one(0);
+    assert!(pass.advance(&keyspace, 200, || false).is_none());
+    assert!(!pass.is_complete(&keyspace));
+    drop(locked);
+    assert!(pass.advance(&keyspace, 200, || false).is_some());
 }
