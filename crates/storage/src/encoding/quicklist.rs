@@ -90,7 +90,7 @@ impl Quicklist {
         self.nodes.iter().map(ListNode::view)
     }
 
-    /// Returns the heap usage in bytes of the node array and the nodes. Node sizes are estimated from the first
+    /// Returns the heap usage in bytes of the node array and the nodes. Node sizes are estimated from
     /// `samples` nodes (0 means all).
     pub fn memory_usage(&self, samples: usize) -> usize {
         let samples = if samples == 0 {
@@ -98,7 +98,15 @@ impl Quicklist {
         } else {
             samples.min(self.nodes.len())
         };
-        let seen: usize = self.nodes.iter().take(samples).map(ListNode::bytes).sum();
+        // The first nodes are not dense, so they are not typical of a long list.
+        let skipped = UNCOMPACTED_END_NODES.min(self.nodes.len() - samples);
+        let seen: usize = self
+            .nodes
+            .iter()
+            .skip(skipped)
+            .take(samples)
+            .map(ListNode::memory_usage)
+            .sum();
         let all = (seen as u128 * self.nodes.len() as u128)
             .checked_div(samples as u128)
             .unwrap_or(0);

@@ -64,6 +64,11 @@ impl DensePack {
         pack
     }
 
+    /// Returns the heap usage in bytes.
+    pub(crate) fn memory_usage(&self) -> usize {
+        size_of::<Self>() + self.main.len() + self.rest.len()
+    }
+
     /// Returns the size of [`DensePack::to_listpack`].
     pub(crate) fn listpack_bytes(&self) -> usize {
         EMPTY_BYTES + self.main.len() + self.rest.len() + self.len

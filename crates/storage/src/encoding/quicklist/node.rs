@@ -205,6 +205,14 @@ impl ListNode {
         }
     }
 
+    /// Returns the heap usage in bytes. A dense node uses less than its size as a listpack.
+    pub(super) fn memory_usage(&self) -> usize {
+        if let ListNodeContent::Dense(pack) = self.content() {
+            return pack.memory_usage();
+        }
+        self.bytes()
+    }
+
     pub(super) fn at(&self, entry: usize) -> Option<Item<'_>> {
         match self.content() {
             ListNodeContent::Packed(pack) => pack.get(entry as i64),

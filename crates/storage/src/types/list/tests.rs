@@ -158,7 +158,7 @@ fn a_million_short_elements_take_20_bytes_each() {
         list.push_back(format!("element:{n:010}").as_bytes(), &DEFAULT);
     }
     let bytes = list.memory_usage(0);
-    assert!(bytes <= 20_400_000, "{bytes}");
+    assert!(bytes <= 19_700_000, "{bytes}");
     assert!(list.memory_usage(5).abs_diff(bytes) < bytes / 50);
     // A change in the middle affects only one node.
     let nodes = list.node_count();
