@@ -165,6 +165,8 @@ pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry
                 return Ok(());
             }
             session.waits_for_eviction = true;
+            // The retry counts the command again.
+            w.counters.commands = w.counters.commands.saturating_sub(1);
             Err(Denial::Wait)
         }
     }

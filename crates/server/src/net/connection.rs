@@ -188,7 +188,8 @@ impl Connection {
                 };
             }
             if !self.poll_waiting(cx) {
-                if self.poll_read_ahead(cx).is_ready() {
+                // Input is not buffered during eviction, because the buffer would displace more keys.
+                if !self.waiting.is_for_eviction() && self.poll_read_ahead(cx).is_ready() {
                     return Poll::Ready(());
                 }
                 // There is no need to check the mailbox again, because a message that arrived in the meantime has

@@ -35,6 +35,12 @@ pub(super) enum Waiting {
     },
 }
 
+impl Waiting {
+    pub(super) fn is_for_eviction(&self) -> bool {
+        matches!(self, Self::Pause { timer: None, .. })
+    }
+}
+
 impl Connection {
     pub(super) fn wait_for_keys(&mut self, Wait { waiter, timeout_ms }: Wait) {
         let timer = timeout_ms.map(|ms| Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
@@ -104,7 +110,7 @@ impl Connection {
                 if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
                     self.run_one(&frame, cx);
                 }
-                if matches!(self.waiting, Waiting::Pause { timer: None, .. }) {
+                if self.waiting.is_for_eviction() {
                     // Unlike a direct wakeup, a yield makes the runtime poll the other sockets first.
                     let _pending = pin!(tokio::task::yield_now()).poll(cx);
                 } else {
