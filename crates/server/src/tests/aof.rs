@@ -259,7 +259,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
             let failing = FailingFs::new(disk.clone(), at, fault);
             let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
                 // The server reports the error and does not start. The existing files are not damaged.
-                assert_eq!(found(disk.after_crash(Survives::Synced)), []);
+                assert!(found(disk.after_crash(Survives::Synced)).is_empty());
                 continue;
             };
             let mut done = run.write(5);
