@@ -115,7 +115,7 @@ impl RestoreTool {
             })?;
         target
             .save_after_finish()
-            .map_err(|error| error.about("all keys are restored, but SAVE failed"))?;
+            .map_err(|error| error.about("all keys are restored, but writing them to disk failed"))?;
         Ok(format!("Backup {name} is restored. Keys: {}.", manifest.keys()))
     }
 }

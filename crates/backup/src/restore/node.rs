@@ -135,11 +135,18 @@ impl RestoreNode {
         Ok(())
     }
 
-    /// Runs SAVE if the node relies on snapshots to keep its data.
+    /// Waits until the restored keys are on disk, as far as the node's configuration promises that.
     pub fn save(&mut self) -> Result<()> {
-        if self.setting("save").is_none_or(|points| points.is_empty())
-            || self.info("persistence", "aof_enabled:")?.as_deref() == Some("1")
-        {
+        if self.info("persistence", "aof_enabled:")?.as_deref() == Some("1") {
+            if self
+                .setting("appendfsync")
+                .is_some_and(|policy| policy == "everysec")
+            {
+                self.link.call(&[b"WAITAOF", b"1", b"0", b"0"])?;
+            }
+            return Ok(());
+        }
+        if self.setting("save").is_none_or(|points| points.is_empty()) {
             return Ok(());
         }
         loop {
