@@ -75,10 +75,11 @@ impl Config {
         self.path(Param::Dir).unwrap_or_default()
     }
 
-    /// Returns the cluster bus port: `cluster-port` if it is set, otherwise the client port plus 10000. Returns `None`
-    /// if the result is not a valid port.
+    /// Returns the cluster bus port: `cluster-port` if it is set, otherwise the client port plus 10000. A TLS-only
+    /// server uses `tls-port` as its client port. Returns `None` if the result is not a valid port.
     pub fn cluster_bus_port(&self) -> Option<u16> {
         match self.int(Param::ClusterPort) {
+            0 if self.port() == 0 => u16::try_from(self.int(Param::TlsPort) + 10_000).ok(),
             0 => self.port().checked_add(10_000),
             port => u16::try_from(port).ok(),
         }

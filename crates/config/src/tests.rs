@@ -424,3 +424,10 @@ fn lists_only_ignored_non_default_directives() {
         .collect();
     assert_eq!(names, ["activerehashing"]);
 }
+
+#[test]
+fn the_bus_port_of_a_tls_only_server_follows_its_tls_port() {
+    let config = Config::default();
+    set(&config, &[("port", "0"), ("tls-port", "7000")]).unwrap();
+    assert_eq!(config.cluster_bus_port(), Some(17000));
+}
