@@ -22,6 +22,7 @@ FROM ${RUNTIME_IMAGE}
 ARG EXTRA_PACKAGES=ca-certificates
 # The Sentinel profile of docker-compose.yml needs socat.
 # The user has the same ID as in the official images, so that their volumes keep working.
+# Debian's /etc/redis is readable only by the user's previous ID, but people mount their configuration there.
 RUN set -eu; \
     packages="redis-sentinel redis-tools socat $EXTRA_PACKAGES"; \
     if ! dpkg -s $packages >/dev/null 2>&1; then \
@@ -32,7 +33,10 @@ RUN set -eu; \
     groupmod -o -g 999 redis; \
     usermod -o -u 999 redis; \
     install -d -o redis -g redis -m 1777 /data; \
+    rm -rf /etc/redis /var/log/redis; \
+    install -d -o redis -g redis /etc/redis /var/log/redis; \
     cd /usr/local/bin; \
+    ln -s /usr/bin/redis-sentinel redis-sentinel; \
     for family in redis valkey; do \
         for name in server check-aof check-rdb; do ln -s holdfast $family-$name; done; \
         for name in cli benchmark; do ln -s /usr/bin/redis-$name $family-$name; done; \

@@ -29,7 +29,12 @@ is_server_argument() {
 if [ "${1:-}" = valkey-sentinel ]; then
     shift
     set -- redis-sentinel "$@"
-elif is_server_argument "${1:-}" || ! command -v "$1" >/dev/null; then
+elif [ "${1:-}" = --version ] || [ "${1:-}" = -v ]; then
+    set -- holdfast "$@"
+elif is_server_argument "${1:-}"; then
+    # Scripts look for this name in /proc/1/cmdline.
+    set -- redis-server "$@"
+elif ! command -v "$1" >/dev/null; then
     set -- holdfast "$@"
 fi
 
