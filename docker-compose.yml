@@ -30,6 +30,7 @@ x-node: &node
     HOLDFAST_EXTRA_FLAGS: >-
       --appendonly yes
       --admin-port 9121 --admin-bind 0.0.0.0
+      --admin-hosts node-1 node-2 node-3 node-4 node-5 node-6
       --cluster-enabled yes
       --cluster-failover-time ${FAILOVER_TIME_MS:-1000}
       --cluster-seeds node-1:6379,node-2:6379,node-3:6379,node-4:6379,node-5:6379,node-6:6379
@@ -59,7 +60,7 @@ services:
     <<: *common
     profiles: [single]
     build: *build
-    command: --appendonly yes --admin-port 9121 --admin-bind 0.0.0.0
+    command: --appendonly yes --admin-port 9121 --admin-bind 0.0.0.0 --admin-hosts holdfast
     ports: ["127.0.0.1:${SINGLE_PORT:-6379}:6379", "127.0.0.1:${SINGLE_ADMIN_PORT:-9121}:9121"]
     volumes: ["holdfast:/data"]
 

@@ -29,6 +29,8 @@ dir /data
 appendonly yes
 admin-port 9121
 admin-bind 0.0.0.0
+{{- $pods := printf "*.%s-pods" (include "holdfast.name" .) }}
+admin-hosts {{ $pods }} {{ $pods }}.{{ .Release.Namespace }}.svc {{ $pods }}.{{ .Release.Namespace }}.svc.cluster.local
 {{- if .Values.tls.existingSecret }}
 port 0
 tls-port 6379
