@@ -7,6 +7,7 @@ import base64
 import contextlib
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -114,5 +115,8 @@ def main(cleanup):
     check_commands(resources, names[-1])
 
 
+if not shutil.which("helm"):
+    print("Skipped: Helm is not installed. Install it or micromamba.", file=sys.stderr)
+    sys.exit()
 with contextlib.ExitStack() as stack:
     main(stack)
