@@ -1,6 +1,8 @@
 //! Runs real servers with a skewed wall clock, using `libfaketime`. Monotonic clocks (CLOCK_MONOTONIC, CLOCK_BOOTTIME)
-//! are unaffected. `redis-server` sometimes fails to start this way, because its allocator reads the time before the
-//! library is ready.
+//! are unaffected.
+//!
+//! With `libfaketime`, `redis-server` sometimes fails to start. Its allocator reads the time before `libfaketime` is
+//! initialized.
 
 use std::path::PathBuf;
 

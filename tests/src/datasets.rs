@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 
 use crate::client::Client;
 
-/// Commands that need special handling in the replication log. Some are logged in a rewritten form. The others do more
-/// than write a single key.
+/// Commands that need special handling in the replication log. Each one either is logged as a different command (SPOP
+/// becomes SREM), or has effects beyond writing a single key.
 pub const REWRITTEN_COMMANDS: &[&str] = &[
     "SET relative v EX 100000",
     "SETEX also 100000 v",
@@ -81,7 +81,7 @@ pub fn every_encoding() -> Vec<Vec<Vec<u8>>> {
         "SADD eight 10000000000 -5",
         "SADD names a b 1",
         "HSET hash f 1 g text 7 -3",
-        // Redis 7.0 formats these scores like later versions, so the digests are comparable.
+        // These scores have the same text in Redis 7.0 and in later versions, so all versions compute the same digest.
         "ZADD zset 1 a -2.5 b 1e308 c inf d -inf e 0.30000000000000004 f 3 7",
         "SETBIT bits 100 1",
         "PFADD hll a b c d e",
@@ -177,8 +177,8 @@ pub fn edge_cases() -> Vec<Vec<Vec<u8>>> {
     commands
 }
 
-/// Returns RESTORE commands that create keys with various LRU idle times or LFU counters. `clock` is `IDLETIME` or
-/// `FREQ`, and `payload` comes from DUMP.
+/// Returns RESTORE commands that create keys with various LRU idle times or LFU counters. `clock` names the RESTORE
+/// option to use: `IDLETIME` or `FREQ`. `payload` is the output of DUMP.
 pub fn clocks(clock: &str, payload: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let values: &[u32] = match clock {
         "FREQ" => &[0, 1, 5, 99, 254, 255],
@@ -310,7 +310,7 @@ fn collections(commands: &mut Vec<Vec<Vec<u8>>>) {
         let score = (f64::from(i) / 7.0).to_string();
         commands.push(command(&["ZADD", "scores:many", &score, &format!("member {i}")]));
     }
-    // Build a list with many nodes and with gaps. Some nodes hold a single large element.
+    // Build a list with many nodes, then remove some of its elements. Some nodes hold a single large element.
     for i in 0..300 {
         let element = noise(1 + i * 37 % 1000);
         commands.push(command(&[

@@ -1,5 +1,5 @@
-//! Manages the Docker images and containers that tests use on the local engine. Each has a unique name. Containers are
-//! removed when dropped.
+//! Manages Docker images and containers for tests, using the local Docker daemon. Each image and container has a unique
+//! name. Containers are removed when dropped.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};

@@ -172,8 +172,8 @@ pub const EVERYWHERE: &[&str] = &[
     "@XGROUP CREATECONSUMER K g e ; XGROUP DELCONSUMER K g c ; XGROUP DESTROY K h",
 ];
 
-/// Test cases that produce a log that older servers cannot replay. Those servers lack the command or option, or have
-/// different limits than Holdfast.
+/// Cases whose logged commands cannot be replayed by older servers. Such a server lacks a command or an option, or its
+/// limits differ from Holdfast's.
 pub const NEWER: &[&str] = &[
     "ARSET K {int} {text} b ; ARINSERT K c",
     "ARMSET K {int} {float} 2 b ; ARDEL K 1 2",
@@ -254,7 +254,7 @@ fn fill(word: &str, round: usize, number: usize) -> String {
     word
 }
 
-/// Returns the report `differences` with one more line. That line shows which test case wrote the first differing key.
+/// Appends a line to the report in `differences`. The line names the test case that wrote the first key in the report.
 pub fn explain(cases: &[Case], differences: &str) -> String {
     let number = |name: &str| name.strip_suffix(':')?.rsplit(':').next()?.parse::<usize>().ok();
     let case = differences.lines().find_map(number).and_then(|n| cases.get(n));

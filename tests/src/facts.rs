@@ -15,7 +15,7 @@ use crate::reply::Reply;
 /// How to compare the keys' access clocks (LRU idle times and LFU counters).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
-    /// Ignore the access clocks.
+    /// Do not compare LRU idle times or LFU counters.
     None,
     /// Ignore the access clocks and each stream consumer's `seen-time`, because replaying a log does not restore them.
     Replayed,

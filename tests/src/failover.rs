@@ -36,7 +36,8 @@ pub struct Plan {
 /// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// One entry for each client in each failover: the longest gap between two of the client's acknowledged writes.
+    /// How long clients could not write, with one entry per client and failover. Each entry is the longest time between
+    /// two acknowledged writes of that client.
     pub pauses: Vec<Duration>,
     /// Time from each FAILOVER until the target reports that it is the primary.
     pub took: Vec<Duration>,

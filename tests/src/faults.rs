@@ -159,7 +159,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A guard that makes a server's system calls fail until it is dropped.
+/// While this guard exists, selected system calls of a server fail.
 pub struct Failing {
     tracer: Child,
 }

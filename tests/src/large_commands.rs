@@ -1,11 +1,11 @@
 //! Sends commands with up to 100,000 arguments to each server in turn. Measures how long other clients wait and how
 //! much memory the server uses.
 //!
-//! A command may repeat a key or have many source keys. Even then, its cost must not be proportional to the number of
-//! arguments multiplied by the value size.
+//! A command may name the same key many times, or read many different keys. Its cost must still stay below O(number of
+//! arguments * size of a value).
 //!
-//! [`lines`] has a template for each variadic command. The remaining commands in COMMAND LIST are sent with one key
-//! repeated many times. Most of them reply with an error.
+//! [`lines`] has a template for each command that takes a variable number of arguments. Every other command in COMMAND
+//! LIST gets the same key for all its arguments. Most of those commands reply with an error.
 
 mod lines;
 mod measure;

@@ -1,4 +1,5 @@
-//! Locks that all test processes of one user share. They are needed because nextest runs each test in its own process.
+//! File locks that coordinate all test processes of the same OS user. A mutex would not work, because nextest runs each
+//! test in its own process.
 
 use std::fs::File;
 

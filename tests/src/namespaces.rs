@@ -258,7 +258,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         self.wire.links().over = true;
         self.wire.changed.notify_all();
-        // Ignore an error. `trigger` fails only if its pipe is full, and in that case the threads are woken anyway.
+        // `trigger` fails only if its pipe is full. A full pipe already wakes the threads, so the error is harmless.
         let _already = self.wire.over.trigger();
         for thread in self.threads.drain(..) {
             let _panicked = thread.join();

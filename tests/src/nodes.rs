@@ -1,5 +1,5 @@
-//! Cluster nodes on loopback that know each other but have no slots unless a test assigns some. Used to test
-//! cluster-wide state that does not depend on slot ownership.
+//! Starts cluster nodes on the loopback interface. The nodes form one cluster, but own no slots until a test assigns
+//! some. Tests use them for cluster-wide state that does not depend on slot ownership.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -154,7 +154,8 @@ pub fn start(count: usize, directives: &[(&str, &str)]) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// Starts a primary that owns all slots, a synced replica, and `more` additional nodes.
+/// Starts a cluster of `2 + more` nodes. The first node is a primary that owns all slots. The second is its replica,
+/// already synchronized.
 ///
 /// # Errors
 /// Fails if the nodes do not form one cluster.

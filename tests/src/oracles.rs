@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 
 use crate::server::{Binary, Role};
 
-/// The advice that a test gives when a recording is out of date.
+/// The hint in a test's error message when the recorded replies of a real server are out of date.
 pub const RECORD_AGAIN: &str = "run tests/oracles/record";
 
 /// A real server whose replies are recorded.
@@ -63,8 +63,8 @@ impl RecordedServer {
         Ok(text.split_once('\n').with_context(problem)?.1.to_owned())
     }
 
-    /// Writes a recording under a header with the server's version and the date. Leaves the file alone if only the date
-    /// would change.
+    /// Writes the recorded replies in `body` to `file`. The file starts with a header that gives the server's version
+    /// and the date. The file is not rewritten if only the date would change.
     ///
     /// # Errors
     /// Fails if the server is not installed or the file cannot be written.

@@ -1,5 +1,4 @@
-//! Allocates ports for test servers. The ports are chosen so that no other process takes one before the server binds
-//! it.
+//! Allocates ports for test servers. An allocated port must stay free until its server binds it.
 //!
 //! All ports are below the ephemeral range. Client ports and cluster bus ports come from two separate ranges (bands):
 //!
@@ -62,8 +61,8 @@ fn next<T>(fits: impl Fn(u16) -> Option<T>) -> Result<T> {
     bail!("all {PORTS_PER_BAND} test ports are in use")
 }
 
-/// Returns the lowest port for test servers. `outgoing` is the kernel's ephemeral port range. The test ports are placed
-/// just below that range. If there are too few ports below it, the two ranges overlap.
+/// Returns the lowest port for test servers. `outgoing` is the kernel's range of ephemeral ports. The test ports lie
+/// just below the ephemeral ports if there is room. Otherwise the two ranges overlap.
 fn first_of_band(outgoing: &str) -> Result<u32> {
     let lowest: u32 = outgoing
         .split_whitespace()

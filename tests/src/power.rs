@@ -90,7 +90,8 @@ impl Disk {
         let kept = self.copy_of_image()?;
         // Retry the unmount, because a child process of the killed redis-server may still have files open.
         wait_until("the disk is unmounted", || Ok(unmount(&self.path()).is_ok()))?;
-        // Replace the image file, so that the mount uses a new loop device without the old device's cache.
+        // Rename the copy over the image. The image is then a different file, so `mount` creates a new loop device and
+        // sees no data cached by the old one.
         std::fs::rename(kept, self.image())?;
         mount(&self.image(), &self.path())
     }

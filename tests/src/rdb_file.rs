@@ -30,7 +30,7 @@ pub mod kind {
     pub const HASH_ZIPLIST: u8 = 13;
     /// A list, as a sequence of ziplists.
     pub const LIST_QUICKLIST: u8 = 14;
-    /// A stream of Redis 5.
+    /// A stream in the format of Redis 5.
     pub const STREAM: u8 = 15;
     /// Fields and values in a listpack.
     pub const HASH_LISTPACK: u8 = 16;
@@ -38,11 +38,11 @@ pub mod kind {
     pub const ZSET_LISTPACK: u8 = 17;
     /// A list, as a sequence of listpacks.
     pub const LIST_QUICKLIST_2: u8 = 18;
-    /// A stream of Redis 7.0.
+    /// A stream in the format of Redis 7.0.
     pub const STREAM_2: u8 = 19;
     /// A set, encoded as a [`super::listpack`].
     pub const SET_LISTPACK: u8 = 20;
-    /// A stream of Redis 7.2.
+    /// A stream in the format of Redis 7.2.
     pub const STREAM_3: u8 = 21;
     /// A Valkey 9 hash: field, value and 8-byte expiry time.
     pub const HASH_VALKEY: u8 = 22;
@@ -261,8 +261,9 @@ pub fn id(ms: u64, seq: u64) -> Vec<u8> {
 /// Encodes a stream with two entries: 1-1 with `f` = `a`, and 1-2 with `f` = `b`. Both are pending for consumer `c` in
 /// group `g`. `kind` is one of the three RDB type codes for streams.
 pub fn stream(kind: u8) -> Vec<u8> {
-    // Header: entry count, deleted count, shared field count, shared fields, terminator. Each entry: flags (2 means
-    // shared fields), ID delta, values, element count.
+    // The listpack starts with a header: the number of entries, the number of deleted entries, the number of shared
+    // field names, those names, and a 0. Each entry then has its flags, its ID as a delta, its values, and the number
+    // of listpack elements that these take. Flag 2 means that the entry uses the shared field names.
     let pack = listpack(&[
         "2", "0", "1", "f", "0", "2", "0", "0", "a", "4", "2", "0", "1", "b", "4",
     ]);

@@ -46,7 +46,8 @@ pub fn wait_for_sync(primary: &Server, replica: &Server) -> Result<()> {
     let (mut p, mut r) = (primary.connect()?, replica.connect()?);
     wait_until("the replica has everything", || {
         let up = info(&mut r, "replication", "master_link_status")? == "up";
-        // Read the primary's offset last, because replication pings keep advancing that offset.
+        // Read the replica's offset before the primary's. The primary's offset can advance at any time, because the
+        // primary adds PINGs to the replication stream.
         let has = info(&mut r, "replication", "slave_repl_offset")?;
         Ok(up && has == info(&mut p, "replication", "master_repl_offset")?)
     })

@@ -1,7 +1,7 @@
 //! RESP2 and RESP3 replies for use in tests.
 //!
-//! The decoder is deliberately independent of the server's crates, so that a shared bug cannot go unnoticed. Replies
-//! also have a readable text form, which transcripts use. That form preserves everything except RESP3 attributes.
+//! The decoder shares no code with the server. Otherwise the same bug could be on both sides, and no test would notice
+//! it. For transcripts, a reply can also be printed as text. The text omits only RESP3 attributes.
 
 use std::fmt;
 
@@ -47,7 +47,7 @@ pub enum Reply {
 pub enum DecodeError {
     /// More bytes are needed.
     Incomplete,
-    /// The bytes are not valid RESP, regardless of any bytes that follow.
+    /// The bytes are not valid RESP, and more input cannot make them valid.
     Malformed,
 }
 

@@ -19,10 +19,10 @@ use crate::wait::{time_until, wait_until};
 
 /// Number of commands per pipeline.
 const BATCH_COMMANDS: usize = 64;
-/// Duration of the run that measures the clients' maximum rate.
+/// How long the clients write at full speed to find their maximum write rate.
 const CALIBRATION_TIME: Duration = Duration::from_secs(3);
-/// Limits the burst after a rate-limited client has stalled. The client skips the writes that are overdue by more than
-/// this time.
+/// How far a client may fall behind its write schedule and still catch up. Writes that are later than this are skipped,
+/// so that a stall does not cause a long burst.
 const MAX_CATCH_UP_TIME: Duration = Duration::from_millis(200);
 /// Number of lag samples between two disconnects.
 const LAG_SAMPLES: u64 = 5;
@@ -40,8 +40,8 @@ pub struct Plan {
     pub disconnects: u64,
     /// Number of clients that send pipelined writes.
     pub writers: u64,
-    /// Write rate, as a fraction of the clients' maximum rate without a replica. At the maximum rate, a replica that
-    /// shares the CPU cores would never catch up.
+    /// How fast the clients write. 1.0 is the maximum rate, measured without a replica. Use a lower value, because the
+    /// replica shares the CPU cores and could never catch up at that rate.
     pub share: f64,
 }
 
@@ -54,7 +54,7 @@ pub struct Report {
     pub full: u64,
     /// Time from the first REPLICAOF until the link was up.
     pub first_sync: Duration,
-    /// Unthrottled writes per second without a replica.
+    /// The clients' maximum rate, in writes per second. Measured without a replica.
     pub most: f64,
     /// Number of writes that the clients made during the run.
     pub writes: u64,
@@ -162,7 +162,8 @@ impl Load {
             send(&mut client, &commands)?;
             self.writes.fetch_add(BATCH_COMMANDS as u64, Ordering::Relaxed);
             if let Some(pause) = pause {
-                // Catch up after a stall, but limit the burst.
+                // After a stall, send batches without pausing until the writer is back on schedule. Make up for at most
+                // `MAX_CATCH_UP_TIME`, to keep that burst short.
                 due = (due + pause).max(Instant::now().checked_sub(MAX_CATCH_UP_TIME).unwrap_or(due));
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
             }

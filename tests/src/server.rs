@@ -45,7 +45,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Creates options with only the shared settings.
+    /// Creates empty options. The server then runs with just the settings that all test servers use.
     pub fn new() -> Options {
         Options::default()
     }
@@ -78,7 +78,8 @@ impl Options {
         self
     }
 
-    /// Uses an existing data directory that outlives the server, so successive servers can run on the same data.
+    /// Uses an existing data directory. It is not deleted when the server stops, so the next server can use the same
+    /// data.
     #[must_use]
     pub fn dir(mut self, dir: &Path) -> Options {
         self.dir = Some(dir.to_path_buf());

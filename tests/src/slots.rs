@@ -429,8 +429,8 @@ impl ClusterClient {
                 self.owners.remove(&slot);
                 return Ok(Answer::Unknown);
             };
-            // Treat the first error as applying to all commands. If one command is redirected, the whole transaction
-            // has no effect.
+            // The first error decides the outcome of the whole transaction. For example, if one command is redirected,
+            // none of the commands run.
             let error = replies.iter().find_map(|reply| match reply {
                 Reply::Error(error) => Some(String::from_utf8_lossy(error).into_owned()),
                 _ => None,

@@ -57,8 +57,8 @@ use crate::wait::{poll_until, wait_within};
 pub use file::Transcript;
 use file::{Action, Step};
 
-/// How long to wait for additional replies to a new step. The number of replies is unknown until the step has been
-/// recorded.
+/// How long to wait for more replies when a transcript step is recorded for the first time. A timeout is needed because
+/// the number of replies is not known yet.
 const RECORD_WAIT: Duration = Duration::from_millis(300);
 /// The number of the connection that the runner uses to query the server's state.
 const CONTROL: u32 = 0;
@@ -209,8 +209,7 @@ enum Wanted {
     Count(usize),
     Close,
     Silence,
-    /// Expect at least this many replies. Used for a new command in a transcript, whose replies have not been recorded
-    /// yet.
+    /// Waits for at least this many replies. Used when the transcript has no recorded replies for a command yet.
     AtLeast(usize),
 }
 
@@ -256,8 +255,8 @@ fn read_replies(step: &Step, endpoint: &mut dyn Endpoint, timeout: Duration) -> 
     Ok(lines)
 }
 
-/// Waits for a reply. After a timeout, also waits for the server to answer a PING, so that a slow command is not
-/// mistaken for a blocked one.
+/// Waits for a reply. On timeout, sends PING on the control connection, waits for the answer, and tries once more. This
+/// gives a slow command time to finish, so that it is not mistaken for a blocked command.
 fn receive(endpoint: &mut dyn Endpoint, connection: u32, timeout: Duration) -> Result<Received> {
     let received = endpoint.receive(connection, timeout)?;
     if received != Received::Nothing {

@@ -36,8 +36,8 @@ pub fn wait_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Resul
         .with_context(|| format!("timed out after {timeout:?} waiting until: {what}"))
 }
 
-/// Measures the time until `condition` returns `true`. Polls without sleeping, because a single sleep could last longer
-/// than the time being measured. To avoid a busy loop, `condition` must query a server and wait for the reply.
+/// Measures the time until `condition` returns `true`. This function never sleeps, because a sleep would distort short
+/// measurements. `condition` must block, for example on a server's reply, or the loop will spin.
 ///
 /// # Errors
 /// Fails if `condition` fails or the wait times out.

@@ -214,7 +214,8 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
     let mut opted_out = connect_with_long_timeout(&cluster, primary)?;
     opted_out.command("CLIENT REPLICATION-ACKS none")?;
     cluster.stop(replicas[0])?;
-    // Connects a client and sends its commands. Does not wait for the last reply, unless that command is SUBSCRIBE.
+    // Connects a client and sends the commands in `lines`. The reply to the last command is left unread. If the last
+    // command is SUBSCRIBE, its reply is read too.
     let start = |node, lines: String| -> Result<(String, Client)> {
         let mut client = connect_with_long_timeout(&cluster, node)?;
         let mut commands: Vec<&str> = lines.split("; ").collect();

@@ -208,7 +208,8 @@ fn holdfast_check(dir: &Path, option: &[&str]) -> Result<(bool, String)> {
     ))
 }
 
-/// Simulates a power loss during the last AOF write, in which the middle of the data never reaches the disk.
+/// Simulates a power loss during the last AOF write. The start and the end of that write reach the disk, but the middle
+/// does not.
 #[test]
 fn torn_group_is_truncated_but_corrupt_group_is_not() -> Result<()> {
     let dir = TempDir::new()?;

@@ -103,7 +103,7 @@ fn replica_killed_during_sync_has_old_or_new_data() -> Result<()> {
         ensure!(text(&mut client, "SET old 1")? == "+OK");
         let old = text(&mut client, "DEBUG DIGEST")?;
         if moment != "master_link_status:up" {
-            // At one second per key, loading does not finish during the test.
+            // Delay loading by one second per key, so that the replica is still loading when it is killed.
             client.command("CONFIG SET key-load-delay 1000000")?;
         }
         client.command(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()))?;

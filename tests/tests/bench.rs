@@ -115,7 +115,7 @@ fn platform() -> Result<String> {
         .split_whitespace()
         .nth(1)
         .context("rustc printed no version")?;
-    // Incremental builds inline differently, so they need their own baseline.
+    // Use a separate baseline for incremental builds, because the compiler inlines different functions in them.
     let cache = std::path::Path::new(env!("CARGO_BIN_EXE_bench")).with_file_name("incremental");
     let is_incremental = cache.read_dir().is_ok_and(|mut entries| entries.next().is_some());
     let mode = if is_incremental { "" } else { ", not incremental" };

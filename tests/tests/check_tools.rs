@@ -231,8 +231,7 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
             );
         }
     }
-    // The two tools must agree in more than 75% of the cases. There are `whole.len() * 2 / 3` cases, and 75% of that is
-    // `whole.len() / 2`.
+    // The two tools must agree in more than 75% of the `whole.len() * 2 / 3` test cases.
     assert!(same > whole.len() / 2, "{same} of {}", 2 * whole.len() / 3);
     Ok(())
 }
@@ -397,7 +396,7 @@ fn file_encryption_round_trips() -> Result<()> {
         let is_manifest = text(Path::new(&name)).ends_with(".manifest");
         assert_eq!(encrypted.starts_with(b"HOLDFENC"), !is_manifest);
     }
-    // Given the key, the tools can check the files and a server can load them.
+    // With the encryption key, both check tools accept the files, and a server can load them.
     for (tool, file) in [("check-rdb", "dump.enc"), ("check-aof", "aof.enc")] {
         let checked = ours(&[tool, "--key-file", text(&keys), text(&path(file))])?;
         assert!(checked.status.success(), "{}", output_text(&checked));
@@ -482,8 +481,8 @@ fn encrypted_log_with_torn_tail_is_repaired() -> Result<()> {
     Ok(())
 }
 
-/// Runs the tools on files whose length fields are far too large. The tools must exit with status 1 and must not
-/// allocate anywhere near those lengths.
+/// Runs the tools on small files that declare huge lengths. The tools must exit with status 1, and must not allocate
+/// memory based on those lengths.
 #[test]
 fn bogus_lengths_allocate_no_memory() -> Result<()> {
     let dir = tempfile::tempdir()?;

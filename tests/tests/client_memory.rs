@@ -16,7 +16,7 @@ fn field(client: &mut Client, name: &str) -> Result<u64> {
     Ok(value.trim().parse()?)
 }
 
-/// Sends all but the last bytes of a command, so the server has to buffer it.
+/// Sends an incomplete command, which the server has to keep in its input buffer.
 fn send_partial(client: &mut Client, bytes: usize) -> Result<()> {
     let head = format!("*2\r\n$4\r\nECHO\r\n${}\r\n", bytes + 10);
     client.send_raw(head.as_bytes())?;

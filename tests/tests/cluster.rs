@@ -49,7 +49,8 @@ fn a_node_is_the_same_after_a_restart() -> Result<()> {
     let mut client = server.connect()?;
     assert_eq!(client.text(&["CLUSTER", "MYID"])?, id);
     assert_eq!(client.text(&["CLUSTER", "MYSHARDID"])?, shard);
-    // Wait for the restarted node to become the Raft leader. Only then does the last committed cluster state apply.
+    // Wait until the restarted node is the Raft leader. Before that, it may not have applied the latest committed
+    // cluster state.
     serves(&mut client)?;
     let nodes = client.text(&["CLUSTER", "NODES"])?;
     assert!(nodes.trim_end().ends_with("connected 0-16383"), "{nodes}");

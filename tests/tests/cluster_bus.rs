@@ -246,7 +246,8 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;
     nodes[0].end()?;
-    // Recovery must be refused while either of the other two voters responds, because that voter may have newer state.
+    // Restart one of the other two voters. The tool must now refuse to recover, because that voter may have newer
+    // state.
     nodes[1].restart()?;
     let yes = "--yes-the-others-are-gone";
     let (good, text) = recover(&nodes[0], &[yes])?;

@@ -59,7 +59,8 @@ fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
         let leader = cluster.leader();
         let primaries = cluster.primaries();
         let one = primaries.iter().find(|node| (Some(**node) == leader) == leads);
-        // The search finds nothing if `leads` is true but the Raft leader is a replica. Use the first primary then.
+        // If the test wants a primary that is also the Raft leader, there may be none, because the leader can be a
+        // replica. Fall back to the first primary.
         let Some(&primary) = one.or(primaries.first()) else {
             bail!("no primaries");
         };
@@ -138,7 +139,8 @@ fn wall_clock_jumps_cause_no_failover() -> Result<()> {
     Ok(())
 }
 
-/// Nodes never compare clocks. Neither failure detection nor a primary's lease depends on wall-clock time.
+/// Checks that failover works when the nodes' wall clocks differ. Failure detection and leases must not depend on
+/// wall-clock time.
 #[test]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = run_exclusively();

@@ -239,7 +239,8 @@ fn manual_failover_under_load_loses_nothing() -> Result<()> {
                     let mut counted = 0;
                     while !stop.load(Ordering::Relaxed) {
                         counted += 1;
-                        // Each INCR must run exactly once. A lost or duplicated write shows up in the next value.
+                        // Each INCR must run exactly once. If one is lost or runs twice, the reply differs from
+                        // `counted`.
                         let reply = client.call(&["INCR", &key])?;
                         ensure!(reply == Reply::Integer(counted), "{counted}: {reply:?}");
                     }
@@ -355,7 +356,7 @@ fn graceful_shutdown_fails_over_first() -> Result<()> {
 /// resume from the offset saved in its own files.
 fn run_restart(end: impl Fn(Server) -> Result<()>, files: &[(&str, &str)]) -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 2_000)?;
-    // Make the backlog large enough for all writes during the restart, however fast the clients are.
+    // The backlog must hold all writes that happen during the restart, even if the clients are very fast.
     nodes.ok(1, "CONFIG SET repl-backlog-size 256mb")?;
     for (name, value) in files {
         nodes.ok(0, &format!("CONFIG SET {name} {value}"))?;

@@ -65,8 +65,9 @@ fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     let (mut source, mut target) = (from.connect()?, to.connect()?);
     let mut keys = Vec::new();
     for slot in 0..2000 {
-        // To batch its commits, the source may already have marked `slot` and `slot + 1` as MIGRATING. It must still
-        // accept new keys in both slots, because no CLUSTER SETSLOT has been sent for them yet.
+        // The source marks slots as MIGRATING ahead of time, so that it needs fewer Raft commits. It may already have
+        // marked `slot` and `slot + 1`. Check that it still accepts new keys in both, because the test has not sent
+        // CLUSTER SETSLOT for them yet.
         keys.extend([key(slot, "late"), key(slot + 1, "early")]);
         for key in &keys[keys.len() - 2..] {
             ok(&mut source, &format!("SET {key} 1"))?;
@@ -93,7 +94,7 @@ fn move_until_batched(nodes: &Nodes) -> Result<(usize, Vec<String>)> {
     bail!("every slot needed a commit")
 }
 
-/// Sends a command, follows ASK and MOVED, and retries other errors.
+/// Sends a command and follows ASK and MOVED redirections. After any other error, sends the command again.
 fn routed(nodes: &Nodes, line: &str) -> Result<Reply> {
     let mut client = nodes.nodes[REPLICA].connect()?;
     holdfast_tests::wait::wait_for(line, || {
@@ -124,8 +125,8 @@ fn ensure_readable(nodes: &Nodes, keys: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Interrupts a reshard with `fault`, then writes to the last moved slot and the next one. Checks that no key is lost,
-/// before and after `redis-cli --cluster fix`.
+/// Interrupts a reshard by calling `fault`. Then writes one key to the slot that was moved last, and one to the
+/// following slot. Checks that all keys still exist, runs `redis-cli --cluster fix`, and checks again.
 fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
     let mut nodes = start()?;
     let (slot, mut keys) = move_until_batched(&nodes)?;
@@ -212,9 +213,9 @@ fn migrate(nodes: &Nodes, key: &str) -> Result<Reply> {
         .command(&format!("MIGRATE 127.0.0.1 {port} {key} 0 60000"))
 }
 
-/// Sets up three slots that stay IMPORTING on the target, although no client asked the target to import them. The
-/// target reserves these slots in advance to batch its commits. It cannot cancel the reservation, because the source
-/// has set the slots to MIGRATING.
+/// Returns three slots that are stuck as IMPORTING on the target, although no client asked to import them. First, the
+/// target marks the slots in advance, so that it needs fewer Raft commits. Then the test sets them to MIGRATING on the
+/// source, which prevents the target from removing its marks.
 fn unreleased_slots(nodes: &Nodes) -> Result<[usize; 3]> {
     let mut target = nodes.nodes[TARGET].connect()?;
     for first in (0..2000).step_by(20) {
@@ -243,7 +244,8 @@ fn overdue_marks_are_released_unless_they_are_in_use() -> Result<()> {
             .command(&format!("TRIMSLOTS RANGES 1 {written} {written}"))?
             .is_error()
     );
-    // A slot that was set to IMPORTING in advance accepts commands after ASKING, but rejects keys sent by MIGRATE.
+    // The target marked these slots as IMPORTING in advance. It must accept normal commands for them after ASKING.
+    // While the mark is hidden, it must reject RESTORE-ASKING, which MIGRATE uses to send keys.
     ensure!(asking(&mut target, &format!("SET {} 1", key(written, "")))? == Reply::ok());
     let restored = target.command(&format!("RESTORE-ASKING {} 0 x", key(unused, "")))?;
     let mut is_open = |slot: usize| {

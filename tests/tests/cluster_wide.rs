@@ -104,8 +104,8 @@ fn a_user_is_the_same_on_all_nodes_and_passwords_are_nowhere() -> Result<()> {
         "{wrong}"
     );
 
-    // Scenario: a user deletes its own account on node 0. The deletion must also reach node 1, where the user has a
-    // Pub/Sub connection, and node 2, which is down at the time.
+    // Scenario: the user `ann` runs `ACL DELUSER ann` on node 0. Node 1 has a Pub/Sub connection for that user, and
+    // node 2 is down. The deletion must reach both nodes.
     let mut listener = nodes[1].connect()?;
     listener.call(&["AUTH", "ann", secret])?;
     listener.call(&["SUBSCRIBE", "news"])?;
@@ -152,7 +152,8 @@ fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
     assert_eq!(nodes[1].call(&["ACL", "DELUSER", "bob"])?, Reply::Integer(1));
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
     nodes[2].restart()?; // this node's ACL file still lists the user
-    // Poll, because the node may not know yet that the entries in its Raft log are committed.
+    // The deleted user may briefly reappear, so poll. The restarted node applies the deletion only after learning that
+    // the Raft entry is committed.
     everywhere(&nodes, &["ACL", "GETUSER", "bob"], Reply::is_null)?;
     // If the ACL file has an invalid line, ACL LOAD changes nothing on any node. It does not even delete the users that
     // are missing from the file.
@@ -169,7 +170,7 @@ fn deletions_override_files_and_file_loads_are_cluster_wide() -> Result<()> {
 fn functions_are_cluster_wide_and_may_be_loaded_on_each_node() -> Result<()> {
     let mut nodes = nodes::start(3, &[])?;
     for node in &nodes {
-        // Load the library on each node in turn, as existing clients do.
+        // Send FUNCTION LOAD to every node, as clients written for Redis Cluster do.
         assert_eq!(node.text(&["FUNCTION", "LOAD", CODE])?, "shop");
         wait_for_libraries(&nodes, &["shop"])?;
     }
@@ -240,8 +241,8 @@ fn functions_of_a_file_become_the_clusters_and_do_not_come_back_once_deleted() -
     node.set("cluster-enabled", "yes");
     node.restart()?;
     let other = Node::start(&[])?;
-    // Wait until the node has loaded its library, and only then run CLUSTER MEET. The test cannot control which node
-    // joins the other's cluster, and the library must survive in both cases.
+    // The library must be loaded before CLUSTER MEET. MEET can make either node join the other's cluster, and the
+    // library must survive either way.
     wait_until("the library is there", || Ok(libraries(&node)? == ["shop"]))?;
     let mut nodes = vec![node, other];
     assert_eq!(nodes[0].text(&["FUNCTION", "LOAD", OTHER])?, "other");
@@ -298,7 +299,7 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
             "{policy:?}"
         );
     }
-    // A node's local configuration does not override a cluster-wide setting.
+    // Restart a node with a different value in its own configuration. The cluster-wide value must still apply.
     nodes[1].set("notify-keyspace-events", "Ex");
     nodes[1].restart()?;
     everywhere(&nodes, &["CONFIG", "GET", "notify-keyspace-events"], |reply| {

@@ -130,7 +130,8 @@ fn every_directive_survives_a_rewrite() -> Result<()> {
     let server = start(&file, &dir)?;
     let mut client = server.connect()?;
     let defaults = directives(&mut client)?;
-    // Validate mutable directives with CONFIG SET, and the others by starting a server.
+    // Test each candidate value with CONFIG SET. Values of immutable directives are tested later, when a server starts
+    // with them.
     let mut lines = String::new();
     for (name, value) in &defaults {
         let tls = name.starts_with("tls-");
@@ -211,8 +212,8 @@ fn users_survive_in_a_file_of_their_own() -> Result<()> {
     Ok(())
 }
 
-/// A rewritten file must keep its owner and mode. The service may run as a different user than the operator, and needs
-/// to read the file at its next start.
+/// Checks that rewriting a file keeps its owner and mode. An operator may run the server by hand as a different user.
+/// The service's own user must still be able to read the file afterwards.
 #[test]
 fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     let home = tempfile::tempdir()?;

@@ -145,7 +145,7 @@ struct Case {
     truncated_allowed: bool,
     /// Expected text in Redis's log. Empty if Redis starts without reporting a problem.
     theirs: &'static str,
-    /// Text that Holdfast's log must contain. An empty string means that it matches Redis's text in `theirs`.
+    /// Expected text in Holdfast's log. If this is empty, the text in `theirs` is expected instead.
     ours: &'static str,
     starts: bool,
 }

@@ -66,7 +66,8 @@ fn matches_the_recording_of_valkey_9() -> Result<()> {
     recording::replay(Oracle::Valkey9)
 }
 
-/// Checks that the differential test detects a deliberately changed encoding threshold.
+/// Gives the two servers different values for `hash-max-listpack-value`, and checks that the differential test reports
+/// a difference.
 #[test]
 fn a_planted_difference_is_found_and_shortened() -> Result<()> {
     let mut config = Config::new(Oracle::Redis7, 5, 20_000);

@@ -65,7 +65,7 @@ fn replica_with_full_disk_replicates_and_reports_unsynced_data() -> Result<()> {
     wait_until("all is well", || {
         Ok(persistence(&mut reader, "aof_last_write_status")? == "ok")
     })?;
-    // Reloading the AOF recovers everything that was reported as fsynced.
+    // Check that the AOF has every write that the replica reported as fsynced: reloading must not change the data.
     let whole = text(&mut reader, "DEBUG DIGEST")?;
     assert_eq!(text(&mut reader, "REPLICAOF NO ONE")?, "+OK");
     assert_eq!(text(&mut reader, "DEBUG LOADAOF")?, "+OK");

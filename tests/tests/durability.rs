@@ -14,8 +14,8 @@ use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 
-/// Maximum age of a write that a power failure may lose with `appendfsync everysec`. The limit allows for the
-/// one-second sync interval plus a sync in progress.
+/// With `appendfsync everysec`, any write older than this must survive a power failure. The value is one second for the
+/// sync interval, plus one second for the sync itself.
 const MAX_EVERYSEC_LOSS: Duration = Duration::from_secs(2);
 /// How long clients write before the failure.
 const LOAD_DURATION: Duration = Duration::from_millis(3500);
@@ -25,7 +25,7 @@ const LOAD_DURATION: Duration = Duration::from_millis(3500);
 enum Failure {
     /// The server process is killed, for example by `kill -9`, the kernel's OOM killer or `docker kill`.
     ProcessKilled,
-    /// The machine stops.
+    /// The machine loses power, so unsynced data may be lost.
     PowerLost,
 }
 
@@ -50,8 +50,8 @@ impl Load {
     }
 }
 
-/// Triggers `failure` under write load and restarts on the surviving files. Returns the acknowledgement times, the
-/// failure time and the recovered counter value.
+/// Triggers `failure` while a client increments a counter, and then restarts the server from its files. Returns the
+/// time at which each increment was acknowledged, the time of the failure, and the counter's value after the restart.
 fn fail(failure: Failure, options: &Options) -> Result<(Vec<Instant>, Instant, usize)> {
     let disk = Disk::new(64)?;
     let options = options.clone().threads(2);

@@ -150,7 +150,8 @@ fn damaged_files_are_refused_and_stay() -> Result<()> {
         assert_eq!(fs::read(&dump)?, bytes);
         Ok(message)
     };
-    // Corrupt the magic, the version, the key ID, the salt, a length, the data and the last tag.
+    // Corrupt each field of the encrypted file in turn: magic number, version, key ID, salt, block length, data and the
+    // final authentication tag.
     for (at, word) in [
         (3, "wrong signature"),
         (8, "format version"),

@@ -16,8 +16,8 @@ fn size(client: &mut Client) -> Result<usize> {
     Ok(usize::try_from(size)?)
 }
 
-/// Sends commands from `batch` for the given number of rounds. Each round lasts as long as `TTL`. Returns the highest
-/// number of commands sent in one round.
+/// Repeatedly calls `batch` and sends the commands that it returns. Runs for `rounds` periods of length `TTL`, and
+/// returns the highest number of commands sent in one period.
 fn write(client: &mut Client, rounds: u32, batch: impl Fn(usize) -> Vec<Vec<String>>) -> Result<usize> {
     let (mut sent, mut most) = (0, 0);
     for _ in 0..rounds {
@@ -51,8 +51,8 @@ fn threads_that_write_remove_expired_keys_themselves() -> Result<()> {
         (first..first + BATCH).map(set).collect()
     })?;
     let left = size(&mut client)?;
-    // Expect the live keys from the last round, plus some expired keys. If writes did not remove expired keys, the keys
-    // from all 30 rounds would remain.
+    // Only the keys of the last round and some expired keys should be left. Active expiry is paused, so this shows that
+    // writes remove expired keys. Otherwise the keys of all 30 rounds would still exist.
     assert!(
         left < 4 * most,
         "{left} keys, but {most} were written in a lifetime"

@@ -174,7 +174,7 @@ fn writes_pause_until_target_catches_up_or_timeout() -> Result<()> {
         b.connect()?.command("FAILOVER")?,
         error("ERR FAILOVER is not valid when server is a replica.")
     );
-    // A frozen replica does not acknowledge.
+    // Suspend the replica's process, so that it cannot acknowledge the next write.
     b.signal(Signal::SIGSTOP)?;
     client.command("SET ahead 1")?;
     assert_eq!(

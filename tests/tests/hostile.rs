@@ -170,8 +170,8 @@ fn a_thousand_slow_readers() -> Result<()> {
         peak / MEGABYTE
     );
     assert!(peak < BOUND, "the resident set reached {} MB", peak / MEGABYTE);
-    // The server has disconnected or throttled every reader. A reader's data may therefore stop anywhere, even in the
-    // middle of a reply.
+    // Do not check what the readers received. The server has disconnected or throttled them all, so their data may end
+    // in the middle of a reply.
     drop(readers);
     check_still_serving(&server)
 }
@@ -415,7 +415,7 @@ fn a_query_buffer_has_its_limit() -> Result<()> {
         .directive("client-query-buffer-limit", "1mb");
     let server = Server::start(Role::Subject, &options)?;
     let mut greedy = server.connect()?;
-    // Announce 400 MB and send 64 MB. The client is disconnected after 1 MB.
+    // Declare an argument of 400 MB, and try to send 64 MB of it. The server should disconnect the client after 1 MB.
     let mut outcome = greedy.send_raw(b"*2\r\n$4\r\nECHO\r\n$400000000\r\n");
     for _ in 0..64 {
         if outcome.is_err() {

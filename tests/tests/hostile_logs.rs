@@ -14,8 +14,7 @@ use holdfast_tests::wait::{wait_until, wait_within};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
-/// Argument values that have caused trouble before. Each was invalid or too large for some command, or made a command
-/// run forever.
+/// Arguments that have exposed bugs before: a command found them invalid or too large, or never finished.
 const WORDS: [&str; 5] = ["0", "-1", "9223372036854775807", "k", "*"];
 
 /// Commands that would terminate, hang or reconfigure the server if it ran them from a log.

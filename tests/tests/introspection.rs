@@ -239,7 +239,8 @@ fn command_info_matches_a_reference_server() -> Result<()> {
             let explained = KNOWN_DIFFERENCES
                 .iter()
                 .any(|entry| entry.0 == name && entry.1 == field);
-            // Ignore ACL categories and key specs of module commands, which differ on purpose (docs/vector-sets.md).
+            // For module commands, skip the ACL categories and key specs. Holdfast deliberately differs from Redis in
+            // these fields (docs/vector-sets.md).
             let is_module_acl = command.group == "module" && matches!(field, "categories" | "key specs");
             if differs && !explained && !is_module_acl {
                 problems.push(format!("{name}, {field}: {ours:?} is not in {theirs:?}"));
@@ -291,8 +292,8 @@ fn the_compatibility_table_is_current() -> Result<()> {
     Ok(())
 }
 
-/// Compares COMMAND DOCS with Redis 7.0. Holdfast takes its argument names from that version, because the licence of
-/// Redis 7.0 allows reusing the documentation.
+/// Compares the COMMAND DOCS replies of Holdfast and Redis 7.0. Holdfast uses the argument names of Redis 7.0, because
+/// that version's licence allows reuse of its documentation.
 #[test]
 fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::oracle()?);
@@ -419,8 +420,8 @@ fn without_items(items: Vec<Reply>, is_dropped: impl Fn(&Reply) -> bool, dropped
     let mut kept = Vec::new();
     let mut items = items.into_iter().peekable();
     while let Some(item) = items.next() {
-        // Treat the item as a map key only if a value follows it. An array that holds just one name is an argument
-        // list, not a map.
+        // Drop the item only if a value follows it. Without a value, the item is not a map key. It is an argument that
+        // happens to have the same name.
         if is_dropped(&item) && items.peek().is_some() {
             items.next();
         } else {

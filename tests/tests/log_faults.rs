@@ -41,7 +41,8 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     let mut client = server.connect()?;
     // Switch to `always`, so that the reply to the next write guarantees that all earlier writes are on disk too.
     ensure!(text(&mut client, "CONFIG SET appendfsync always")? == "+OK");
-    // Retry, because the AOF writer thread may have hit the fault just before the disk was repaired.
+    // The server may still reject writes briefly, if an AOF write failed just before the disk was repaired. Retry until
+    // it accepts one.
     until("a write is taken", server, || {
         Ok(text(&mut client, "SET last-of-all 1")? == "+OK")
     })?;
@@ -68,9 +69,9 @@ fn is_on_disk(server: &Server, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks the server's behaviour with `appendfsync everysec` on a failing disk. `begin` breaks the disk and `end`
-/// repairs it. A command that hits the disk error gets no reply until the command has been written to the AOF. Later
-/// writes are rejected.
+/// Checks how a server with `appendfsync everysec` handles a failing disk. `begin` breaks the disk and `end` repairs
+/// it. If the server cannot write a command to the AOF, it must delay the reply until it can. It must reject new write
+/// commands in the meantime.
 fn check_disk_failure<F>(
     server: &Server,
     dir: &Path,
@@ -189,7 +190,7 @@ fn always_waits_for_the_disk() -> Result<()> {
             refusal.starts_with("-MISCONF Errors writing to the AOF file: "),
             "{refusal}"
         );
-        // A kill at this point would lose no acknowledged write.
+        // Simulate a kill by starting a second server on a copy of the files. It must have the acknowledged write.
         let killed = tempfile::tempdir()?;
         copy_folder(&dir, killed.path())?;
         let again = Server::start(Role::Subject, &options("always").files_of(killed.path()))?;
@@ -246,7 +247,7 @@ fn rewrites_that_fail() -> Result<()> {
     Ok(())
 }
 
-/// Two servers must never write to the same AOF.
+/// Checks that a second server refuses to start on an AOF that another server is using.
 #[test]
 fn a_second_server_on_the_same_files() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -271,8 +272,8 @@ fn a_second_server_on_the_same_files() -> Result<()> {
     Ok(())
 }
 
-/// If threads start slowly, the keyspace is empty for a while before loading begins. The server must not rewrite the
-/// AOF during that time, because that would destroy the data.
+/// Scenario: the server's threads start slowly, so the keyspace stays empty for a while before loading begins. Checks
+/// that the AOF is not rewritten during that time, because the new file would be empty.
 #[test]
 fn a_slow_start_rewrites_nothing() -> Result<()> {
     tool("strace", "apt-get install strace")?;
@@ -281,7 +282,8 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
     fill(&mut first.connect()?)?;
     let digest = text(&mut first.connect()?, "DEBUG DIGEST")?;
     first.kill()?;
-    // Delay the creation of the third and fourth threads by 1.5 s each. Periodic jobs run in the meantime.
+    // Slow down the startup: strace adds 1.5 s when the server creates its third and fourth threads. Periodic jobs then
+    // run before the startup has finished.
     let slow = [
         "-e",
         "trace=clone3,clone",

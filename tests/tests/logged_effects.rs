@@ -18,7 +18,8 @@ fn start(role: Role) -> Result<Server> {
     Server::start(role, &options)
 }
 
-/// Sends the cases to a primary. Checks that its replica rejects no command and ends up with the same data.
+/// Runs the commands of `cases` on a primary. Checks that the replica accepts every replicated command and ends up with
+/// the expected data.
 fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     let (primary, replica) = (start(of)?, start(at)?);
     follow(&replica, primary.address())?;
@@ -50,8 +51,8 @@ fn replicate(of: Role, at: Role, cases: &[Case]) -> Result<Server> {
     Ok(primary)
 }
 
-/// Time allowed for the servers to converge. Expired keys are removed after a delay, so key counts may differ until
-/// then.
+/// How long to wait for two servers to have the same data. Their key counts may differ for a while, because expired
+/// keys are not removed immediately.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn equal(cases: &[Case], left: &Server, right: &Server) -> Result<()> {

@@ -48,8 +48,8 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     let server = start("noeviction")?;
     let (mut other, mut writer) = connect_to_different_workers(&server)?;
 
-    // Once a client has read a large reply, that reply must stop counting as used memory, even if the client's worker
-    // is idle afterwards.
+    // Check that a large reply no longer counts as used memory after the client has read it. This must hold even if the
+    // client's worker thread then stays idle.
     fill(&mut writer, "k", 40 * MB)?;
     other.command("MGET k k")?;
     assert!(may_write(&mut writer)?, "a reply has been read");
@@ -61,7 +61,7 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     drop(other);
     wait_until("the input is free", || may_write(&mut writer))?;
 
-    // Free a large key in each possible way. The next write on the same connection must succeed.
+    // Try each command that can free a large key. Directly after it, a write on the same connection must succeed.
     for free in [
         "UNLINK l",
         "DEL l",
@@ -72,8 +72,8 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     ] {
         fill(&mut writer, "l", 110 * MB)?;
         ensure!(!may_write(&mut writer)?, "{free}: there was room");
-        // Lift the limit temporarily. The server assumes that SET and RENAME need memory, so it would otherwise reject
-        // them.
+        // Disable `maxmemory` for the next two commands. Above the limit, the server rejects SET and RENAME, even when
+        // they would free memory.
         writer.command("CONFIG SET maxmemory 0")?;
         writer.command("SET a 1")?;
         let reply = writer.command(free)?;
@@ -232,7 +232,7 @@ fn unauthenticated_client_that_does_not_read_is_disconnected() -> Result<()> {
     }
     let ended = ask::number(&mut watcher, "stats", "client_output_buffer_limit_disconnections")?;
     assert_eq!(ended, 20);
-    // A client that reads its replies stays connected.
+    // Check that the server does not disconnect a client that reads its replies.
     let mut client = server.connect()?;
     let bad = vec![vec!["G"]; 1000];
     assert!(client.pipeline(&bad)?.iter().all(Reply::is_error));
@@ -245,7 +245,8 @@ fn unauthenticated_client_that_does_not_read_is_disconnected() -> Result<()> {
 fn defragmentation_releases_memory_after_churn() -> Result<()> {
     let server = start("noeviction")?;
     let (mut first, mut client) = connect_to_different_workers(&server)?;
-    // Warm up first, so that code pages and buffers do not count as growth.
+    // Run the workloads briefly before measuring. The first run loads code and allocates buffers, which would otherwise
+    // look like memory growth.
     CHURNS[0].run(&mut first, 4000)?;
     CHURNS[1].run(&mut client, 4000)?;
     client.command("FLUSHALL SYNC")?;
@@ -321,7 +322,8 @@ fn defragmentation_is_invisible_to_watchers_snapshots_and_replicas() -> Result<(
     Ok(())
 }
 
-/// Each large value displaces about a hundred small keys, which takes longer than eviction's time limit.
+/// Scenario: to make room for each large value, the server must evict about a hundred small keys. That takes longer
+/// than one round of eviction is allowed to run.
 #[test]
 fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
     let server = start("allkeys-lru")?;

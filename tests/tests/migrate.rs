@@ -1,4 +1,4 @@
-//! Tests of MIGRATE between Holdfast and Redis, including keys that change while in flight.
+//! Tests MIGRATE between Holdfast and Redis. Some tests modify a key while it is being transferred.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,7 +18,8 @@ fn text(client: &mut Client, line: &str) -> Result<String> {
 /// Runs a fixed list of commands on the source server `from`, and returns the replies. The MIGRATE commands use the
 /// server `to` as their target.
 fn answers(from: &Server, to: &Server) -> Result<Vec<(String, String)>> {
-    // Start a new target each time, because Redis caches authenticated MIGRATE connections.
+    // Start a new password-protected target on each call. With a shared target, Redis could reuse a cached MIGRATE
+    // connection that is already authenticated.
     let locked = Server::start(Role::Oracle, &Options::new().directive("requirepass", "sesame"))?;
     let (mut f, mut t) = (from.connect()?, to.connect()?);
     let (target, guarded) = (to.address().port(), locked.address().port());
@@ -284,7 +285,7 @@ fn constantly_modified_key_stays_only_on_the_source() -> Result<()> {
         assert_eq!(other.command("INCR k")?.integer(), Some(sent));
         fake_target.answer("+OK")?;
     }
-    // The last command was DEL, so no stale value remains on the target.
+    // The last command that the target received was DEL, so the target keeps no stale value.
     fake_target.answer(":1")?;
     let reply = mover.receive()?.lines().join(" ");
     assert!(reply.contains("keep changing"), "{reply}");

@@ -24,7 +24,8 @@ struct Move {
 }
 
 impl Move {
-    /// Runs the commands under a heading, retrying each until it prints the expected output.
+    /// Runs the commands from one section of the migration guide. Retries each command until it prints the expected
+    /// output.
     fn run(&self, lines: &[Line]) -> Result<()> {
         let port = |server: &Server| server.address().port().to_string();
         let (redis, holdfast) = (port(&self.redis), port(&self.holdfast));
@@ -58,7 +59,7 @@ fn under_load(server: &Server, writers: &[Writer], during: impl FnOnce() -> Resu
     })
 }
 
-/// Checks that `server` holds exactly the acknowledged writes.
+/// Checks that the data on `server` reflects every acknowledged write and nothing else.
 fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()> {
     let mut client = server.connect()?;
     for (writer, model) in writers.iter().zip(models.iter_mut()) {

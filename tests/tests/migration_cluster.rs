@@ -1,6 +1,6 @@
-//! Runs the examples in docs/migrate-cluster.md. A Redis Cluster with data of every type is converted to Holdfast on
-//! the same files, and back again. If a node is missing, the conversion waits until that node starts or is removed with
-//! CLUSTER FORGET.
+//! Runs the examples in docs/migrate-cluster.md. The tests fill a Redis Cluster with data of every type, restart it as
+//! Holdfast using the same files, and then switch back to Redis. They also check that the conversion waits for a
+//! missing node, until that node starts or CLUSTER FORGET removes it.
 
 use std::path::Path;
 
@@ -179,11 +179,11 @@ fn node(dir: &Path, (port, bus): (u16, u16), nodes: &str) -> Result<Server> {
     Server::start(Role::Subject, &options)
 }
 
-/// Tests a three-node cluster in which one node never starts. The other two nodes must log a message and wait. They
+/// Scenario: one node of a three-node cluster never starts. The other two must log the message `says` and wait. They
 /// must start serving once CLUSTER FORGET has removed the missing node.
 ///
-/// `gone` is the ID of the missing node, and `names` holds the other two IDs. `says` is the expected log message.
-/// `forgotten_on` lists the nodes that receive CLUSTER FORGET.
+/// `gone` is the ID of the missing node, and `names` holds the other two IDs. `forgotten_on` lists the nodes that
+/// receive CLUSTER FORGET.
 fn start_without_one_node(gone: usize, names: [usize; 2], says: &str, forgotten_on: &[usize]) -> Result<()> {
     let (ports, dirs) = (
         [free_cluster_ports()?, free_cluster_ports()?],
@@ -242,8 +242,8 @@ fn another_node_creates_the_cluster_if_the_first_is_lost() -> Result<()> {
     start_without_one_node(1, [2, 3], "discover each other through ID (127.0.0.1:1)", &[1, 0])
 }
 
-/// Two nodes that are started from Redis Cluster files. The test supplies each node's line in `nodes.conf` (the part
-/// after the address), and optionally a key to store. The first node creates the cluster.
+/// Two nodes that start from files in the format of Redis Cluster. The first node creates the cluster. For each node,
+/// the test supplies the part of its `nodes.conf` line that follows the address. It can also supply a key to store.
 struct Two {
     nodes: Vec<Server>,
     ports: [(u16, u16); 2],

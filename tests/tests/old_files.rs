@@ -227,7 +227,8 @@ fn newest(version: u16) -> (Vec<u8>, Vec<&'static str>) {
         "XCLAIM stream g c 0 1-2 TIME 1600000000123 RETRYCOUNT 5 JUSTID",
     ];
     if version >= 12 {
-        // Slot info, as written by cluster nodes: slot, key count and expiring key count.
+        // Add a slot info record, as a cluster node would. It holds the slot, the number of keys, and the number of
+        // keys with a TTL.
         file.raw(&[0xF4])
             .raw(&length(12_345))
             .raw(&length(2))

@@ -1,5 +1,6 @@
-//! A panic terminates only the affected connection or job. The server exits only if the data and the replication log
-//! may have diverged. These tests need a debug build, because release builds have no DEBUG PANIC injection points.
+//! Checks that a panic terminates only the affected connection or job. The whole server must exit only if its data
+//! might no longer match the replication log. These tests need a debug build, because they inject panics with DEBUG
+//! PANIC.
 #![cfg(debug_assertions)]
 
 use anyhow::{Result, ensure};
@@ -22,7 +23,7 @@ fn is_reported(server: &Server, text: &str) -> Result<()> {
 
 #[test]
 fn panic_without_data_change_closes_only_the_connection() -> Result<()> {
-    // In each of these phases, the panic occurs while the server handles the DEBUG PANIC command itself.
+    // With each of these arguments, the DEBUG PANIC command itself panics, rather than a later command.
     for phase in ["HERE", "LOCKED", "UNLOCKED"] {
         let mut server = Server::start(Role::Subject, &Options::new().threads(1))?;
         let (mut victim, mut other) = (connect(&server)?, connect(&server)?);

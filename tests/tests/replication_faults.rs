@@ -145,8 +145,8 @@ fn another_primary_is_followed_while_the_first_does_not_answer() -> Result<()> {
     })?;
     follow(&server, primary.address())?;
     wait_for_link(&server)?;
-    // The log must show no socket error, because the replica should abandon its first connection attempt before that
-    // attempt times out.
+    // The replica must cancel its first connection attempt without waiting for the timeout. A timeout would have left a
+    // socket error in the log.
     let log = server.log();
     assert!(!log.contains("Error condition on socket for SYNC"), "{log}");
     Ok(())
@@ -325,8 +325,7 @@ fn invalid_stream_triggers_a_full_sync() -> Result<()> {
         };
         note(asked);
         if n == 1 {
-            // After a corrupt stream, the replica must keep asking for a full sync, even if one PSYNC gets an error
-            // reply.
+            // Reject the first PSYNC after the corrupt stream. The replica's next PSYNC must still ask for a full sync.
             return link.send(b"-LOADING Redis is loading the dataset in memory\r\n");
         }
         link.full_sync(ID, 100, &small_rdb(2 + n));
@@ -335,7 +334,7 @@ fn invalid_stream_triggers_a_full_sync() -> Result<()> {
             2 => link.send(b"*2\r\n$3\r\nGET\r\n:7\r\n"),
             3 => link.send(b"*1\r\n$99999999999\r\n"),
             4 => link.send(b"*99999999999999\r\n"),
-            // A disconnect in the middle of a command does not count as a corrupt stream.
+            // Disconnect in the middle of a command. The replica must not treat this as a corrupt stream.
             5 => return link.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$100\r\nhalf"),
             _ => link.send(b"*1\r\n$4\r\nPING\r\n"),
         }
@@ -363,7 +362,7 @@ fn a_primary_may_change_its_id_and_go_back_in_time() -> Result<()> {
         match n {
             0 => link.full_sync(ID, 5_000, &small_rdb(5)),
             1 => link.send(format!("+CONTINUE {OTHER}\r\n").as_bytes()),
-            // The primary has gone back to an earlier offset. The replica cannot resume, so it accepts a full sync.
+            // Start a full sync at an offset lower than the replica's. The replica must accept the sync.
             2 => link.full_sync(OTHER, 10, &small_rdb(2)),
             _ => link.send(b"+CONTINUE\r\n"),
         }

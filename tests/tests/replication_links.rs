@@ -61,7 +61,7 @@ impl Pair {
         1 - self.primary
     }
 
-    /// Connects from the node's own host, which works during any partition.
+    /// Connects to a node from the same host, so that partitions do not affect the connection.
     fn client(&self, node: usize) -> Result<Client> {
         self.network.host(node).connect(self.nodes[node].address())
     }
@@ -144,7 +144,7 @@ impl Pair {
         Ok(count(0)? + count(1)?)
     }
 
-    /// Checks that both servers hold the same data at the same offset. No client may be writing.
+    /// Checks that both servers have the same data and replication offset. Stop all writers before calling this.
     fn compare(&self) -> Result<()> {
         let (primary, replica) = (self.primary, self.replica());
         let offset = |node| self.field(node, "replication", "master_repl_offset");

@@ -98,7 +98,7 @@ fn writers_do_not_stall_for_a_replica_stuck_loading() -> Result<()> {
     replica.send(&["PSYNC", "?", "-1"])?;
     let value = "v".repeat(50_000);
     wait_until("more is written than may be held for it", || {
-        // The fake replica reads all data and signals that it is still loading.
+        // Act like a replica that never finishes loading: send a keepalive newline, and discard the received data.
         let _dropped_already = replica.send_raw(b"\n");
         replica.drain(Duration::from_millis(1))?;
         assert_eq!(client.call(&["SET", "k", &value])?, Reply::ok());

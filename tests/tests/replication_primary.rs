@@ -211,8 +211,8 @@ fn replicas_share_a_snapshot_and_have_replicas_of_their_own() -> Result<()> {
         info(&mut behind, "master_replid")?,
         info(&mut ours, "master_replid")?
     );
-    // Promote the middle server of the chain. Its replica resumes, using the replication ID and offset that originally
-    // came from Holdfast.
+    // The replication chain is Holdfast, then `first`, then `behind`. Promote `first`. `behind` must resume replication
+    // with the ID and offset that originally came from Holdfast.
     first.command("REPLICAOF NO ONE")?;
     first.command("SET promoted 1")?;
     wait_until("the one behind is told", || {
@@ -285,8 +285,8 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
     Ok(())
 }
 
-/// Checks that WAIT also waits for values that the client has only read, even if another client wrote them. Redis
-/// 7.0.15 behaves this way too.
+/// Scenario: a client reads a value that another client wrote, and then calls WAIT. As in Redis 7.0.15, WAIT must block
+/// until the other client's write is replicated.
 #[test]
 fn wait_covers_writes_the_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -491,8 +491,8 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
             .log()
             .contains("Disconnecting timedout replica (full sync)")
     );
-    // The primary aborted the snapshot when it dropped the last replica that needed it. SAVE can therefore start a new
-    // snapshot.
+    // No other replica needs the snapshot, so the primary must have aborted it. Check this with SAVE, which succeeds
+    // only if no snapshot is running.
     wait_until("a save can begin", || Ok(ours.command("SAVE")? == Reply::ok()))
 }
 

@@ -143,8 +143,8 @@ fn broken_links_under_load_use_partial_resync() -> Result<()> {
                     write_a_bit_of_everything(&mut client, round)?;
                     round += 3;
                     if round % 60 < 3 {
-                        // Wait for the replica, because a test build is slower than redis-server and could lag by more
-                        // than the backlog holds.
+                        // Let the replica catch up. A test build is slower than redis-server, so the lag could
+                        // otherwise exceed the backlog size.
                         client.command("WAIT 1 100")?;
                     }
                 }
@@ -194,8 +194,8 @@ fn primary_controls_expiry() -> Result<()> {
     assert_eq!(r.command("EXISTS short")?, Reply::Integer(0));
     assert_eq!(r.command("DBSIZE")?, Reply::Integer(2));
     assert_eq!(info(&mut r, "stats", "expired_keys")?, "0");
-    // Reading the key makes the primary expire it and send DEL. Poll, because Redis treats a key as live until the
-    // millisecond of its expiry has passed.
+    // GET makes the primary delete the expired key and replicate a DEL. Repeat the GET, because Redis still returns a
+    // key during the millisecond in which it expires.
     wait_until("the time is over for the primary", || {
         Ok(p.command("GET short")? == Reply::NullBulk)
     })?;
@@ -593,7 +593,7 @@ fn old_primary_resumes_as_replica_of_the_new_one() -> Result<()> {
     new.connect()?.command("REPLICAOF NO ONE")?;
     let mut n = new.connect()?;
     (0..20).try_for_each(|round| write_a_bit_of_everything(&mut n, round))?;
-    // The old primary has had no writes since the promotion, so a partial resync is enough.
+    // No client wrote to the old primary after its replica was promoted, so a partial resync is enough.
     follow(&old, new.address())?;
     assert_same(&new, &old)?;
     assert_eq!(info(&mut n, "stats", "sync_full")?, "0");
@@ -601,8 +601,9 @@ fn old_primary_resumes_as_replica_of_the_new_one() -> Result<()> {
     Ok(())
 }
 
-/// Checks that REPLICAOF to an unreachable primary does not reset `master_link_down_since_seconds`. The value must
-/// still count from the loss of the last working link, because Sentinel uses it to choose a replica to promote.
+/// Checks that REPLICAOF with an unreachable address does not reset `master_link_down_since_seconds`. The field must
+/// keep showing the time since the replica was last connected to any primary. Sentinel reads it when it chooses a
+/// replica to promote.
 #[test]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
@@ -765,7 +766,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
         // Simulate a crash.
         drop(replica);
         let again = Server::start(Role::Subject, &options())?;
-        // Poll, because the digest includes expired keys until the primary has removed them.
+        // The digest includes expired keys, so the two digests can differ until the primary removes those keys.
         wait_until("the file holds what the primary does", || {
             Ok(digest(&mut again.connect()?)? == digest(&mut client)?)
         })

@@ -16,8 +16,7 @@ use holdfast_tests::wait::wait_until;
 fn options() -> Options {
     Options::new()
         .directive("repl-diskless-sync-delay", "0")
-        // Use a short ping interval. This verifies that pings and other background traffic do not advance the offset
-        // after the file is saved.
+        // Ping often, so that the tests notice if a ping advances the replication offset after the file is saved.
         .directive("repl-ping-replica-period", "1")
 }
 
@@ -109,8 +108,8 @@ fn replicas_resume_after_swapping_the_server_binary() -> Result<()> {
     run_restart(Role::Oracle, Role::Subject, Role::Subject)
 }
 
-/// A replica's snapshot records its position in the primary's replication history. If that replica restarts as a
-/// primary, the other replicas can connect to it with a partial resync.
+/// Scenario: a replica restarts from its snapshot as a primary. The other replicas must be able to follow it with a
+/// partial resync, because the snapshot records the replication ID and offset.
 #[test]
 fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> {
     for other in [Role::Subject, Role::Oracle] {

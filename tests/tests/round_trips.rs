@@ -12,7 +12,7 @@ use holdfast_tests::server::{Options, Role, Server, tool};
 
 const DATABASES: u32 = 16;
 
-/// Returns settings under which both servers report the same encodings.
+/// Returns the server options for these tests. They make Holdfast and Redis choose the same encodings.
 fn options(clock: Clock, compressed: bool) -> Options {
     let policy = match clock {
         Clock::None | Clock::Replayed => "noeviction",
@@ -46,8 +46,8 @@ fn facts(server: &Server, clock: Clock) -> Result<Facts> {
     facts::of(&mut server.connect()?, DATABASES, clock)
 }
 
-/// Transfers data to a new server through an RDB file. The server `from` saves the file, and `redis-check-rdb`
-/// validates it. The parameter `to` selects whether the new server is Holdfast or Redis.
+/// Runs SAVE on `from`, validates the RDB file with `redis-check-rdb`, and starts a new server that loads the file.
+/// `to` selects whether the new server is Holdfast or Redis.
 fn hand_over(from: &Server, to: Role, options: &Options) -> Result<Server> {
     let saved = from.connect()?.command("SAVE")?;
     ensure!(!saved.is_error(), "{saved:?}: {}", from.log());

@@ -228,7 +228,8 @@ fn second_server_saving_in_the_same_directory_warns() -> Result<()> {
     Ok(())
 }
 
-/// Each startup error must be printed only once, because the log and stderr may go to the same terminal.
+/// Checks that a startup error is printed only once. The log and stderr may share a terminal, where writing to both
+/// would show the error twice.
 #[test]
 fn startup_error_is_reported_once() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -181,8 +181,8 @@ fn on_a_disk_that_fails() -> Result<()> {
     })
 }
 
-/// The name of Redis's next AOF base file, and of Holdfast's temporary base file. The test creates directories with
-/// these names to make an AOF rewrite fail.
+/// The files that the next AOF rewrite creates: the first name is used by Redis, the second by Holdfast. The test makes
+/// the rewrite fail by creating directories with these names.
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]

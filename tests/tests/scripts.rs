@@ -95,8 +95,8 @@ fn no_function_crashes_or_hangs_the_server() -> Result<()> {
             .call(&["EVAL", EXTREMES, "0", &name, "7"])
             .with_context(|| format!("{name}; the log ends with:\n{}", server.log()))?;
         let text = format!("{reply:?}");
-        // Also accept an out-of-memory error, because allocations left over from the calls may exceed the script's
-        // memory limit.
+        // An out-of-memory error is acceptable too. The functions that the script calls may leave so much memory
+        // allocated that the script exceeds its limit.
         ensure!(
             text.contains("survived") || text.contains("not enough memory"),
             "{name}: {text}"
@@ -110,7 +110,8 @@ fn no_function_crashes_or_hangs_the_server() -> Result<()> {
 fn check_killable(server: &Server, script: &str) -> Result<()> {
     let mut runner = connect(server)?;
     runner.send(&["EVAL", script, "0"])?;
-    // Other clients get BUSY. A new connection is served by a free thread.
+    // Wait until another client gets a BUSY error. Use a new connection, so that it is served by a thread that is not
+    // running the script.
     let mut other = wait_for("others are answered BUSY", || {
         let mut other = connect(server)?;
         let reply = other.command("GET x")?;
@@ -216,7 +217,7 @@ fn results_and_replies_are_bounded() -> Result<()> {
     ensure!(format!("{reply:?}").contains("not enough memory"), "{reply:?}");
     let drops = "local n = 0 for i = 1, 100 do n = n + #redis.call('getrange', 'k', i, -1) end return n > 0";
     assert_eq!(client.call(&["EVAL", drops, "0"])?.integer(), Some(1));
-    // A script that has already written data runs to completion, even if it exceeds the memory limit.
+    // Check that the memory limit does not abort a script that has already written data.
     let writes = format!(
         "redis.call('incr', 'n') {}",
         keeps.replace("return", "redis.call('incr', 'n') return")

@@ -40,8 +40,8 @@ fn wait_for_shutdown_state(client: &mut Client, waits: bool) -> Result<()> {
     })
 }
 
-/// This test does not run against Redis 7.0.15, which once crashed for an unknown reason in this scenario: two clients
-/// request a shutdown, and the shutdown is then aborted.
+/// Scenario: two clients request a shutdown, and the shutdown is then aborted. The test runs only against Holdfast,
+/// because it once crashed Redis 7.0.15 for an unknown reason.
 #[test]
 fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
@@ -66,7 +66,7 @@ fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
         Reply::Bulk(b"2".to_vec()),
         "reads continue"
     );
-    // CLIENT UNPAUSE does not lift the shutdown's pause.
+    // SHUTDOWN has paused writes. Check that CLIENT UNPAUSE does not resume them.
     assert_eq!(client.command("CLIENT UNPAUSE")?, Reply::ok());
     assert!(writes.receive_within(Duration::from_millis(100))?.is_none());
     assert!(asks[1].receive_within(Duration::ZERO)?.is_none());

@@ -124,8 +124,8 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
-    // The comparison uses value digests, which do not depend on the encoding. A collection that has shrunk on the
-    // source may get a more compact encoding on the target.
+    // Compare digests and ignore encodings, because the encodings may differ. For example, a collection that has shrunk
+    // keeps its large encoding on the source, but may get a compact one on the target.
     let differences = facts::differences(&before, &after);
     assert!(differences.is_empty(), "{differences}");
     nodes.wait_until_empty(0)
@@ -141,8 +141,8 @@ fn keys_expiring_during_migration_are_removed_once() -> Result<()> {
         client.one(&["SET", &format!("kept:{i}"), "v", "PX", "600"])?;
     }
     let name = nodes.migrate(0, 1, 0, 16383)?;
-    // Some of these keys may expire on both nodes before PERSIST reaches them. Every key that still exists on the
-    // source must survive the migration.
+    // PERSIST may come too late for some keys, which then expire on both nodes. But if PERSIST succeeds on the source,
+    // the key must survive the migration.
     for i in 0..200 {
         client.one(&["PERSIST", &format!("kept:{i}")])?;
     }
@@ -233,7 +233,7 @@ fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
     for by in ["CLUSTER CANCELSLOTMIGRATIONS", "CLUSTER MIGRATION CANCEL ALL"] {
         let name = nodes.migrate(0, 1, 0, 16383)?;
         wait_for_some(&nodes, 1, 50)?;
-        // Keys that are being imported are hidden.
+        // Clients of the target must not see the keys before the import is complete.
         assert_eq!(target.command("KEYS *")?, Reply::Array(Vec::new()));
         assert_eq!(target.command("RANDOMKEY")?, Reply::NullBulk);
         assert_eq!(
@@ -447,8 +447,8 @@ fn invalid_requests_are_rejected() -> Result<()> {
             .trim_end(),
     );
     ensure!(reply?.is_error());
-    // Start the migration with Redis's syntax, in which the command goes to the target. Then query its status by the
-    // returned ID.
+    // Start the migration as in Redis, by sending IMPORT to the target node. Then use the returned ID to query the
+    // migration's status.
     let reply = far.command("CLUSTER MIGRATION IMPORT 9000 9001 9005 9005")?;
     let id = reply.text().context("the name of the migration")?.to_owned();
     assert_eq!(id.len(), 40, "{reply:?}");
@@ -487,9 +487,9 @@ fn writers_above_the_rate_do_not_hold_a_migration_up() -> Result<()> {
     Ok(())
 }
 
-/// Scenario: the target is killed after a migration has finished. After the restart, it does not know yet that its last
-/// Raft entries were committed, so the migration appears to be still running. Checks that the target does not import
-/// the slot again.
+/// Scenario: the target is killed and restarted after a migration has finished. At first, the target does not know that
+/// its last Raft entries were committed, so it sees the migration as still running. The target must not import the slot
+/// again.
 #[test]
 fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[("appendonly", "yes")])?;
@@ -506,7 +506,7 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
         nodes.nodes[node].kill();
     }
     nodes.nodes[1].restart()?;
-    // Act as a restarted source node that tries to begin the migration again.
+    // Send the BEGIN command again, as the source node might do after a restart.
     let reply = nodes.nodes[1]
         .connect()?
         .call(&["CLUSTER", "SYNCSLOTS", "BEGIN", &name])?;

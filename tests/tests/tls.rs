@@ -203,7 +203,7 @@ fn certificates_change_while_the_server_runs() -> Result<()> {
     let mixed = [("tls-key-file", path(&new, "server.key"))];
     assert!(set(&mut client, &mixed)?.is_error());
     assert!(pongs(&old)?);
-    // Renew the files under the same paths.
+    // Simulate a certificate renewal: overwrite the certificate and key files without changing their paths.
     for name in ["server.crt", "server.key"] {
         fs::copy(new.path(name), old.path(name))?;
     }

@@ -1,5 +1,6 @@
-//! Tests a client-side cache that uses CLIENT TRACKING, while writers run on other threads. After a write is
-//! acknowledged, the cache may be stale only until the reader next receives a message from the server.
+//! Tests a client-side cache that uses CLIENT TRACKING, while writers run on other threads. An acknowledged write may
+//! leave the cache stale for a moment. The stale value must be gone once the reader has received its next message from
+//! the server.
 //!
 //! Also checks that when two clients publish on one channel, all subscribers see the messages in the same order.
 

@@ -31,7 +31,7 @@ pub enum Denied {
 pub enum SortOption {
     /// `BY pattern`, which reads the sort weights from other keys.
     By,
-    /// `GET pattern`, which reads the returned values from other keys.
+    /// `GET pattern`, which makes SORT return the values of other keys.
     Get,
 }
 
@@ -231,8 +231,8 @@ fn copy_target<V: Argv + ?Sized>(argv: &V) -> Option<usize> {
     target
 }
 
-/// Returns the first SORT option that reads other keys: GET, or BY with a pattern. Returns `None` if an earlier
-/// argument is invalid.
+/// Finds the first option that makes SORT read other keys. Such an option is GET, or BY with a pattern. Returns `None`
+/// if there is no such option, or if the search reaches an invalid argument first.
 fn first_reading_option<V: Argv + ?Sized>(argv: &V) -> Option<SortOption> {
     let is = |i: usize, word: &str| argv.arg(i).eq_ignore_ascii_case(word.as_bytes());
     let argc = argv.argc();

@@ -32,7 +32,7 @@ pub enum RuleError {
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
     BadHash,
-    /// The rule restricts the first argument of a subcommand, as in `+config|get|x`.
+    /// The rule has a third part after the command and the subcommand, as in `+config|get|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
     /// The user would exceed the limit on passwords, patterns and selectors.
@@ -41,7 +41,8 @@ pub enum RuleError {
 }
 
 impl RuleError {
-    /// Returns `true` if the offending rule is safe to display because it contains no password.
+    /// Returns `true` if the rule that caused this error is safe to display. With other errors, the rule may contain a
+    /// password.
     pub fn is_public(self) -> bool {
         self == Self::UnknownCommand
     }

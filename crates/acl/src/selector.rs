@@ -129,8 +129,8 @@ impl Selector {
             .is_some_and(|word| word & (1 << (id % 64)) != 0)
     }
 
-    /// Returns the exceptions for a denied command, as a list of allowed first arguments. For example, the rule
-    /// `+select|0` allows SELECT only with the argument `0`.
+    /// Returns the first arguments with which an otherwise denied command is allowed. For example, the rule `+select|0`
+    /// allows SELECT only with the argument `0`.
     pub(crate) fn first_args(&self, id: usize) -> &[Box<[u8]>] {
         self.first_args.get(&id).map_or(&[], Vec::as_slice)
     }
@@ -288,8 +288,8 @@ impl Selector {
         }
     }
 
-    /// Appends a rule to the selector's text form. The new rule overrides earlier rules for the same name or its
-    /// subcommands, so those rules are removed.
+    /// Appends a rule to the list that ACL LIST shows. First removes any earlier rules for `name` and its subcommands,
+    /// because the new rule overrides them.
     fn note(&mut self, name: &[u8], allow: bool) {
         self.rules.retain(|rule| {
             !rule

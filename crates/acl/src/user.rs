@@ -49,7 +49,7 @@ impl std::fmt::Debug for PasswordHash {
 /// Whether RESTORE payloads get deep validation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sanitize {
-    /// Payloads are validated.
+    /// The payloads that this user passes to RESTORE are validated.
     #[default]
     Yes,
     /// Deep validation is skipped.

@@ -52,7 +52,7 @@ impl ConsoleSession {
 /// The sessions and the recent failed logins.
 pub struct HttpAuth {
     engine: Arc<Engine>,
-    /// The sessions by their secret token.
+    /// Maps each secret session token to its session.
     sessions: Mutex<HashMap<String, ConsoleSession>>,
     limiter: Mutex<LoginLimiter>,
 }
@@ -179,8 +179,8 @@ impl HttpAuth {
         ))
     }
 
-    /// Refuses a user without a password if the client port would refuse the connection. Such a user accepts any
-    /// password, so a login proves nothing.
+    /// Applies the client port's access restrictions to `nopass` users. Fails if the client port would refuse this
+    /// peer. The login alone is no protection, because any password is valid for a `nopass` user.
     fn check_protection(&self, peer: HttpPeer, user: &User) -> HttpResult<()> {
         if !user.needs_no_password() {
             return Ok(());

@@ -17,8 +17,8 @@ pub trait AdminBackend: Send + Sync {
     /// Returns the reason why clients should not be sent to this server, or `None` if it is ready. Never blocks.
     fn unready_reason(&self) -> Option<String>;
 
-    /// Opens a client connection that is logged in as `account` and has the addresses of `peer`. The returned socket is
-    /// non-blocking.
+    /// Opens a client connection that is logged in as `account`. The server reports the addresses in `peer` as this
+    /// client's addresses. The returned socket is non-blocking.
     ///
     /// # Errors
     /// Returns an error if the server cannot accept another client.

@@ -20,17 +20,19 @@ use crate::backend::{AdminBackend, HttpPeer};
 use crate::http::{HttpError, HttpResult, JSON, read_json, respond};
 use crate::reply_json::{self, MAX_JSON_BYTES};
 
-/// Maximum number of batches that are being received, run or sent.
+/// Maximum number of concurrent batches. A batch counts while its request is read, while it runs, and while its
+/// response is sent.
 pub const MAX_RUNNING_BATCHES: usize = 16;
 const MAX_COMMANDS: usize = 1000;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
-/// Time that a batch may wait for others to finish.
+/// Maximum time that a batch waits in the queue before it starts.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const RUN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Commands that change the user, which would bypass the login limit and protected mode.
+/// Commands that switch the connection to another user. They are refused, because a client could use them to bypass the
+/// login limit and protected mode.
 const LOGIN_COMMANDS: &[&str] = &["auth", "hello", "reset"];
-/// Commands after which the connection no longer sends exactly one reply per command.
+/// Commands that break the rule of one reply per command. For example, MONITOR starts an endless series of replies.
 const STREAMING_COMMANDS: &[&str] = &[
     "client|reply",
     "cluster|syncslots",
@@ -79,13 +81,14 @@ enum JsonArgument {
 #[derive(Default)]
 struct EncodedBatch {
     db: u32,
-    /// The supported commands in RESP.
+    /// The batch's commands, encoded as RESP. Unsupported commands are left out.
     input: Vec<u8>,
-    /// For each command, its error message if it is not supported.
+    /// One item per command: an error message if the command is unsupported, otherwise `None`.
     refusals: Vec<Option<String>>,
 }
 
-/// A response body. It keeps its permit until it has been sent, which limits the memory that slow readers can hold.
+/// A response body. The batch counts toward [`MAX_RUNNING_BATCHES`] until the body has been sent. Slow clients
+/// therefore cannot make responses pile up in memory.
 struct BatchResponse {
     json: Vec<u8>,
     _permit: OwnedSemaphorePermit,
@@ -154,7 +157,7 @@ impl EncodedBatch {
                 )
             });
             match &refusal {
-                // Skipping only this command would commit an incomplete transaction.
+                // Reject the whole batch. If only this command were skipped, EXEC would run an incomplete transaction.
                 Some(message) if has_transaction => return Err(HttpError::bad_request(message)),
                 Some(_) => {}
                 None => encode_command(&mut batch.input, &frame.iter().collect::<Vec<_>>()),

@@ -15,7 +15,8 @@ const MAX_SAMPLES: usize = (3_600_000 / SAMPLE_INTERVAL_MS) as usize;
 #[derive(Default)]
 pub struct LoadHistory(Mutex<VecDeque<LoadSample>>);
 
-/// The load during one interval. The percentiles are `None` if no command was timed.
+/// The server's load during one sampling interval. The latency percentiles are `None` if no command's latency was
+/// recorded.
 #[derive(Serialize)]
 struct LoadSample {
     time_ms: i64,

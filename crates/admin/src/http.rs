@@ -9,7 +9,7 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
-/// Time allowed for each of the TLS handshake, a request's headers and its body.
+/// Timeout that applies separately to three steps: the TLS handshake, reading the headers, and reading the body.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub const JSON: &str = "application/json";
 
@@ -93,8 +93,8 @@ pub async fn read_json<T: DeserializeOwned>(body: Incoming, max_bytes: usize) ->
         .map_err(|error| HttpError::bad_request(format!("Invalid request: {error}")))
 }
 
-/// Copies each part of a body when it arrives. `BodyExt::collect` would keep the parts, and even a part of one byte
-/// keeps a whole read buffer allocated.
+/// Reads a request body into one buffer, copying each chunk as it arrives. `BodyExt::collect` is avoided because it
+/// stores the chunks themselves. Even a one-byte chunk prevents a whole read buffer from being freed.
 async fn read_body(
     mut body: impl Body<Data = Bytes, Error = hyper::Error> + Unpin,
     max_bytes: usize,
@@ -124,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the first byte of its buffer forever.
+    /// An HTTP body that never ends. Each chunk is a one-byte slice of the same buffer.
     struct EndlessBody(Bytes);
 
     impl Body for EndlessBody {

@@ -25,14 +25,15 @@ use crate::commands::MAX_RUNNING_BATCHES;
 use crate::http::READ_TIMEOUT;
 use crate::routes::AdminService;
 
-/// Maximum number of file descriptors that the admin port's connections use.
+/// Maximum number of file descriptors needed to serve connections on the admin port.
 pub const MAX_OPEN_FILES: usize = MAX_CONNECTIONS + MAX_RUNNING_BATCHES;
 
 const MAX_CONNECTIONS: usize = 128;
 const MAX_HEADER_BYTES: usize = 32 << 10;
-/// Time after which a connection accepts no further request.
+/// Age at which a connection stops accepting new requests.
 const KEEP_ALIVE_TIME: Duration = Duration::from_secs(60);
-/// Time allowed for the last request and its response. This limit also closes connections that never read.
+/// Extra time after `KEEP_ALIVE_TIME` for finishing the last request. The connection is then closed, even if the client
+/// has not read the response.
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -79,8 +80,9 @@ pub fn start(
 struct HttpConnections(Vec<(IpAddr, AbortHandle)>);
 
 impl HttpConnections {
-    /// Adds a connection. At the limit, closes the oldest connection of the address that has the most. Refusing the
-    /// new connection instead would let one client lock out the health probes.
+    /// Adds a connection. If `MAX_CONNECTIONS` is reached, first finds the IP address with the most connections and
+    /// closes its oldest one. New connections are never refused, because one client could then lock out the health
+    /// probes.
     fn add(&mut self, address: IpAddr, task: AbortHandle) {
         self.0.retain(|(_, task)| !task.is_finished());
         if self.0.len() >= MAX_CONNECTIONS {
@@ -108,7 +110,8 @@ async fn accept(listener: TcpListener, service: Arc<AdminService>, connections: 
                     }
                 });
                 connections.lock().add(remote.ip(), task.abort_handle());
-                // Let an aborted task close its socket before the next one is accepted.
+                // `add` may have aborted the task of an older connection. Yield, so that its socket is closed before
+                // this loop accepts another connection.
                 tokio::task::yield_now().await;
             }
             Err(error) => {

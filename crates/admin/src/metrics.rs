@@ -18,15 +18,16 @@ use page::MetricsPage;
 
 /// Time for which a page is reused. This limits the cost of frequent scrapes.
 const MAX_PAGE_AGE: Duration = Duration::from_millis(500);
-/// Time that a scrape waits for locks. It is below Prometheus's default timeout of 10 s.
+/// Maximum time that a request for the metrics waits for locks. This is shorter than Prometheus's default scrape
+/// timeout of 10 s.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The latest page and its creation time.
+/// The cached response body of `GET /metrics`, and the time when it was generated.
 #[derive(Default)]
 pub struct MetricsCache(Arc<Mutex<Option<(Instant, Bytes)>>>);
 
 impl MetricsCache {
-    /// Responds with a recent page.
+    /// Responds with the metrics. Uses the cached text if it is recent enough.
     pub async fn serve(&self, engine: &Arc<Engine>, backend: &Arc<dyn AdminBackend>) -> HttpResult {
         let page = tokio::time::timeout(COLLECT_TIMEOUT, self.recent_page(engine, backend))
             .await
@@ -44,7 +45,8 @@ impl MetricsCache {
             return Ok(page.clone());
         }
         let (engine, backend) = (Arc::clone(engine), Arc::clone(backend));
-        // The job owns the cache's lock, so only one job runs even if requests are cancelled.
+        // Move the cache's lock guard into the job. If the HTTP request is cancelled, the cache stays locked until the
+        // job finishes, so a second job cannot start.
         let job = holdfast_threads::blocking(move || {
             let mut page = MetricsPage::default();
             from_info::add(&mut page, &backend.info());

@@ -1,4 +1,4 @@
-//! Refuses requests that another website makes through the operator's browser.
+//! Blocks cross-site attacks, in which a malicious website makes the operator's browser call the admin port.
 
 use std::net::IpAddr;
 

@@ -15,7 +15,7 @@ const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
 /// Reads one reply and appends it to `json`. Fails with [`ErrorKind::FileTooLarge`] if `json` exceeds its limit.
 pub async fn convert(reader: &mut (impl AsyncBufRead + Unpin), json: &mut Vec<u8>) -> io::Result<()> {
-    // The number of missing elements of each open array.
+    // A stack with one counter per unfinished array: how many of its elements remain to be read.
     let mut open_arrays = Vec::new();
     loop {
         let elements = convert_element(reader, json).await?;

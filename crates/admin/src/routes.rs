@@ -1,4 +1,4 @@
-//! Maps each request to its handler, after the checks that its path needs.
+//! Routes HTTP requests. Runs the access checks for the requested path, and then calls the path's handler.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use crate::{assets, origin};
 
 const MAX_LOGIN_BYTES: usize = 16 << 10;
 
-/// The headers of every response. They keep a script in a key or value from running, and other sites from embedding
-/// the console.
+/// Headers that are added to every response. They prevent the browser from running JavaScript that is stored in a key
+/// or value. They also prevent other sites from embedding the console.
 const SECURITY_HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
@@ -74,7 +74,8 @@ impl AdminService {
     /// Responds to one request.
     pub async fn handle(&self, request: Request<Incoming>, mut peer: HttpPeer) -> HttpResponse {
         let (head, body) = request.into_parts();
-        // A proxy on this machine must not make its clients count as local.
+        // A request that a local proxy forwards arrives from a loopback address, but the real client may be remote.
+        // Replace the address, so that the request is not trusted as local.
         if peer.remote.ip().to_canonical().is_loopback() && origin::is_forwarded(&head.headers) {
             peer.remote.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
@@ -156,7 +157,8 @@ impl AdminService {
         if error.status != StatusCode::UNAUTHORIZED || head.uri.path() == "/api/login" {
             return response;
         }
-        // The API sends no challenge, because the browser would show its own login dialog.
+        // Omit the `WWW-Authenticate` header from API responses. That header would make the browser show its own login
+        // dialog.
         if !is_api(head) {
             response.headers_mut().insert(
                 WWW_AUTHENTICATE,
@@ -190,7 +192,8 @@ fn is_api(head: &Parts) -> bool {
     head.uri.path().starts_with("/api/")
 }
 
-/// Returns the name of the session cookie. It includes the port, because all ports of a host share their cookies.
+/// Returns the name of the session cookie. Browsers send a cookie to all ports of a host. The name therefore includes
+/// the port, so that two servers on one host do not overwrite each other's cookie.
 fn cookie_name(headers: &HeaderMap) -> String {
     let port = header(headers, "host").and_then(|host| host.parse::<Authority>().ok()?.port_u16());
     format!("holdfast_session_{}", port.unwrap_or_default())

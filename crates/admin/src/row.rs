@@ -110,7 +110,8 @@ impl InfoLines {
     }
 }
 
-/// An INFO field that has no help text yet. A separate type turns a forgotten help text into a compile error.
+/// An INFO field that has no help text yet. It is a separate type, so that code that omits the help text does not
+/// compile.
 pub struct UndescribedRow(InfoRow);
 
 impl UndescribedRow {

@@ -20,7 +20,7 @@ pub enum Overflow {
     Wrap,
     /// The result saturates at the type's minimum or maximum.
     Sat,
-    /// Nothing changes and the reply is nil.
+    /// On overflow, the field keeps its value and the reply is nil.
     Fail,
 }
 

@@ -217,7 +217,7 @@ fn dedup_sources<'s>(op: BitOp, sources: &[&'s [u8]]) -> Vec<&'s [u8]> {
     sources.iter().filter(is_kept).copied().collect()
 }
 
-/// ORs the strings in `others` together, then applies `op` (DIFF, DIFF1 or ANDOR) to `first` and that result.
+/// Computes `op(first, any)`, where `any` is the bitwise OR of `others`. `op` must be DIFF, DIFF1 or ANDOR.
 fn first_and_others(op: BitOp, first: &[u8], others: &[&[u8]]) -> Vec<u8> {
     let mut out = combine(BitOp::Or, others);
     out.resize(out.len().max(first.len()), 0);

@@ -62,7 +62,7 @@ impl fmt::Display for Digest {
 /// The type of a value. Each discriminant is the type number that Redis includes in the digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DigestType {
-    /// A string, HyperLogLogs and bitmaps included.
+    /// A string. HyperLogLogs and bitmaps are strings too.
     String = 0,
     /// A list.
     List = 1,

@@ -34,7 +34,7 @@ pub(crate) struct Hex {
     pub mantissa: u128,
     /// True if nonzero low-order digits were discarded because they did not fit in the mantissa.
     pub sticky: bool,
-    /// Power of two.
+    /// The binary exponent: the number is `mantissa * 2^exponent`.
     pub exponent: i64,
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_
     if mantissa == 0 {
         return (0, min_exponent);
     }
-    // Normalize to 128 bits, so that rounding only ever discards low bits.
+    // Shift the mantissa left until its top bit is set. Rounding then only needs to discard low bits.
     let left = mantissa.leading_zeros();
     let mantissa = mantissa << left;
     let exponent = exponent - i64::from(left);
@@ -169,7 +169,7 @@ pub(crate) fn round(mantissa: u128, sticky: bool, exponent: i64, bits: u32, min_
     let above_half = mantissa & half != 0 && (below != 0 || sticky || kept & 1 == 1);
     match kept.checked_add(u64::from(above_half)) {
         Some(rounded) if bits == 64 || rounded >> bits == 0 => (rounded, exponent + dropped_bits),
-        // Rounding carried into an extra bit, so the result is a power of two.
+        // Rounding up overflowed the mantissa, as in 111 + 1 = 1000. Halve the mantissa and increment the exponent.
         Some(_) | None => (1 << (bits - 1), exponent + dropped_bits + 1),
     }
 }

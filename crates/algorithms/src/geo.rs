@@ -206,8 +206,9 @@ pub(crate) struct CellBounds {
 }
 
 impl GeoCell {
-    /// Returns the cell containing `point`, on a map whose latitudes extend to `latitude_limit`. As in Redis, a point
-    /// exactly on the north or east edge gets a row or column index that is one past the end of the grid.
+    /// Returns the grid cell that contains `point`. The grid covers the latitudes from `-latitude_limit` to
+    /// `latitude_limit`. As in Redis, a point exactly on the north or east edge falls just outside the grid: its row or
+    /// column is `2^step`.
     pub fn at(point: Point, step: u32, latitude_limit: f64) -> GeoCell {
         let cells = (1u64 << step) as f64;
         let index = |degrees: f64, limit: f64| ((degrees + limit) / (2.0 * limit) * cells) as u32;

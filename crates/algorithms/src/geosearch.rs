@@ -162,7 +162,7 @@ fn estimate_step(radius_m: f64, latitude: f64) -> u32 {
     step.clamp(1, MAX_STEP as i32) as u32
 }
 
-/// Returns `true` if the cell's neighbors cover the box on all sides.
+/// Returns `true` if `bounds` fits inside the 3x3 block of cells that is centered on `cell`.
 fn covers(cell: GeoCell, bounds: CellBounds) -> bool {
     cell.moved(0, 1).area().latitude.1 >= bounds.latitude.1
         && cell.moved(0, -1).area().latitude.0 <= bounds.latitude.0
@@ -199,8 +199,8 @@ mod tests {
     }
 
     proptest! {
-        /// Checks that the ranges cover every point in the shape, for shapes that are not near the poles or the map's
-        /// edge.
+        /// Checks that the ranges cover every point in the shape. The generated shapes stay away from the poles and
+        /// from longitude 180.
         #[test]
         fn every_point_of_the_shape_is_in_range(
             longitude in -120.0..120.0f64,

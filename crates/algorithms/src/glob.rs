@@ -24,8 +24,8 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
     }
     let mut pattern = pattern;
     let mut rest = text;
-    // The point to backtrack to after a mismatch, as `(pattern, text)`. The pattern starts after the most recent `*`.
-    // The text starts where the last attempt to match began.
+    // Where to resume after a mismatch. The first slice is the pattern after the most recent `*`. The second is the
+    // text that the first slice was last tried against.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {

@@ -85,8 +85,8 @@ fn to_decimal(value: f64) -> (u64, i32) {
 fn scaling(exponent: i32) -> (u64, i32, u32) {
     /// log2(10), multiplied by 2^16.
     const LOG2_10: i32 = 217_706;
-    // If two powers of ten are suitable, the starting point of the search decides which is used. This starting point
-    // gives the same output as Redis.
+    // Two powers of ten may both be suitable. The loop takes the first that it finds, so the result depends on this
+    // initial estimate. This formula makes the output match Redis.
     let estimate = (f64::from(-exponent - 87) * std::f64::consts::LOG10_2) as i32;
     let mut index = (estimate - FIRST_POWER) / POWER_STEP;
     loop {

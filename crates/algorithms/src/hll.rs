@@ -72,7 +72,7 @@ impl Encoding {
     }
 }
 
-/// Registers of one byte each, unpacked.
+/// All registers in unpacked form, with one byte per register.
 pub type Registers = [u8; REGISTERS];
 
 /// Returns an empty 18-byte sparse HyperLogLog, as created by PFADD without elements. Its cached count is 0 and marked

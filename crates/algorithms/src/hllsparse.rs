@@ -17,10 +17,10 @@ pub(crate) const EMPTY: [u8; 2] = [0x7f, 0xff];
 const MAX_VALUE: u8 = 32;
 /// Maximum length of a run of nonzero registers.
 const MAX_VALUE_RUN: u16 = 4;
-/// Longest run of zeros that takes one byte.
+/// Maximum number of zero registers in a run that is encoded as a single byte.
 const MAX_SHORT_ZEROS: u16 = 64;
-/// Number of runs to check for merging after a register changes. The check starts one run before the changed run, and
-/// merges adjacent runs that have the same value.
+/// After a register changes, adjacent runs with the same value are merged. This is the number of runs to examine,
+/// starting with the run before the changed one.
 const MERGE_SCAN_RUNS: usize = 5;
 
 /// Consecutive registers with the same value.
@@ -169,7 +169,7 @@ pub(crate) fn raise(
 struct RunPosition {
     /// Byte offset of the run.
     at: usize,
-    /// Byte offset of the previous run, or of this run if it is the first.
+    /// Byte offset of the previous run. Equal to `at` if there is no previous run.
     before: usize,
     /// Index of the run's first register.
     first: usize,

@@ -230,7 +230,8 @@ fn from_decimal(decimal: &Decimal<'_>) -> LongDouble {
     if exponent >= 0 {
         big.multiply_by_power_of_five(exponent as u64);
     } else {
-        // Shift far enough that at least 128 bits remain after the division.
+        // Shift left before dividing by the power of five, so that the quotient still has at least 128 bits. Each
+        // factor of five removes less than 7/3 bits.
         let bits = 128 + (exponent.unsigned_abs() * 7).div_ceil(3);
         let words = bits.div_ceil(64);
         big.shift_left_words(words as usize);
@@ -289,7 +290,7 @@ fn print(value: Finite) -> Vec<u8> {
 
 fn shift_right_to_even(value: u128, shift: u64) -> u128 {
     if shift > 127 {
-        // The mantissa has at most 121 bits after scaling. Shifting it right by this many bits always rounds to 0.
+        // `value` is a scaled mantissa of at most 121 bits. `shift` is larger than that, so the result rounds to 0.
         return 0;
     }
     let kept = value >> shift;
@@ -518,8 +519,7 @@ mod tests {
     }
 
     proptest! {
-        /// Printing a double with 17 decimals gives the same text whether or not it is first converted to a long
-        /// double.
+        /// Checks that converting a double to a long double does not change how it is printed with 17 decimals.
         #[test]
         fn doubles_print_as_rust_prints_them(bits: u64) {
             let value = f64::from_bits(bits);
@@ -539,7 +539,7 @@ mod tests {
             prop_assert_eq!(LongDouble::parse(format!("{value:.1074}").as_bytes()), Some(LongDouble::from(value)));
         }
 
-        /// Adding two integers gives an exact result if the sum fits in 64 bits.
+        /// Checks that the sum of two integers is exact if it fits in 64 bits.
         #[test]
         fn integers_add_up(a in -(1i64 << 62)..1 << 62, b in -(1i64 << 62)..1 << 62) {
             prop_assert_eq!(incr(&a.to_string(), &b.to_string()), Ok((a + b).to_string()));

@@ -1,4 +1,4 @@
-//! The sparse array. The time and memory of an operation never depend on the gaps between indexes.
+//! The sparse array. Gaps between indexes cost neither time nor memory, regardless of their size.
 //!
 //! Must not know: keys, RESP, RDB.
 
@@ -98,7 +98,8 @@ impl SparseArray {
         is_new
     }
 
-    /// Removes the elements in a non-empty range and returns their number.
+    /// Removes the elements whose indexes are in `range`, and returns how many were removed. The range's start must not
+    /// be greater than its end.
     pub(crate) fn remove(&mut self, range: RangeInclusive<u64>) -> usize {
         let affected: Vec<_> = self
             .chunks
@@ -134,9 +135,9 @@ impl SparseArray {
 
     /// Prepares the array for use as a ring buffer with `size` slots.
     ///
-    /// The array is rebuilt if the ring shrinks, or if it grows after wrapping around. The rebuild keeps up to `size`
-    /// of the newest elements, which are the consecutive elements just before the cursor. The oldest of them moves to
-    /// index 0.
+    /// The array is rebuilt if the ring shrinks, or if it grows after wrapping around. The rebuild walks backward from
+    /// the cursor and collects up to `size` elements, stopping at the first empty slot. It stores these elements from
+    /// index 0, oldest first.
     pub(crate) fn resize_ring(&mut self, size: u64) {
         let len = self.len();
         let has_wrapped = (1..len).contains(&self.cursor);
@@ -155,7 +156,7 @@ impl SparseArray {
         *self = ring;
     }
 
-    /// Returns the range of keys to look up in `chunks` to find all elements whose array index is in `range`.
+    /// Returns the keys of the chunks that may contain the array indexes in `range`.
     fn keys_for(&self, range: &RangeInclusive<u64>) -> RangeInclusive<u64> {
         let first = self.chunks.range(..=*range.start()).next_back();
         first.map_or(0, |(&key, _)| key)..=*range.end()
@@ -174,8 +175,8 @@ impl SparseArray {
 
     /// Merges adjacent chunks near `index` where they fit into one.
     fn merge_around(&mut self, index: u64) {
-        // The chunk at `index` and its two neighbors may have changed. A changed chunk may now fit together with an
-        // adjacent chunk, so check two chunks on each side of `index`.
+        // Check two chunks on each side of `index`. The direct neighbors may have changed too, so each of them may now
+        // be small enough to merge with the next chunk.
         let Some(mut key) = self
             .chunks
             .range(..=index)

@@ -1,12 +1,13 @@
 //! Converts between text and the doubles that Redis stores in arrays.
 //!
-//! Redis stores a decimal such as `1.5` as a double if it can reproduce the text from that double. Holdfast always
-//! stores text, but such doubles appear in RDB files and affect the rounding of AROP.
+//! Redis stores an array element such as `1.5` as a double if formatting that double gives the original text. Holdfast
+//! always stores the text. It still needs the conversion, because RDB files contain these doubles, and because the
+//! results of AROP depend on their rounding.
 
 use holdfast_storage::grisu;
 use holdfast_storage::numeric::parse_f64;
 
-/// The mantissa bits that Redis does not store.
+/// Mask for the two lowest bits of a double's mantissa. Redis drops these bits when it stores the double.
 const DROPPED_BITS: u64 = 0b11;
 /// An upper bound for the length of a formatted double.
 const MAX_TEXT_BYTES: usize = 32;

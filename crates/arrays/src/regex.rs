@@ -8,7 +8,8 @@
 use regex_lite::{Regex, RegexBuilder};
 
 const MAX_PATTERN_BYTES: usize = 2048;
-/// Size limit of a compiled pattern. It also limits the matching time per byte.
+/// Maximum size of a compiled pattern, in bytes. Larger patterns take longer to match each input byte, so this also
+/// bounds the CPU time.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 const MAX_NESTING: u32 = 100;
 const CLASS_NAMES: [&str; 12] = [
@@ -167,8 +168,8 @@ impl<'a> RegexTranslator<'a> {
         if matches!(self.rest, [b'*' | b'+', ..]) {
             return Err(RegexError::Syntax("Invalid use of repetition operators"));
         }
-        // Always emit the lazy form of the operator, such as `*?`. Laziness does not affect whether a value matches.
-        // After a plain `*`, `regex-lite` would misread a separate `?` operator as the lazy suffix.
+        // Always write the lazy form, for example `*?` for `*`. Both forms match the same values. If this wrote a plain
+        // `*` and the next operator were `?`, `regex-lite` would read the two as one lazy operator.
         self.accept(b"?");
         self.out.push('?');
         Ok(())
@@ -242,8 +243,8 @@ impl<'a> RegexTranslator<'a> {
     }
 
     fn literal(&mut self, byte: u8) {
-        // Write letters unescaped. In case-insensitive mode, `regex-lite` rejects a range that ends with an escaped
-        // letter, such as `[a-\x7a]`.
+        // Do not escape letters. `regex-lite` rejects a case-insensitive range whose upper bound is an escaped letter,
+        // such as `[a-\x7a]`.
         if byte.is_ascii_alphabetic() {
             self.out.push(byte.into());
         } else {

@@ -14,7 +14,8 @@ use crate::store::BackupStore;
 const MANIFEST: &str = "manifest.json";
 const FORMAT: u32 = 1;
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
-/// Age at which retention deletes a folder without a manifest. A younger one may be a running backup.
+/// A backup folder that has no manifest is deleted once it is this old, in ms. A newer folder is kept, because its
+/// backup may still be running.
 const ABANDONED_AFTER_MS: i64 = 24 * 3600 * 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,7 +34,8 @@ pub struct BackupManifest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BackupFile {
     pub name: String,
-    /// Inclusive ranges in ascending order. A server outside a cluster has all slots.
+    /// The slots that the file covers, as inclusive ranges in ascending order. The file of a standalone server covers
+    /// all slots.
     pub slots: Vec<(u16, u16)>,
     pub keys: u64,
     /// The size as stored, after encryption.
@@ -44,7 +46,7 @@ pub struct BackupFile {
 }
 
 impl BackupManifest {
-    /// Fails unless the files contain each slot exactly once.
+    /// Creates a manifest. Fails unless every slot belongs to exactly one of `files`.
     pub fn new(name: &str, time: i64, files: Vec<BackupFile>) -> Result<Self> {
         check_files(&files)?;
         Ok(Self {
@@ -127,7 +129,8 @@ fn check_files(files: &[BackupFile]) -> Result<()> {
         if !names.insert(&file.name) {
             return Err(failed("a file is listed twice"));
         }
-        // Check this first, because expanding many overlapping ranges would take very long.
+        // Reject overlaps before converting the ranges to a `SlotSet`. With many overlapping ranges, the conversion
+        // would be very slow.
         if file.slots.windows(2).any(|pair| pair[0].1 >= pair[1].0) {
             return Err(failed("a file's slot ranges overlap or are not sorted"));
         }
@@ -157,7 +160,8 @@ pub fn new_name(unix_ms: i64) -> Result<String> {
     ))
 }
 
-/// Returns a unique file name, so that a node that still works on an earlier attempt cannot overwrite a file.
+/// Returns a random file name. When a backup is retried, a node may still be uploading its file for the earlier
+/// attempt. Unique names keep that upload from overwriting the new file.
 pub fn new_file_name() -> String {
     format!("{:016x}.rdb", rand::random::<u64>())
 }
@@ -217,8 +221,9 @@ pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
     files.iter().try_for_each(|(file, _)| store.delete(name, file))
 }
 
-/// Keeps `keep` backups, counting back from `latest`, and deletes older ones. Backups without keys are counted
-/// separately, so that they never replace backups with data. A backup with a missing or truncated file is not counted.
+/// Deletes old backups. Keeps the `keep` newest backups up to and including `latest`. Empty backups have their own
+/// quota of `keep`, so an empty backup never causes a backup with data to be deleted. A backup with a missing or
+/// truncated file counts toward neither quota.
 pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
     let abandoned = new_name(latest.time * 1000 - ABANDONED_AFTER_MS)?;
     let (mut empty, mut with_keys) = (0, 0);

@@ -1,5 +1,5 @@
-//! Takes a backup: asks each primary for a file, checks that the files have each slot exactly once, and writes the
-//! manifest. Outside a cluster, this server is the only participant.
+//! Coordinates a backup. Asks each primary to write a file, checks that every slot is in exactly one file, and writes
+//! the manifest. Outside a cluster, this server is the only participant.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::part::{PartReport, PartRequest, PartRunner};
 use crate::progress::{BackupCounts, JobControl, POLL_INTERVAL};
 use crate::store::BackupStore;
 
-/// Pauses between attempts. Together they are longer than a failover with the default settings.
+/// The delay before each retry, in ms. The total is long enough for a failover with the default settings to finish.
 const RETRY_PAUSES_MS: [u64; 5] = [500, 1000, 2000, 4000, 7500];
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -31,7 +31,7 @@ pub struct BackupCoordinator<'a> {
 }
 
 struct BackupParticipant {
-    /// `None` for this node.
+    /// The connection to the participant. `None` if the participant is this node.
     link: Option<ServerLink>,
     file: String,
     report: PartReport,
@@ -133,7 +133,7 @@ fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
         .collect()
 }
 
-/// Connects the way a replica connects to its primary.
+/// Connects to `node` with the same settings as a replication link, such as `tls-replication`.
 fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
     let config = &engine.config;
     let port = endpoint::port(node, config.flag(Param::TlsReplication));

@@ -1,4 +1,4 @@
-//! The error of all backup operations.
+//! The error type that all backup operations return.
 
 use std::fmt::Display;
 
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 /// Why a backup, a verification or a restore failed. The text is for the operator and contains no secrets.
 #[derive(Clone, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum BackupError {
-    /// Another attempt may succeed soon, for example after a failover.
+    /// The operation failed, but a retry may soon succeed, for example once a failover has finished.
     #[error("{0}")]
     Transient(String),
-    /// The operation is not retried.
+    /// The operation failed, and must not be retried.
     #[error("{0}")]
     Failed(String),
     /// The operation was stopped on request.
@@ -33,7 +33,8 @@ impl BackupError {
 
 impl From<std::io::Error> for BackupError {
     fn from(error: std::io::Error) -> Self {
-        // An error that has passed through `Read` or `Write` must keep its variant, which decides about a retry.
+        // `Read` and `Write` wrap a `BackupError` in an `io::Error`. Unwrap it, because its variant determines whether
+        // the operation is retried.
         error.downcast::<Self>().unwrap_or_else(failed)
     }
 }

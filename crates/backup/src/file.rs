@@ -21,7 +21,8 @@ pub struct BackupFolder<'a> {
 }
 
 impl BackupFolder<'_> {
-    /// Checks a file's digest and encryption. Values are not decoded, because that would use the server's memory.
+    /// Verifies that a file can be decrypted and matches its digest. To save memory in the running server, the values
+    /// in the file are not decoded.
     pub fn verify(&self, file: &BackupFile) -> Result<()> {
         self.read(file, |_| Ok(()))
             .map_err(|error| error.about(format!("{}/{}", self.name, file.name)))
@@ -61,7 +62,7 @@ impl BackupFolder<'_> {
 pub struct DigestReader<R, F> {
     inner: R,
     digest: Sha256,
-    /// Receives the size of each read, and can stop the transfer.
+    /// A callback that receives the number of bytes after each read. Returning an error stops the transfer.
     on_read: F,
 }
 

@@ -21,7 +21,7 @@ use crate::{marker, store};
 const RETRY_DELAY_S: i64 = 60;
 const MAX_CONCURRENT_LISTINGS: usize = 8;
 
-/// Work that blocks on the store and returns the reply for the client.
+/// A job that accesses the backup store with blocking I/O. Its result is the reply for the client.
 pub struct BackupJob(Box<dyn FnOnce() -> Result<RespValue> + Send>);
 
 impl BackupJob {
@@ -56,7 +56,7 @@ pub struct Backups {
     engine: Arc<Engine>,
     parts: PartRunner,
     state: Mutex<BackupState>,
-    /// Each running BACKUP LIST holds a reference.
+    /// Counts the running BACKUP LIST commands. Each of them holds a clone of this `Arc`.
     listings: Arc<()>,
     has_warned_of_restore: AtomicBool,
 }
@@ -80,11 +80,12 @@ struct BackupState {
     failed_at_ms: Option<i64>,
 }
 
-/// The exclusive right to run a job. Dropping it records the result, even after a panic.
+/// A guard that the running job holds, so that no other job can start. Dropping the guard records the job's result,
+/// even after a panic.
 struct BackupGuard {
     backups: Arc<Backups>,
     control: Arc<JobControl>,
-    /// The time of the backup, or the error.
+    /// The job's result. On success, it holds the backup's timestamp.
     outcome: Result<i64>,
 }
 
@@ -100,7 +101,7 @@ impl Backups {
         })
     }
 
-    /// Prepares a backup. Returns its name and the job that takes it.
+    /// Prepares a backup. Returns the backup's name and a job that the caller must run.
     ///
     /// # Errors
     /// Fails if no destination is set or another job is running.
@@ -210,7 +211,8 @@ impl Backups {
         ])
     }
 
-    /// Stops this node's snapshot and prevents new ones while `on` is set, because they would delay the final save.
+    /// Sets whether the server is shutting down. During a shutdown, a running backup snapshot is stopped and no new one
+    /// can start, because it would delay the final save.
     pub fn set_shutting_down(&self, on: bool) {
         self.parts.set_shutting_down(on);
     }
@@ -254,7 +256,7 @@ impl Backups {
                 .is_none_or(|at| self.engine.steady_ms() - at >= retry_delay_ms)
     }
 
-    /// Prepares a backup. `interval_s` is set for a scheduled one.
+    /// Prepares a backup job. `interval_s` is the schedule's interval, or `None` for a manual backup.
     fn prepare(self: &Arc<Self>, interval_s: Option<i64>) -> Result<(String, BackupJob)> {
         let now_ms = self.engine.now_ms();
         let name = catalog::new_name(now_ms)?;
@@ -294,7 +296,8 @@ impl BackupGuard {
     fn back_up(&self, name: &str, time: i64, interval_s: Option<i64>) -> Result<i64> {
         let config = &self.backups.engine.config;
         let store = &*store::configured(config)?;
-        // After a restart or a failover, only the store knows whether this period already has a backup.
+        // Skip a scheduled backup if the store already has one from the current interval. Ask the store, because this
+        // node does not know about backups from before a restart or a failover.
         if let Some(interval_s) = interval_s
             && let Ok(Some(newest)) = catalog::newest(store, |_| true)
             && newest.time / interval_s == time / interval_s

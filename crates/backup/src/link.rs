@@ -24,7 +24,7 @@ pub struct ServerLink {
     output: Vec<u8>,
     /// Number of commands in `output`.
     queued: usize,
-    /// The last database that `output` selects.
+    /// The database number of the last SELECT command queued in `output`.
     db: Option<u32>,
 }
 
@@ -52,7 +52,8 @@ impl ServerLink {
         self.flush()
     }
 
-    /// Adds a command to the pipeline. If the server rejects it, a later call fails.
+    /// Adds a command to the pipeline without sending it. If the server rejects the command, the error is returned by
+    /// the method that later sends the pipeline.
     pub fn queue(&mut self, command: &[&[u8]]) {
         encode_command(&mut self.output, command);
         self.queued += 1;

@@ -1,16 +1,17 @@
-//! The marker of an incomplete restore. It is a function library, because a library is saved and replicated with the
-//! data, is known to every node of a cluster, and cannot be evicted.
+//! Marks a server's data as only partly restored. The marker is stored as a function library (see FUNCTION LOAD) for
+//! three reasons. A library is saved and replicated with the data. Every node of a cluster has it. It is never evicted.
 
 use holdfast_engine::Engine;
 
 pub const LIBRARY: &str = "holdfast_restore_incomplete";
 
-/// Returns the marker's code for a restore of `backup`.
+/// Returns the Lua source of the library that marks the restore of `backup` as incomplete.
 pub fn code(backup: &str) -> String {
     format!("#!lua name={LIBRARY}\nredis.register_function('{LIBRARY}', function() return '{backup}' end)")
 }
 
-/// Returns `true` if `code` is the marker of any restore.
+/// Returns `true` if `code` is the source of the library that marks an incomplete restore, regardless of which backup
+/// it names.
 pub fn matches(code: &[u8]) -> bool {
     code.strip_prefix(b"#!lua name=")
         .and_then(|rest| rest.strip_prefix(LIBRARY.as_bytes()))

@@ -1,5 +1,5 @@
-//! This node's part of a backup: it writes one file to the store and reads it back. The coordinator starts and polls
-//! the part, either directly or through BACKUP NODE.
+//! This node's part of a backup. The node writes one file to the store, and verifies the file by reading it back. The
+//! coordinator starts this work and polls its status, either with direct calls or through BACKUP NODE.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::file::{BackupFolder, DigestReader};
 use crate::progress::{BackupCounts, JobControl};
 use crate::{scan, store};
 
-/// A part is aborted if its coordinator has not polled it for this long.
+/// This node aborts its part of a backup if the coordinator does not poll within this time.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request from the coordinator. It never contains a destination or credentials; each node uses its own.
@@ -30,11 +30,11 @@ pub enum PartRequest {
 #[derive(Default, Serialize, Deserialize)]
 pub struct PartReport {
     pub counts: BackupCounts,
-    /// Set once the file is stored and verified.
+    /// `None` until the file is stored and verified.
     pub file: Option<BackupFile>,
 }
 
-/// Runs at most one part at a time.
+/// Runs this node's part of a backup, for one backup at a time.
 #[derive(Debug)]
 pub struct PartRunner {
     pub replication: Arc<Replication>,
@@ -135,7 +135,7 @@ impl BackupPart {
 
     fn run(&self, replication: &Replication) -> Result<BackupFile> {
         let store = store::configured(&replication.engine.config)?;
-        // This also detects an unreachable store before the snapshot starts.
+        // Refuse to overwrite a file. If the store is unreachable, this check fails before any snapshot is started.
         if store
             .files(&self.backup)?
             .iter()
@@ -174,7 +174,7 @@ impl BackupPart {
                 .join()
                 .map_err(|_| failed("the scan panicked"))?
                 .map_err(failed)?;
-            // A failure on one side also stops the other side. Report the cause.
+            // If the scan fails, the upload fails too, and vice versa. Report the error that happened first.
             let (slots, keys) = match scan_ended_first {
                 true => scanned.and_then(|scanned| stored.map(|()| scanned))?,
                 false => stored.and(scanned)?,

@@ -93,7 +93,8 @@ impl RestoreTool {
             control: &JobControl::default(),
         };
         if !self.check {
-            // Report an unsuitable target before the check, which can take long.
+            // Connect to the target now to fail early if it is unsuitable, because verifying the backup can take a long
+            // time.
             RestoreTarget::open(&self.target, name)?;
         }
         let mut last_db = 0;
@@ -120,7 +121,8 @@ impl RestoreTool {
     }
 }
 
-/// Passes every key to `each` and prints progress. Returns the function libraries, which all files share.
+/// Passes every key in the backup to `each` and prints progress. Returns the function libraries. Every file of the
+/// backup contains the same libraries.
 fn read_all(
     folder: &BackupFolder<'_>,
     manifest: &BackupManifest,
@@ -166,7 +168,7 @@ fn decode(content: &mut dyn Read, mut each: impl FnMut(&RdbRecord) -> Result<()>
     Ok(libraries)
 }
 
-/// Prints a line to standard error. A closed terminal must not interrupt the restore.
+/// Prints a line to standard error. Ignores write errors, so that the restore continues if the terminal is closed.
 fn report(line: &str) {
     let _best_effort = writeln!(io::stderr(), "{line}");
 }

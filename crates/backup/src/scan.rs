@@ -1,7 +1,7 @@
 //! Takes a snapshot of the slots that this node serves, and streams it as an RDB file through a bounded queue.
 //!
-//! Another thread reads the queue and talks to the store. A stalled store therefore cannot keep the snapshot from being
-//! cancelled, which a shutdown depends on.
+//! Another thread reads the queue and uploads the file to the backup store. The snapshot can therefore be cancelled
+//! even if the store hangs. This matters because a shutdown has to cancel the snapshot.
 
 use std::io::{self, Cursor, Read, Write};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
@@ -26,7 +26,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 32;
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(2);
 
-/// Creates the queue. It carries chunks of the file, and then `None` if the file is complete.
+/// Creates the queue through which the scan sends the file. Each chunk is sent as `Some`. A final `None` means that the
+/// file is complete.
 pub fn queue() -> (SyncSender<Option<Vec<u8>>>, ScanOutput) {
     let (sender, receiver) = mpsc::sync_channel(QUEUED_CHUNKS);
     (
@@ -38,7 +39,7 @@ pub fn queue() -> (SyncSender<Option<Vec<u8>>>, ScanOutput) {
     )
 }
 
-/// Writes a snapshot to `sender`. Returns its slots and its number of keys.
+/// Writes a snapshot to `sender`. Returns the slots that the snapshot covers and the number of keys in it.
 pub fn run(
     replication: &Replication,
     keys: Option<&KeyRing>,
@@ -171,10 +172,10 @@ impl Write for &BackupScan<'_> {
     }
 }
 
-/// The reading end of the queue. A read fails with the scan, so a partial file is never stored.
+/// The reading end of the queue. If the scan fails, reading returns an error, so a partial file is never stored.
 pub struct ScanOutput {
     receiver: Receiver<Option<Vec<u8>>>,
-    /// `None` after the end of the file.
+    /// The chunk that is being read, or `None` once the whole file has been read.
     chunk: Option<Cursor<Vec<u8>>>,
 }
 
@@ -197,12 +198,13 @@ impl Read for ScanOutput {
     }
 }
 
-/// Omits keys outside `slots`. A node has such keys while it imports a slot, and shortly after it has lost one.
+/// A file writer that skips the keys that are not in `slots`. A node has such keys while it imports a slot, and for a
+/// short time after a slot has moved to another node.
 struct OwnedKeys<'a> {
     file: FileWriter,
     slots: &'a SlotSet,
     is_skipping: bool,
-    /// Number of keys, including the omitted ones.
+    /// Number of keys scanned so far, including the skipped keys.
     seen: u64,
 }
 

@@ -19,11 +19,11 @@ pub trait BackupStore: Send + Sync {
     fn folders(&self) -> Result<Vec<String>>;
     /// Returns the name and size of each file in a folder. A missing folder has no files.
     fn files(&self, folder: &str) -> Result<Vec<(String, u64)>>;
-    /// Writes a file durably. The file does not appear unless all of `content` was read without an error.
+    /// Writes a file durably. If reading `content` fails, no file is created.
     fn write(&self, folder: &str, file: &str, content: &mut dyn Read) -> Result<()>;
     /// Reads the first `bytes` bytes of a file.
     fn read(&self, folder: &str, file: &str, bytes: u64) -> Result<Box<dyn Read + '_>>;
-    /// Deletes a file if it exists. A folder disappears with its last file.
+    /// Deletes a file if it exists. Deleting the last file of a folder also removes the folder.
     fn delete(&self, folder: &str, file: &str) -> Result<()>;
 }
 

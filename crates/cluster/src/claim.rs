@@ -16,7 +16,8 @@ use crate::Cluster;
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Takes ownership of unassigned slots in which this node has just loaded keys. Does nothing on a replica.
+/// Runs after this node has loaded its data. If a loaded key belongs to a slot without an owner, the node claims that
+/// slot. A replica claims no slots.
 pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
@@ -53,8 +54,8 @@ async fn wait_until_decided(cluster: &Arc<Cluster>) {
     unclaimed(cluster).await;
 }
 
-/// Handles local keys in slots that this node does not own after a conversion from Redis Cluster. Such keys exist if a
-/// slot was migrating when Redis was stopped.
+/// Runs after a Redis Cluster has been converted. Handles the keys that are stored on this node although it does not
+/// own their slot. Such keys exist if a slot was migrating when Redis was stopped.
 pub async fn unclaimed(cluster: &Arc<Cluster>) {
     if let Some(counts) = count(cluster).await {
         claim(cluster, &counts).await;
@@ -115,8 +116,8 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     let _shown_by_cron_too = holdfast_threads::blocking(move || react::on_view_change(&following)).await;
 }
 
-/// Schedules the removal of keys left over from migrations. First waits for the latest committed cluster state, because
-/// the state saved at shutdown may be older than the loaded keys.
+/// Schedules the removal of keys that slot migrations left behind. This node's saved cluster state may be older than
+/// the keys that it loaded, so the function first waits for the latest committed state.
 async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     loop {
         tokio::select! {
@@ -135,8 +136,8 @@ async fn discard_migrated_keys(cluster: Arc<Cluster>) {
     }
 }
 
-/// Returns the slots that may contain leftover keys from a finished migration. These are slots that this node group was
-/// exporting or importing, and that now belong to another group.
+/// Returns the slots in which a finished migration may have left keys behind. A slot qualifies if this node group was
+/// the migration's source or target, and another group now owns the slot.
 fn migrated_slots(view: &View) -> SlotSet {
     let mut slots = SlotSet::new();
     for migration in &view.state.finished_migrations {

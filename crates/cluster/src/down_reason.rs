@@ -1,4 +1,5 @@
-//! Explains to operators why this node is not serving, for the log and CLUSTER INFO. Must not know: the caller.
+//! Builds the message that tells operators why this node does not serve clients. The message appears in the log and in
+//! CLUSTER INFO. Must not know: the caller.
 
 use std::fmt::Write;
 

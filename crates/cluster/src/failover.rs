@@ -35,7 +35,7 @@ use crate::{Cluster, reshard};
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// If no request arrives for this long, the primary assumes that the replica has given up.
 const REQUEST_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time allowed for a replica to start the failover after being asked to take over.
+/// After asking a replica to take over, this node waits this long for the replica to start the failover.
 const TAKEOVER_START_TIMEOUT: Duration = Duration::from_millis(200);
 /// Interval between attempts to learn the outcome of a proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ pub struct ManualFailover {
     /// Notified when a failover request arrives.
     pub changed: Notify,
     running: Mutex<Option<ActiveFailover>>,
-    /// The primary's request that this replica take over, if any. The value is the node group's epoch.
+    /// Set when the primary asks this replica to take over. Holds the node group's epoch from that request.
     offer: Mutex<Option<u64>>,
     /// True while this replica is taking over at the request of its primary.
     accepts: AtomicBool,
@@ -118,8 +118,8 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
     })
 }
 
-/// Takes over from a primary that is shutting down, if this node is eligible for promotion and is not also shutting
-/// down.
+/// Accepts the primary's request to take over before its shutdown. Does nothing if this node cannot be promoted or is
+/// shutting down too.
 fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     let node_group = view
         .my_node_group()
@@ -173,15 +173,16 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
     is_replaced
 }
 
-/// Asks a replica to take over and waits for it. Returns `false` if it does not take over or the deadline passes.
+/// Asks a replica to take over, and waits for the failover. Returns `false` if the replica does not start the failover,
+/// or does not finish it by `until`.
 fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant) -> bool {
     let begin = Instant::now();
     while Instant::now() < until {
         if !is_primary_in_epoch(&cluster.view(), epoch) {
             return true;
         }
-        // Do not wait for the lock past the deadline. The thread that holds it may need every shard lock, and a
-        // long-running script can keep a shard locked.
+        // Stop waiting for `running` at the deadline. This lock can stay held for a long time: its holder may itself be
+        // waiting for a shard that a slow script has locked.
         let Some(running) = cluster.manual_failover.running.try_lock_until(until) else {
             return false;
         };
@@ -231,8 +232,9 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     }) else {
         return;
     };
-    // A reshard marks slots as MIGRATING or IMPORTING in advance. The new primary would mistake these marks for real
-    // migrations, so ignore the failover request until the marks are cleared. The replica repeats its request.
+    // During resharding, some slots are marked as MIGRATING or IMPORTING before they start to move. A new primary would
+    // mistake these marks for real migrations. Ignore the failover request until the marks are cleared. The replica
+    // will send the request again.
     if !reshard::stop_batching(cluster) && running.is_none() {
         return;
     }
@@ -265,8 +267,8 @@ fn is_primary_in_epoch(view: &View, epoch: u64) -> bool {
             .is_some_and(|node_group| node_group.epoch == epoch)
 }
 
-/// Blocks all further writes if the replica has reached the end of the log. The replica must be replicating from this
-/// node, because offsets from different primaries cannot be compared.
+/// Blocks all further writes and returns `true` if the replica has the whole log. Returns `false` for a replica that is
+/// not replicating from this node, because its offset may refer to another primary's log.
 fn seal(cluster: &Cluster, request: FailoverRequest) -> bool {
     let _all = cluster.engine.keyspace.lock(&ShardSet::All);
     // Changes to function libraries are logged without taking a shard lock, so they must be blocked separately.
@@ -303,7 +305,8 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
         "Manual failover: replica {} has caught up and is taking over",
         request.to
     );
-    // Only an in-sync replica can be promoted. This one has caught up, so add it to the set if it is missing.
+    // Only an in-sync replica can be promoted. The requesting replica has caught up, so add it to the in-sync set
+    // unless it is already a member.
     let in_sync = (!node_group.in_sync.contains(&request.to)).then(|| {
         let (add, remove) = (vec![request.to], Vec::new());
         cluster

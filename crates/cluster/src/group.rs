@@ -157,7 +157,7 @@ fn security(engine: &Arc<Engine>) -> Security {
     Security::Mutual(Arc::new(CurrentCertificates(Arc::downgrade(engine))), secret)
 }
 
-/// Gives the bus the most recently loaded certificates.
+/// Provides the server's current TLS certificates to the cluster bus.
 struct CurrentCertificates(Weak<Engine>);
 
 impl runtime::BusTls for CurrentCertificates {
@@ -172,9 +172,9 @@ impl runtime::BusTls for CurrentCertificates {
 }
 
 impl RaftControlPlane {
-    /// Returns `true` if there is no leader and `node` is a voter that has stopped replying
-    /// ([`PeerStatus::suspected`]). Without a leader, every node contacts the voters directly, so a silent voter is
-    /// probably down.
+    /// Returns `true` if this node suspects that the voter `node` is down ([`PeerStatus::suspected`]). This applies
+    /// only while this node has no contact with a leader. It then contacts all voters directly, and suspects those that
+    /// do not reply.
     fn suspects(&self, view: &View, node: NodeId, last_contact_ms: i64) -> bool {
         let is_voter = view.state.nodes.get(&node).is_some_and(|node| node.voter);
         if !is_voter || node == view.me || self.handle.status().in_contact {
@@ -264,8 +264,8 @@ impl ControlPlane for RaftControlPlane {
             failed: peer.down,
             suspected: self.suspects(&view, node, peer.last_contact_ms as i64),
             lacks_data: node_group.is_some_and(lacks_data),
-            // A live node counts as linked even without a direct connection. Nodes normally talk to the leader, which
-            // tells them which other nodes are alive.
+            // Report a live peer as linked even if this node has no connection to it. Most nodes connect only to the
+            // leader, and learn from the leader which peers are alive.
             linked: peer.outbound_ms.is_some()
                 || peer.inbound_ms.is_some()
                 || (!peer.down && self.handle.status().in_contact),

@@ -44,11 +44,12 @@ pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
     connected.into_iter().map(|(node, _)| node).collect()
 }
 
-/// Returns the connection of each node in `replicas` that is currently receiving the replication stream.
+/// Returns the nodes in `replicas` that are receiving the replication stream, each with its connection.
 fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<AttachedReplica>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;
-        // Skip a replica that has not loaded its snapshot yet, even if the dataset is very small.
+        // `Online` only means that the snapshot was sent. Also require an acknowledgement, which shows that the replica
+        // has loaded the snapshot.
         let has_data =
             replica.stage() == ReplicaStage::Online && replica.has_acked() && !replica.client.is_killed();
         has_data.then_some((*node, replica))

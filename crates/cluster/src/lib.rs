@@ -75,7 +75,7 @@ pub struct Cluster {
     seen: Mutex<Option<Arc<View>>>,
     /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
-    /// Slots that this node has lost and that may still contain keys.
+    /// Slots that this node no longer owns, but for which it may still store keys.
     lost: Mutex<SlotSet>,
     /// Progress of the job that deletes the keys in slots that this node no longer owns.
     strays: Mutex<strays::Search>,
@@ -85,7 +85,7 @@ pub struct Cluster {
     reshard: reshard::Resharding,
     /// The scan position at which CLUSTER GETKEYSINSLOT last found keys. The next call for that slot starts there.
     pub slot_cursor: slots::SlotCursor,
-    /// Nodes that recently left the cluster. The value is the time when the entry expires, in monotonic ms.
+    /// Maps each node that recently left the cluster to the time when it will be forgotten, in monotonic ms.
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that must acknowledge a write before the client gets its reply.
     pub in_sync: in_sync::watch::Watch,
@@ -96,7 +96,8 @@ pub struct Cluster {
     /// True while a Raft proposal for forming the cluster is in flight. The proposal contains either the initial slot
     /// layout or the role that this node had in Redis Cluster.
     forming: AtomicBool,
-    /// The configuration that this node had in Redis Cluster. Kept until the node's role and slots are restored.
+    /// This node's old Redis Cluster configuration, during a conversion to Holdfast. It is cleared once the node has
+    /// its previous role and slots again.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
     /// Cluster-wide users, functions and settings.
     pub wide: wide::Wide,
@@ -159,8 +160,9 @@ impl Cluster {
             .is_some_and(|until| *until > now_ms)
     }
 
-    /// Updates the set of failed primaries that still own slots. Usually another node takes over immediately. If no
-    /// node takes over within `cluster-node-timeout`, the slots count as uncovered.
+    /// Records which failed primaries still own slots, and since when. Usually a failover reassigns the slots
+    /// immediately. If a failed primary still owns slots after `cluster-node-timeout`, those slots are considered
+    /// uncovered.
     fn note_owners(&self, config: &Config, now_ms: i64) {
         let view = self.view();
         let mut dead = self.dead_owners.lock();
@@ -179,8 +181,8 @@ impl Cluster {
         self.log_state_change(config, &view);
     }
 
-    /// Logs the cluster state (`ok` or `fail`) if it has changed, with the reason for `fail`. The state can also change
-    /// without a new view, when this node loses contact with the majority.
+    /// Logs a change of the cluster state to `ok` or `fail`. For `fail`, also logs the reason. The state does not
+    /// depend only on the view: it also changes when this node loses contact with the majority.
     fn log_state_change(&self, config: &Config, view: &View) {
         let down_reason = self.down_reason(config, view);
         let mut logged_state = self.logged_state.lock();

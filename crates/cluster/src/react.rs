@@ -58,8 +58,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        // A node that was detached from its group is now in a new group without slots. If the new group has slots, the
-        // node was not detached: it joined that group as a replica and was then promoted, so it must keep its data.
+        // A replica can become the primary of a different node group in two ways:
+        // - It was detached from its group. Its new group has no slots, and its data must be flushed.
+        // - It joined another group and was promoted there. That group has slots, and the data must be kept.
         let is_detached = before
             .my_node_group()
             .zip(view.my_node_group())
@@ -68,8 +69,8 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
             cluster.to_empty.store(true, Ordering::Release);
         }
     }
-    // Lock each shard once to wait for running commands. Afterwards, every command that was routed with the old view
-    // has either finished or will be routed again.
+    // Wait for the running commands to finish by locking each shard once. A command that takes its locks after that is
+    // routed again with the new view.
     for shard in 0..cluster.engine.keyspace.shard_count() {
         drop(cluster.engine.keyspace.lock_one(shard as u16));
     }
@@ -118,8 +119,8 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     match wanted {
         ConfiguredRole::Primary => {
             if replica::unfollow(&cluster.replication, &mut all, &functions) {
-                // This node may have writes that the other in-sync replicas lack. Load the in-sync set now, so that
-                // client replies wait for those replicas.
+                // This new primary may have writes that its in-sync replicas lack. Load the in-sync set now, so that no
+                // client gets a reply before those replicas have the writes.
                 in_sync::watch::refresh(cluster);
                 tracing::info!("This node is now the primary of its node group");
             }
@@ -246,8 +247,8 @@ pub fn report(cluster: &Cluster) {
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
     let offset = cluster.engine.log.end_offset();
     if whole && !follows {
-        // Refresh the in-sync set before sending the report, because the leader may respond by letting this node serve
-        // clients.
+        // The leader may answer this report by letting this node serve clients. The in-sync set must be up to date by
+        // then, so refresh it first.
         in_sync::watch::refresh(cluster);
     }
     cluster.plane().report(offset, whole, priority(cluster));
@@ -280,8 +281,8 @@ fn fail_waiters_if_down(cluster: &Cluster) {
     }
 }
 
-/// Flushes all data after this replica has left its node group. The data belongs to that group, and would
-/// prevent this node from joining a cluster again.
+/// Runs FLUSHALL on a replica that has left its node group. The keys belong to that group, and this node cannot join a
+/// cluster again while it has them.
 fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     let Some(entry) = Registry::get().find(b"flushall") else {
         return;
@@ -292,8 +293,8 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     };
     let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
     if cluster.engine.role.is_replica() {
-        // The node has become a replica again, so its data now comes from the new primary. Cancel the pending flush,
-        // because it would otherwise delete that data after a later promotion.
+        // Cancel the pending flush, because this node is a replica again and gets its data from a new primary. If the
+        // flush stayed pending, it would delete that data when this node is next promoted.
         cluster.to_empty.store(false, Ordering::Release);
         return;
     }
@@ -338,10 +339,10 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Returns the slots whose keys can be deleted because another node group now owns them. Unassigned slots are skipped
-/// until they get an owner.
+/// Returns the slots in `cluster.lost` that another node group now owns. Their keys can be deleted. The keys of an
+/// unassigned slot are kept until the slot gets an owner.
 ///
-/// Also updates `cluster.lost` by removing the slots that this group owns again or is importing.
+/// If this group owns a slot again or is importing it, the slot is removed from `cluster.lost`.
 fn strays(cluster: &Cluster, view: &View) -> SlotSet {
     let incoming_slots = cluster.routing.incoming_slots().unwrap_or_default();
     let comes = |slot| incoming_slots.contains(slot) || is_importing(view, slot);
@@ -363,8 +364,9 @@ pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.has_strays.store(true, Ordering::Release);
 }
 
-/// Removes leftover keys from a slot that this node used to own, before the slot is imported again key by key. The
-/// leftover keys would conflict with the incoming keys, or become visible once this node serves the slot.
+/// Removes the keys that remain from an earlier time when this node owned `slot`. Call this before importing the slot
+/// key by key. Otherwise the old keys would conflict with the incoming keys, or reappear once this node serves the
+/// slot.
 pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     if !cluster.lost.lock().contains(slot) {
         return;

@@ -22,8 +22,9 @@ pub fn count(keyspace: &Keyspace, locked: &Locked<'_>, slot: u16) -> usize {
         .sum()
 }
 
-/// The scan position of the first key that the previous CLUSTER GETKEYSINSLOT returned. A reshard repeatedly lists a
-/// few keys and moves them. Resuming from this position avoids rescanning the part of the shard that is already done.
+/// Remembers where the previous CLUSTER GETKEYSINSLOT found its first key, so that the next call can start there. A
+/// resharding tool repeatedly lists a few keys and moves them. Without this cursor, each call would rescan the part of
+/// the shard that has no keys of the slot left.
 #[derive(Debug, Default)]
 pub struct SlotCursor {
     /// The slot and the scan cursor.
@@ -36,7 +37,7 @@ impl SlotCursor {
         let table = &locked.shard_ref(locked.keyspace().shard_of(slot)).dbs[db as usize].table;
         let (last_slot, resume_at) = *self.position.lock();
         let mut keys = Vec::new();
-        // If too few keys follow the cursor, scan again from the start.
+        // Scan from the saved cursor first. If that scan finds too few keys, scan again from cursor 0.
         for start in [if last_slot == slot { resume_at } else { 0 }, 0] {
             keys.clear();
             let (mut cursor, mut first) = (start, 0);

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::{ApplySetting, Cluster, convert, form, group, in_sync, react, reshard};
 
-/// Maximum interval at which this node reports the status of its data to the control plane.
+/// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts cluster mode if it is enabled. Must be called before the server's threads start.

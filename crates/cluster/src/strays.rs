@@ -25,7 +25,7 @@ pub struct Found {
     keys: Vec<(u32, Box<[u8]>)>,
 }
 
-/// Collects the keys of these slots in one shard.
+/// Returns the keys in `shard` that belong to one of `slots`.
 fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     if !slots.iter().any(|slot| keyspace.shard_of(slot) == shard) {
         return Found::default();
@@ -80,8 +80,9 @@ impl Search {
         *self = Self::default();
     }
 
-    /// Removes keys in `slots` for a few milliseconds. A key is kept if `wanted` returns `true` for its slot. Once all
-    /// shards have been scanned, returns the slots that are now empty.
+    /// Continues the scan for a few milliseconds, and removes the keys that it finds in `slots`. Skips any slot for
+    /// which `wanted` returns `true`. Returns `None` until all shards are scanned, and then the slots that are now
+    /// empty.
     pub fn turn(
         &mut self,
         engine: &Engine,
@@ -110,8 +111,8 @@ impl Search {
     }
 }
 
-/// Removes all keys of these slots, and yields to other connections between batches. Stops early if `is_over` returns
-/// `true`. Some calls to `is_over` happen while a shard is locked.
+/// Removes all keys in `slots`. Works in batches, and lets other connections run between them. Stops early if `is_over`
+/// returns `true`. `is_over` may be called while a shard is locked.
 pub async fn purge(engine: Arc<Engine>, slots: Arc<SlotSet>, is_over: impl Fn() -> bool) {
     for shard in 0..engine.keyspace.shard_count() as u16 {
         let mut found = find(&engine.keyspace, shard, &slots);

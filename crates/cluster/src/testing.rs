@@ -23,8 +23,8 @@ pub struct Agreed {
     changing: Mutex<()>,
     /// Number of lease checks that will still succeed, or [`ENDLESS_LEASE`] for no limit.
     lease: Arc<AtomicU64>,
-    /// Number of upcoming checks that will report this node as behind the committed state. Tests set it to simulate a
-    /// stale view.
+    /// Lets tests simulate a stale view. If the value is n, the next n checks report that this node has not yet applied
+    /// all committed entries.
     pub behind: Arc<AtomicU64>,
 }
 

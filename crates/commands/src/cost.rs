@@ -20,7 +20,7 @@ pub enum Traversal {
     Whole,
     /// The command visits the elements in the index range given by arguments 2 and 3.
     IndexRange,
-    /// The command visits all elements, unless it ends with `COUNT n` or `LIMIT offset n`.
+    /// The command visits all elements, unless its last arguments are `COUNT n` or `LIMIT offset n`.
     Limited,
 }
 

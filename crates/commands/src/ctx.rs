@@ -48,9 +48,9 @@ pub struct KeyWait {
     /// Arguments to replace when the command is retried, as (index, value) pairs sorted by index. For example, XREAD
     /// replaces `$` with the stream's last ID at the time of blocking.
     pub resolved: Vec<(usize, Box<[u8]>)>,
-    /// An identifier for the condition that the command is waiting for. The server uses it to avoid useless retries. If
-    /// one blocked command still cannot proceed, the server skips the others that wait for the same condition and value
-    /// type.
+    /// Identifies the condition that the command is waiting for, so that the server can avoid useless retries. Suppose
+    /// that the server retries a command and it blocks again. The server then skips all other commands that have the
+    /// same `needs` and wait for the same value type.
     pub needs: u64,
     /// If set, the command is retried after this many ms even if no key has changed. XREADGROUP with CLAIM uses this to
     /// wait for entries to become idle.
@@ -137,7 +137,8 @@ pub struct Propagation {
 }
 
 impl Propagation {
-    /// Logs `argv` instead of the original command. Each further call appends another command.
+    /// Writes `argv` to the replication log instead of the original command. To log several commands, call this once
+    /// for each.
     pub fn rewrite(&mut self, argv: &[&[u8]]) {
         if self.is_enabled() {
             encode_command(&mut self.rewritten, argv);
@@ -145,7 +146,8 @@ impl Propagation {
         }
     }
 
-    /// Suppresses logging and ignores all rewrites of this command. Used while the log is not needed.
+    /// Keeps this command out of the replication log, even if the handler supplies a rewritten form. Called while the
+    /// log is not in use.
     #[inline]
     pub fn disable(&mut self) {
         self.silent = true;
@@ -158,7 +160,7 @@ impl Propagation {
         !self.is_disabled
     }
 
-    /// Suppresses logging even though the data changed.
+    /// Keeps this command out of the replication log, even if it has changed data.
     pub fn nothing(&mut self) {
         self.silent = true;
     }

@@ -48,7 +48,8 @@ impl Draw {
     }
 }
 
-/// Returns a separate random generator, which can be used while the data is borrowed.
+/// Returns a new random generator, seeded from the one in `ctx`. The caller can use the new generator while it borrows
+/// a value from `ctx.data`.
 pub fn fork(ctx: &mut Ctx<'_, '_>) -> SmallRng {
     SmallRng::from_rng(ctx.data.rng)
 }

@@ -26,7 +26,7 @@ pub enum CmdError {
     /// Not a valid float.
     #[error("ERR value is not a valid float")]
     NotFloat,
-    /// The key must exist.
+    /// The command requires an existing key, but the key is missing.
     #[error("ERR no such key")]
     NoSuchKey,
     /// A list index is out of range.

@@ -49,8 +49,8 @@ pub fn tree<'a>(specs: impl IntoIterator<Item = &'a Spec>) -> Vec<Listed<'a>> {
 /// Returns the legacy "first key", "last key" and "step" fields of COMMAND INFO. They are for clients that do not
 /// support key specs.
 ///
-/// The fields are derived from the key ranges that start at a fixed position. Adjacent ranges are merged. If there is
-/// no such range, all three fields are 0.
+/// The fields are derived from the key specs that describe a range with a fixed first argument. Adjacent ranges are
+/// merged. If the command has no key spec of this kind, all three fields are 0.
 pub fn legacy_range(keys: &[KeySpec]) -> (i64, i64, i64) {
     let mut joined: Option<(i64, i64, i64)> = None;
     for key in keys {

@@ -235,7 +235,8 @@ fn push_range<V: Argv + ?Sized>(
     Ok(())
 }
 
-/// Resolves the key flags of SET, DELEX and BITFIELD, which depend on their options.
+/// Returns the key flags for one call of a command. For SET, DELEX and BITFIELD, the options determine the flags. For
+/// example, SET reads its key only with the GET option.
 fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> KeyFlags {
     if !flags.has(KeyFlags::VARIABLE_FLAGS) {
         return flags;
@@ -312,7 +313,8 @@ fn sort_keys<V: Argv + ?Sized>(specs: &[KeySpec], argv: &V, keys: &mut KeyRefs) 
     }
 }
 
-/// Returns `true` if a BY pattern contains `*` or a GET pattern is anything other than `#`.
+/// Returns `true` if a SORT command looks up other keys through a pattern. A BY pattern does so if it contains `*`.
+/// Every GET pattern except `#` counts as such a lookup.
 fn sort_reads_other_keys<V: Argv + ?Sized>(argv: &V) -> bool {
     let mut i = 2;
     while i + 1 < argv.argc() {

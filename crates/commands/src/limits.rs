@@ -21,19 +21,19 @@ pub struct Limits {
     pub zset: ZsetLimits,
     /// `stream-node-max-*`.
     pub stream: StreamLimits,
-    /// `stream-idmp-*`, for new streams.
+    /// The default deduplication limits of a new stream (`stream-idmp-*`).
     pub stream_dedup: DedupLimits,
     /// `hll-sparse-max-bytes`.
     pub hll_sparse_max_bytes: usize,
-    /// `proto-max-bulk-len` in bytes: no string grows beyond it.
+    /// Maximum length of a string value, in bytes (`proto-max-bulk-len`).
     pub max_string: usize,
     /// True if `maxmemory-policy` is an LFU policy. Affects OBJECT FREQ and OBJECT IDLETIME.
     pub lfu: bool,
     /// `lfu-decay-time` in minutes.
     pub lfu_decay_minutes: u32,
-    /// `rdbcompression`, for DUMP.
+    /// Whether DUMP compresses strings (`rdbcompression`).
     pub rdb_compression: bool,
-    /// `rdb-dialect`, for DUMP.
+    /// The RDB dialect that DUMP writes (`rdb-dialect`).
     pub rdb_dialect: Dialect,
     /// Whether RESTORE skips the checksum (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
     pub skip_checksum: bool,

@@ -39,7 +39,7 @@ pub struct Spec {
 pub struct Deprecated {
     /// The version that deprecated the command.
     pub since: &'static str,
-    /// A description of the replacement.
+    /// Text that tells users what to use instead of the deprecated command.
     pub replaced_by: &'static str,
 }
 
@@ -140,7 +140,7 @@ bit_set! {
         LOGGED = 26, "";
         /// Runs immediately inside MULTI instead of being queued.
         NOT_QUEUED = 27, "";
-        /// Runs the commands that MULTI has queued, so admission also depends on their flags.
+        /// The command runs the MULTI queue (EXEC). Admission therefore also checks the flags of the queued commands.
         RUNS_QUEUE = 28, "";
         /// Allowed on a RESP2 connection that has subscriptions.
         ALLOW_SUBSCRIBED = 29, "";
@@ -148,15 +148,17 @@ bit_set! {
         ALLOW_PAUSED = 30, "";
         /// Publishes a Pub/Sub message.
         PUBLISHES = 31, "";
-        /// Takes channel names that hash to slots like keys.
+        /// The command takes sharded Pub/Sub channels. A channel name maps to a slot in the same way as a key name.
         SHARDED_PUBSUB = 32, "";
-        /// Ends a subscription or changes the protocol in which Pub/Sub messages are delivered.
+        /// The command affects how the client receives Pub/Sub messages: it unsubscribes or switches the RESP version.
         CHANGES_DELIVERY = 33, "";
-        /// Fails if its key is deleted while the client is blocked, instead of continuing to wait.
+        /// If the key is deleted while the command is blocked, the command fails instead of continuing to wait.
         NEEDS_KEY = 34, "";
-        /// A server command that has no effect outside the calling script, so the script can be restarted after it.
+        /// This server command has no effects outside the script that calls it. The script can safely be restarted even
+        /// if it has already run the command.
         REPEATABLE = 35, "";
-        /// Fails like a write after a disk error or data loss, so that monitoring notices the problem.
+        /// The command is used for health checks. When writes are refused because of a disk error or data loss, this
+        /// command fails too, so that monitoring notices the problem.
         HEALTH_CHECK = 36, "";
     }
 }
@@ -234,7 +236,7 @@ bit_set! {
         NOT_KEY = 8, "not_key";
         /// This spec may not find all keys.
         INCOMPLETE = 9, "incomplete";
-        /// The flags depend on other arguments.
+        /// How the key is accessed depends on the command's options. For example, SET reads the key only with GET.
         VARIABLE_FLAGS = 10, "variable_flags";
     }
 }
@@ -324,7 +326,7 @@ pub enum BeginSearch {
     Unknown,
 }
 
-/// The method for finding keys from the starting point.
+/// How to find a command's keys, starting from the argument that [`BeginSearch`] selects.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
     /// The keys run from the starting point to `last`, in steps of `step` arguments.
@@ -339,7 +341,8 @@ pub enum Find {
         last: i16,
         /// Distance between keys.
         step: u8,
-        /// Only the first `1 / limit` of the remaining arguments are keys. A limit of 0 means all of them.
+        /// Restricts the keys to a fraction of the remaining arguments. For example, 2 means that only the first half
+        /// are keys. 0 means no restriction.
         limit: u8,
     },
     /// An argument gives the number of keys. That argument is at offset `num`, and the first key is at offset `first`.
@@ -347,7 +350,7 @@ pub enum Find {
     KeyNum {
         /// Offset of the key count.
         num: u8,
-        /// Offset of the first key.
+        /// Position of the first key, relative to the argument where the search for keys starts.
         first: u8,
         /// Distance between keys.
         step: u8,
@@ -488,7 +491,8 @@ impl Arg {
         self.multiple_token = true;
         self
     }
-    /// Links a non-key argument, such as a SORT pattern, to key spec number `spec`.
+    /// Associates this argument with the key spec at index `spec`. Use this for an argument that refers to keys without
+    /// being a key, such as a SORT pattern.
     pub const fn in_key_spec(mut self, spec: u8) -> Self {
         self.key_spec = Some(spec);
         self
@@ -530,7 +534,7 @@ impl KeySpec {
 }
 
 impl Spec {
-    /// Neutral values, for `..Spec::DEFAULT` in declarations.
+    /// Default field values. A command declaration fills in its remaining fields with `..Spec::DEFAULT`.
     pub const DEFAULT: Self = Self {
         name: "",
         arity: 1,

@@ -70,7 +70,8 @@ paths! {
 }
 
 impl Config {
-    /// Returns the absolute working directory. The server changes to it at startup and whenever CONFIG SET modifies it.
+    /// Returns the `dir` directive as an absolute path. The server makes this path its working directory at startup and
+    /// after each `CONFIG SET dir`.
     pub fn dir(&self) -> PathBuf {
         self.path(Param::Dir).unwrap_or_default()
     }

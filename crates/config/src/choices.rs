@@ -77,7 +77,7 @@ choices! {
     }
     /// Whether TLS clients must present a certificate.
     TlsAuthClients { No = "no", Yes = "yes", Optional = "optional" }
-    /// The field of a client certificate that names an ACL user.
+    /// Selects which field of a client certificate contains the ACL user name.
     TlsUserField { CommonName = "CN", Uri = "URI", Off = "off" }
 }
 
@@ -101,7 +101,7 @@ pub const OOM_SCORE_ADJ: &[Choice] = &[
     choice("relative", 1),
     choice("absolute", OOM_SCORE_ABSOLUTE),
 ];
-/// The code of `oom-score-adj absolute`.
+/// The number that is stored when `oom-score-adj` is set to `absolute`.
 pub const OOM_SCORE_ABSOLUTE: i64 = 2;
 
 /// Values of `cluster-config-save-behavior`.
@@ -129,9 +129,9 @@ pub const SHUTDOWN_ON_SIGNAL: &[Choice] = &[
     choice("safe", SHUTDOWN_SAFE),
     choice("failover", SHUTDOWN_FAILOVER),
 ];
-/// Save even without save points.
+/// Write an RDB file, even if no `save` points are configured.
 pub const SHUTDOWN_SAVE: i64 = 1;
-/// Do not save even with save points.
+/// Do not write an RDB file, even if `save` points are configured.
 pub const SHUTDOWN_NOSAVE: i64 = 2;
 /// Do not wait for lagging replicas.
 pub const SHUTDOWN_NOW: i64 = 4;

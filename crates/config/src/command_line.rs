@@ -68,11 +68,11 @@ pub fn parse_command_line(
     })
 }
 
-/// Converts the options to configuration file lines.
+/// Converts command-line options to lines in the configuration file format.
 ///
-/// Each `--name` argument starts a new line. The argument after a bare `--name` is its value, even if it starts with
-/// `--`. The exception is `--save`, which may be given without a value to disable snapshots. Values are quoted so that
-/// they are not split at spaces.
+/// For example, `--port 6380` becomes the line `port "6380"`. The quotes keep a value with spaces in one piece. The
+/// argument after an option's name is its value, even if that argument starts with `--`. Only `--save` may have no
+/// value, which disables snapshots.
 fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     let mut text: Vec<u8> = Vec::new();
     let mut value_due = false;

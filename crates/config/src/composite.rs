@@ -10,9 +10,9 @@ use super::words;
 /// last snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavePoint {
-    /// Seconds since the last snapshot.
+    /// Number of seconds that must pass after a snapshot before this rule triggers the next one.
     pub seconds: u64,
-    /// Changes since the last snapshot.
+    /// Number of changes that must be made after a snapshot before this rule triggers the next one.
     pub changes: u64,
 }
 
@@ -95,7 +95,8 @@ pub fn save_text(points: &[SavePoint]) -> String {
     pairs.join(" ")
 }
 
-/// Returns one configuration line per save point, or a single empty value if there are none.
+/// Returns the arguments for the `save` lines of a configuration file, one line per save point. Without save points,
+/// the result is a single line with the argument `""`.
 pub fn save_lines(text: &[u8]) -> Vec<Vec<u8>> {
     let points = save_points(text);
     if points.is_empty() {
@@ -115,8 +116,8 @@ pub fn output_limits(text: &[u8]) -> [OutputLimit; 3] {
     limits
 }
 
-/// Updates the limits in `current` from `args`, which has four arguments per client class. Returns the new limits as
-/// CONFIG GET prints them.
+/// Applies new `client-output-buffer-limit` values on top of `current`. `args` consists of groups of four: client
+/// class, hard limit, soft limit and seconds. Returns all limits, formatted as in CONFIG GET.
 pub fn merge_limits(current: &ConfigValue, args: &[&[u8]]) -> Result<Vec<u8>, ValueError> {
     let mut limits = match current {
         ConfigValue::Text(text) => output_limits(text),
@@ -221,12 +222,12 @@ pub mod events {
     pub const SUBKEYSPACE_EVENT: i64 = 1 << 27;
     /// Mask of all subkey channels. Their notifications include the names of the affected hash fields.
     pub const SUBKEYS: i64 = SUBKEYSPACE | SUBKEYEVENT | SUBKEYSPACE_ITEM | SUBKEYSPACE_EVENT;
-    /// The classes included in `A`.
+    /// The event classes that the letter `A` stands for in `notify-keyspace-events`.
     pub const ALL: i64 =
         GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE | ARRAY;
 }
 
-/// The class letters in the order in which CONFIG GET prints them.
+/// The letter for each class of keyspace events. CONFIG GET prints the letters in this order.
 const CLASSES: [(u8, i64); 11] = [
     (b'g', events::GENERIC),
     (b'$', events::STRING),
@@ -268,8 +269,9 @@ pub fn parse_events(word: &[u8]) -> Result<i64, ValueError> {
     word.iter().try_fold(0, |bits, letter| Ok(bits | bit(letter)?))
 }
 
-/// Formats `bits` as letters, using `A` if every class is set. Redis 7.0.15 omits `n` when it prints `A`. This function
-/// prints both, so that CONFIG REWRITE does not lose the `n` flag.
+/// Formats `bits` as the letters of `notify-keyspace-events`, abbreviated with `A` where possible. `A` does not include
+/// `n`, yet Redis 7.0.15 never prints the two together. This function does, so that CONFIG REWRITE does not lose the
+/// `n` flag.
 pub fn print_events(bits: i64) -> String {
     let mut text = String::new();
     let all = bits & events::ALL == events::ALL;
@@ -395,8 +397,8 @@ pub fn replicaof_line(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Parses the addresses in the stored value of `bind`. A `-` prefix means that the address need not exist on this
-/// machine.
+/// Parses the stored value of `bind`. Returns each address with a flag that is `true` if it had a `-` prefix. Such an
+/// address is optional: this machine does not need to have it.
 pub fn bind_addresses(text: &[u8]) -> Vec<(String, bool)> {
     let address = |word: &[u8]| match word {
         [b'-', rest @ ..] => (String::from_utf8_lossy(rest).into_owned(), true),

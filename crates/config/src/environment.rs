@@ -1,4 +1,5 @@
-//! Settings from environment variables. They keep secrets out of the command line, which every local user can read.
+//! Reads settings from environment variables. This lets an operator pass secrets without putting them on the command
+//! line, where every local user could read them.
 
 use std::env;
 use std::os::unix::ffi::OsStrExt;
@@ -7,14 +8,15 @@ use std::path::Path;
 use super::file::{ConfigError, Settings, read_all};
 use super::{Param, words};
 
-/// The variables that hold a secret, and the directives that each one sets. With the suffix `_FILE`, a variable names
-/// a file that holds the secret.
+/// The environment variables that hold secrets, each with the directives that it sets. Each variable also has a `_FILE`
+/// form, such as `HOLDFAST_PASSWORD_FILE`, whose value is the path of a file with the secret.
 const SECRETS: [(&str, &[Param]); 2] = [
     ("HOLDFAST_PASSWORD", &[Param::Requirepass, Param::Masterauth]),
     ("HOLDFAST_BUS_SECRET", &[Param::ClusterBusSecret]),
 ];
 
-/// Reads the configuration lines in `HOLDFAST_DEFAULTS`. Call this first, so that all other sources override them.
+/// Reads configuration lines from the environment variable `HOLDFAST_DEFAULTS`. Call this before reading any other
+/// configuration, because later settings override earlier ones.
 pub(super) fn read_defaults(settings: &mut Settings) -> Result<(), ConfigError> {
     let text = env::var_os("HOLDFAST_DEFAULTS").unwrap_or_default();
     settings.read_text("variable HOLDFAST_DEFAULTS", text.as_bytes())
@@ -38,8 +40,8 @@ pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Returns the file's contents without trailing line breaks. An empty file is an error, because it would disable
-/// authentication.
+/// Reads a secret from a file and removes trailing line breaks. Fails if the file is empty, because an empty secret
+/// would disable authentication.
 fn read_secret_file(path: &Path) -> Result<Vec<u8>, ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable {
         path: path.to_path_buf(),

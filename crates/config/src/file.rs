@@ -81,7 +81,7 @@ pub struct Settings {
 }
 
 impl std::fmt::Debug for Settings {
-    /// Omits the values, because they include passwords.
+    /// Formats the settings without their values, because some values are passwords.
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Settings")
             .field("file", &self.file)

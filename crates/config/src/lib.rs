@@ -73,7 +73,7 @@ pub struct Config {
     ints: Box<[AtomicI64]>,
     texts: Box<[RwLock<Arc<[u8]>>]>,
     limits: [[AtomicU64; 3]; 3],
-    /// File-only directives such as `rename-command` and `user`. Fixed at startup.
+    /// The arguments of directives that can only be given at startup, such as `rename-command` and `user`.
     lines: Vec<(Param, Vec<Vec<u8>>)>,
     /// Names of the directives that were given at startup but have no effect.
     unused: BTreeSet<&'static str>,
@@ -162,7 +162,8 @@ impl Config {
         self.file.as_deref()
     }
 
-    /// Returns the arguments of each occurrence of a file-only directive (`rename-command`, `user`), in order.
+    /// Iterates over the configuration lines for `param`, in order, and yields each line's arguments. Used for
+    /// repeatable directives that CONFIG SET cannot change, such as `rename-command` and `user`.
     pub fn lines(&self, param: Param) -> impl Iterator<Item = &[Vec<u8>]> {
         self.lines
             .iter()
@@ -189,8 +190,8 @@ impl Config {
         }
     }
 
-    /// Returns the directives given at startup that are either obsolete, or unsupported but set to their default value.
-    /// These directives have no effect, but [`Config::ignored`] does not list them.
+    /// Returns the directives that were given at startup and have no effect, but that [`Config::ignored`] does not
+    /// list. There are two kinds: obsolete directives, and unsupported directives that have their default value.
     pub fn ignored_defaults(&self) -> Vec<&'static str> {
         let is_default =
             |name: &&str| Param::find(name.as_bytes()).is_none_or(|param| self.is_default(param));
@@ -204,8 +205,8 @@ impl Config {
 
     /// Returns the name-value pairs for CONFIG GET, as Redis 7.0.15 does.
     ///
-    /// A pattern without `*`, `?` or `[` is treated as an exact name, which can also match a hidden directive. The
-    /// reply repeats such a name in the client's spelling. A directive and its alias are separate results. Duplicate
+    /// A pattern without `*`, `?` or `[` is an exact name. Hidden directives can be read this way. An exact name is
+    /// returned as the client typed it, including its case. A directive and its alias are separate results. Duplicate
     /// names are removed, ignoring case.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();

@@ -34,8 +34,8 @@ const fn lines(min_words: usize, max_words: usize) -> DirectiveKind {
 /// `0..=i32::MAX`, the commonest range.
 const NON_NEGATIVE_INT: DirectiveKind = int(0, INT_MAX);
 const PORT: DirectiveKind = int(0, 65535);
-/// The valid range for directives that limit string length. Any string may be used as a key, and snapshots cannot load
-/// keys longer than `KEY_MAX`. The range therefore ends there.
+/// The valid range for directives that set a maximum string length. The upper end is `KEY_MAX`, because any string can
+/// become a key name, and a snapshot with a longer key name could not be loaded.
 const STRING_LEN: DirectiveKind = DirectiveKind::Memory {
     min: 1 << 20,
     max: KEY_MAX as u64,

@@ -37,7 +37,7 @@ pub enum RewriteError {
     Unreadable(#[from] ConfigError),
 }
 
-/// An ACL user as a file declares it.
+/// The contents of a `user` line, which defines one ACL user in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserLine {
     /// The user's name.
@@ -178,7 +178,8 @@ struct ConfigLines {
 
 /// One line of the old file.
 struct Line {
-    /// The output for this line: the original, its replacements, or nothing.
+    /// The lines to write in place of this line. Holds the original line if it is unchanged, and is empty if the line
+    /// is deleted.
     text: Vec<Vec<u8>>,
     /// The directive that this line sets.
     param: Option<Param>,
@@ -225,8 +226,8 @@ impl ConfigLines {
         self.lines.iter().any(|line| line.param == Some(param))
     }
 
-    /// Replaces the lines at the indexes in `places` with the `new` lines, one for one. Any remaining new lines are
-    /// inserted after the last replaced line.
+    /// Replaces line number `places[i]` with `new[i]`. If `new` is longer than `places`, its extra lines are inserted
+    /// after the last replaced line. If it is shorter, the extra old lines are deleted.
     fn replace(&mut self, places: &[usize], new: Vec<Vec<u8>>) {
         let mut new = new.into_iter();
         for (index, &place) in places.iter().enumerate() {
@@ -318,7 +319,8 @@ pub fn replace_file(path: &Path, text: &[u8]) -> std::io::Result<()> {
     }
     let written = write_and_rename(&temporary, &path, text, old.as_ref());
     if written.is_err() {
-        // The temporary file may not exist. Only the first error matters.
+        // Ignore a failure to remove the temporary file, which may never have been created. The error to report is the
+        // one in `written`.
         let _ = std::fs::remove_file(&temporary);
     }
     written?;

@@ -22,12 +22,13 @@ pub struct Directive {
     pub computed: Option<fn() -> String>,
     /// Whether the directive can be changed at runtime.
     pub mutability: Mutability,
-    /// True if CONFIG GET returns the directive only for its exact name, never for a pattern. Redis hides its test-only
-    /// directives in this way.
+    /// True if a pattern such as `CONFIG GET *` omits this directive. CONFIG GET still returns it when given its exact
+    /// name. Redis hides its test-only directives in this way.
     pub hidden: bool,
     /// Whether the server uses or ignores the directive.
     pub status: Status,
-    /// True if CONFIG SET reloads the named file even when the path is unchanged, as Redis does for certificates.
+    /// True if the value is the path of a file that CONFIG SET reloads even when the path is unchanged. Redis does this
+    /// for certificates.
     pub reread: bool,
     /// An additional validator, run after the value has been parsed.
     pub check: Option<Rule>,
@@ -51,7 +52,7 @@ pub enum Mutability {
 pub enum Status {
     /// The server uses the directive's value.
     Used,
-    /// Accepted for Redis compatibility but ignored, for the given reason.
+    /// The server accepts the directive for compatibility with Redis, but ignores it. The string explains why.
     Ignored(&'static str),
 }
 
@@ -118,8 +119,8 @@ pub enum DirectiveKind {
     OomScores,
     /// Percentiles between 0 and 100.
     Percentiles,
-    /// A directive that may appear on several lines, and only in a configuration file. Each line has at least
-    /// `min_words` arguments.
+    /// A directive that can be set only in a configuration file, where it may be repeated. Each of its lines has at
+    /// least `min_words` arguments.
     Lines {
         /// Minimum number of arguments.
         min_words: usize,

@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn commented_lines_are_valid_when_uncommented() {
         let text = sample_conf();
-        // Prose comments have a space after the `#`.
+        // Select the commented-out directives. Unlike explanatory text, they have no space after the `#`.
         let commented = text.lines().filter_map(|line| line.strip_prefix('#'));
         let mut count = 0;
         for line in

@@ -108,7 +108,8 @@ impl Config {
         let mut before: Values = Vec::with_capacity(pairs.len());
         let mut after: Values = Vec::with_capacity(pairs.len());
         for (&param, (name, text)) in params.iter().zip(pairs) {
-            // A directive and its alias may both be given. The later one is applied on top of the earlier one.
+            // One command can set a directive twice, by its name and by its alias. The second assignment then starts
+            // from the result of the first.
             let earlier = after.iter().rev().find(|(known, _)| *known == param);
             let current = earlier.map_or_else(|| self.value(param), |(_, value)| value.clone());
             let row = param.row();

@@ -240,7 +240,7 @@ fn out_of_range(min: impl ToString, max: impl ToString) -> ValueError {
     }
 }
 
-/// Parses a byte count with an optional unit. As in Redis, a value without digits is 0.
+/// Parses a size with an optional unit, such as `100mb`, into bytes. As in Redis, a unit alone (`mb`) means 0.
 pub fn memory(word: &[u8]) -> Option<u64> {
     let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (number, unit) = word.split_at(digits);

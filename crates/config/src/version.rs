@@ -25,7 +25,8 @@ pub fn version_line(program: &Path) -> String {
     }
 }
 
-/// Validates a version such as `7.4.0`. Many clients fail on any other form.
+/// Checks that `value` has the form major.minor.patch, such as `7.4.0`. Many clients cannot parse other version
+/// formats.
 pub(super) fn version_number(value: &[u8]) -> Result<(), &'static str> {
     let parts: Vec<_> = value.split(|byte| *byte == b'.').collect();
     let is_number = |part: &&[u8]| (1..=3).contains(&part.len()) && part.iter().all(u8::is_ascii_digit);

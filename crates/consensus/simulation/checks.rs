@@ -13,9 +13,10 @@ pub const PROBES: [u16; 8] = [0, 1, 5460, 5461, 8000, 10922, 10923, 16383];
 
 #[derive(Default)]
 pub struct Checks {
-    /// The expected state, by cluster and log index. It is recorded from the first node that applies that index.
+    /// The expected state for each cluster and log index. The first node to apply an entry defines the expected state,
+    /// and all other nodes must match it.
     seen: BTreeMap<(ClusterId, u64), Arc<ClusterState>>,
-    /// The cluster and log index last checked on each node.
+    /// Maps each node to the cluster ID and log index that it had when it was last checked.
     last: BTreeMap<usize, (ClusterId, u64)>,
     pub steps: u64,
     pub violation: Option<String>,

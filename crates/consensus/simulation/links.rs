@@ -124,7 +124,8 @@ fn cut_primary_inbound_links(world: &mut World) -> Result<(), String> {
         let node_group = world.engine(deaf).and_then(|engine| engine.state().owner(slot));
         node_group.is_some_and(|node_group| !node_group.in_sync.is_empty())
     })?;
-    // Stop the primary from updating its in-sync set. Its replicas still receive its writes, so they stay in sync.
+    // Prevent the primary from removing replicas from its in-sync set. The primary will get no acknowledgements, but
+    // the replicas will still receive its writes.
     world.machines[deaf].asked_in_sync = u64::MAX / 2;
     let others = (0..count).filter(|node| *node != deaf);
     world.network.cut = others.map(|node| (node, deaf)).collect();

@@ -90,9 +90,9 @@ pub fn run(nodes: usize, seed: u64) -> Result<Figures, String> {
     )?;
     world.run(2 * SECOND);
     let leader = world.leader().ok_or("somebody leads")?;
-    // Pick a primary to kill at the same time as the leader. Skip the primary whose replica is the leader, because the
-    // replica must survive to take over. Also skip voters: two of the five may be dead, and losing a third would leave
-    // no majority.
+    // Pick a primary that will be killed together with the Raft leader. The leader must not be this primary's replica,
+    // because the replica has to survive and take over. The primary must not be a Raft voter either. Up to two of the
+    // five voters are killed anyway, and the majority needs the other three.
     let votes = |world: &World, node: usize| {
         let engine = world.engine(node);
         engine.is_some_and(|engine| engine.state().voters().any(|voter| voter.id == engine.node_id()))

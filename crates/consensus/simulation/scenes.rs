@@ -160,7 +160,7 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
     let mut world = two_node_groups(seed)?;
     let leader = world.leader().ok_or("somebody leads")?;
     world.fill_disk(leader);
-    // Force a write, or the full disk would go unnoticed.
+    // Propose an entry, because the leader notices that its disk is full only when it tries to write.
     let entry = ClusterEntry::Setting {
         name: "a".into(),
         value: Some(Bytes::from_static(b"1")),
@@ -250,8 +250,8 @@ pub fn swap_addresses(seed: u64) -> Result<(), String> {
         for (node, place) in places.into_iter().enumerate() {
             world.machines[node].place = place;
         }
-        // Give previously unused addresses only to the nodes that start last. The nodes can find each other only if at
-        // least one running node has a known address.
+        // Move the nodes that start last to addresses that the cluster has never used. The nodes that start earlier
+        // stay at known addresses, because the nodes cannot find each other unless one of them runs at a known address.
         for node in order.iter().rev().take(strangers) {
             world.machines[*node].place = 10 + world.machines.iter().map(|m| m.place).max().unwrap_or(0);
         }

@@ -53,7 +53,8 @@ struct RandomScenario {
     world: World,
     /// True if nodes may restart with different settings.
     is_mixed: bool,
-    /// The name of the setting that each proposal writes. If the proposal succeeded, the setting must exist at the end.
+    /// Maps each proposal to the name of the setting that it writes. At the end of the run, every successful proposal
+    /// must have its setting in the cluster state.
     settings: BTreeMap<Token, String>,
     faults: u64,
 }
@@ -63,7 +64,8 @@ impl RandomScenario {
         self.world.checks.violation.clone().map_or(Ok(()), Err)
     }
 
-    /// Forms a cluster without faults: three primaries with a third of the slots each, plus replicas.
+    /// Forms a cluster of three primaries plus replicas. Each primary gets a third of the slots. No faults are injected
+    /// during this phase.
     fn form(&mut self) -> Result<(), String> {
         let nodes = self.world.random.random_range(3..=8);
         if self.world.random.random_bool(0.4) {
@@ -107,7 +109,7 @@ impl RandomScenario {
         self.world.random.random_range(0..self.world.machines.len())
     }
 
-    /// Proposes a uniquely named setting on a random node.
+    /// Makes a random node propose a new setting. Each call uses a different setting name.
     fn write(&mut self) {
         let node = self.any();
         let member = self
@@ -147,8 +149,8 @@ impl RandomScenario {
                     .collect();
                 for node in dead {
                     if self.world.random.random_bool(0.7) {
-                        // Change addresses only if seed nodes are configured. Otherwise the nodes could not find each
-                        // other after all their addresses had changed.
+                        // A node may get a new address only if seeds are configured. Without seeds, the nodes would
+                        // lose contact once every address had changed.
                         let moves = self.world.seeds > 0 && self.world.random.random_bool(0.3);
                         self.world.machines[node].moves += u8::from(moves);
                         if self.is_mixed {
@@ -213,7 +215,7 @@ impl RandomScenario {
                     }
                 }
             }
-            // One node can send but not receive, or the reverse.
+            // Cut either all incoming links or all outgoing links of one node.
             3 => {
                 let node = self.any();
                 let deaf = self.world.random.random_bool(0.5);
@@ -221,7 +223,7 @@ impl RandomScenario {
                     cut.insert(if deaf { (other, node) } else { (node, other) });
                 }
             }
-            // Cut random links in one direction.
+            // Cut randomly chosen links. Each cut affects only one direction.
             _ => {
                 for _ in 0..count {
                     let pair = (self.any(), self.any());
@@ -403,14 +405,14 @@ impl RandomScenario {
                 (0..world.machines.len()).all(|n| !world.engine(n).is_some_and(|engine| engine.is_joining()))
             })
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
-        // A long disk outage on a primary may have caused a failover moments ago, so wait again until all slots are
-        // served.
+        // Wait again until all slots are served. A failover may just have started if a primary's disk was unavailable
+        // for a long time.
         self.world
             .until(5 * SECOND, "all slots still served", all_served)
             .map_err(|what| format!("{what}\n{}", self.describe()))?;
         self.check_no_violation()?;
-        // Some nodes may still be applying entries. Check the node that has applied the most, because its state
-        // includes every proposal that got an answer.
+        // Some nodes may lag behind, so check the node with the highest applied index. That node has applied every
+        // proposal that was answered.
         let engines = (0..self.world.machines.len()).filter_map(|n| self.world.engine(n));
         let state = engines
             .filter(|engine| Some(engine.cluster_id()) == cluster)
@@ -420,8 +422,8 @@ impl RandomScenario {
         let mut acknowledged = 0;
         for (token, name) in &self.settings {
             match self.world.answers.get(token) {
-                // Ignore proposals that were committed in another cluster. This happens if a node is removed while it
-                // is paused: it forms a new cluster and commits its buffered proposals there.
+                // Ignore proposals that were committed in another cluster. For example, a node may be removed while it
+                // is paused. When it resumes, it forms its own cluster and commits its buffered proposals there.
                 Some(Ok(_)) if self.world.agreed_in.get(token).copied() != cluster => {}
                 Some(Ok(_)) => {
                     acknowledged += 1;

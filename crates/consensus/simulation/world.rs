@@ -25,7 +25,7 @@ pub struct Network {
     pub double: u32,
     /// Minimum and maximum delay, in microseconds.
     pub delay: (u64, u64),
-    /// How many messages per thousand are delivered very late, and their maximum delay in microseconds.
+    /// Very late messages, as (number per thousand messages, maximum delay in microseconds).
     pub late: (u32, u64),
     /// Broken one-way links, as (sender, receiver) pairs.
     pub cut: BTreeSet<(usize, usize)>,
@@ -136,7 +136,7 @@ pub struct World {
     order: u64,
     pub checks: Checks,
     pub answers: BTreeMap<Token, Result<Applied, ProposeError>>,
-    /// Maps each proposal to the cluster ID that its node had when the proposal's result arrived.
+    /// For each proposal, the cluster that the proposing node belonged to when the result arrived.
     pub agreed_in: BTreeMap<Token, ClusterId>,
     next_token: Token,
     pub traffic: Traffic,
@@ -240,7 +240,7 @@ impl World {
             let machine = self.machines.get(*node);
             machine.is_some_and(|machine| machine.place == place && machine.moves as usize == parts[1])
         };
-        // Fast path: a machine that still has its original address is at index `place`.
+        // Fast path: a machine's `place` equals its index unless the machine has changed its address.
         let first = Some(place).filter(is_present);
         if first.is_some_and(|node| self.alive(node)) {
             return first;
@@ -280,7 +280,8 @@ impl World {
         }
     }
 
-    /// Fills in the sender's address if the sender does not know it, as the real bus does.
+    /// Adds the sender's IP address to a message, as the real bus does. This is needed when the sender does not know
+    /// its own address.
     fn fill_address(&self, from: usize, to: &str, envelope: &mut Envelope) {
         let receiver = self.machine_at(to);
         let mut ip = self.ip(from);
@@ -474,7 +475,7 @@ impl World {
         }));
     }
 
-    /// Schedules a write completion event, ordered after all earlier writes to the same disk.
+    /// Schedules the event that completes a disk write. Writes to one disk complete in the order they were started.
     fn schedule_write_completion(&mut self, delay: u64, node: usize, what: SimulationEvent) {
         let at = (self.now + delay).max(self.machines[node].busy_until);
         self.machines[node].busy_until = at;
@@ -592,10 +593,10 @@ impl World {
         !self.network.cut.contains(&(a, b)) && !self.network.cut.contains(&(b, a))
     }
 
-    /// Handles a primary that starts serving although it lacks its node group's data.
+    /// Handles a primary that starts serving without having its node group's data.
     ///
-    /// This is recorded as an invariant violation if an in-sync replica still has the data, because that replica should
-    /// have been promoted instead.
+    /// Records an invariant violation if an in-sync replica still has the data. That replica should have been promoted
+    /// instead.
     fn start_serving(&mut self, node: usize, node_group: &NodeGroup) {
         let has = |id: &NodeId| {
             let other = self.ids.get(id).copied()?;
@@ -640,8 +641,8 @@ impl World {
                 && self.machines[primary].data == Some(node_group.id)
             {
                 let has = self.machines[node].data == Some(node_group.id) && self.machines[node].whole;
-                // Simulate a slow full synchronization: each step completes it with a chance of 1 in 4. The node keeps
-                // its old data until then.
+                // Simulate a slow full sync: on each call, the sync has a 1 in 4 chance of completing. The node keeps
+                // its old data until the sync completes.
                 if has || self.random.random_range(0..4) == 0 {
                     let offset = self.machines[primary].offset;
                     let machine = &mut self.machines[node];

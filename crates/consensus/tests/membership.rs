@@ -183,8 +183,8 @@ fn has_answer(world: &World, node: usize) -> bool {
     engine.is_joining() && !engine.explain(0).contains("challenge: 0,")
 }
 
-/// Builds a three-node cluster and has a fourth node ask to join through node 0. Kills node 0 as soon as the new node
-/// has received the cluster's first reply.
+/// Builds a three-node cluster. A fourth node then sends a join request to node 0. Node 0 is killed as soon as the new
+/// node has received the first reply.
 fn join_via_dead_node(seed: u64) -> World {
     let mut world = formed(seed, 3);
     let new = world.add();
@@ -352,9 +352,9 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
     }
 }
 
-/// Scenario: an isolated node is both the Raft leader and a primary. It uses long leases, but the other nodes have
-/// restarted with shorter leases. Checks that the other nodes wait for the long lease to expire, regardless of how
-/// recently they restarted.
+/// Scenario: a node is both the Raft leader and a primary, and holds a long lease. The node is then isolated, and the
+/// other nodes restart with a shorter lease time. They must still wait until the long lease has expired, no matter when
+/// they restarted.
 #[test]
 fn new_leader_with_different_failover_time_waits_for_old_leases() {
     for seed in 1..=4 {

@@ -268,7 +268,7 @@ fn node_unreachable_at_its_announced_port_does_not_join() {
     };
     nodes.propose(0, served).unwrap();
     nodes.handles[1].take().unwrap().stop();
-    // The announced port belongs to an unrelated listener.
+    // Scenario: node 1 announces a port on which an unrelated program is listening.
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let announced = stranger.local_addr().unwrap().port();
     nodes.start_as(1, announced, Vec::new());

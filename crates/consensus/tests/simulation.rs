@@ -14,7 +14,8 @@ fn clusters_survive_random_faults() {
     }
 }
 
-/// Replays the random seeds that exposed past bugs. Changing the scenario generator changes what these seeds test.
+/// Runs the simulation with seeds that found bugs in the past. If the scenario generator is modified, these seeds may
+/// no longer reproduce the same scenarios.
 #[test]
 fn regression_seeds() {
     // These seeds exposed two bugs:

@@ -1,9 +1,10 @@
-//! Tracks acknowledged replication log offsets and the clients waiting for them (WAIT, WAITAOF).
+//! Implements WAIT and WAITAOF. Tracks how much of the replication log has been acknowledged, and which clients are
+//! waiting for acknowledgements.
 //!
-//! Replication reports each replica's acknowledged offset, and the append-only file reports its synced offset. If the
-//! server has no replicas and no append-only file, a wait simply times out.
+//! Replication reports the offset that each replica has acknowledged. The append-only file reports the offset that it
+//! has synced. If the server has neither, a waiting client simply times out.
 //!
-//! Must not know: sockets, reply formats. The exception is the numeric replies of WAIT and WAITAOF.
+//! Must not know: sockets, or the format of any reply except those of WAIT and WAITAOF.
 
 mod serve;
 
@@ -51,7 +52,8 @@ pub struct AckCondition {
     pub local: Option<i64>,
 }
 
-/// The result of WAIT or WAITAOF: how many replicas have reached an offset, and whether the local append-only file has.
+/// The result of WAIT or WAITAOF. `replicas` counts the replicas that have reached the requested offset. `local` is 1
+/// if the local append-only file has reached that offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckCount {
     local: i64,
@@ -62,8 +64,8 @@ pub struct AckCount {
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// In cluster mode, this field is used instead of `replicas`. A failover may promote any in-sync replica, so a
-    /// write is safe only when all of them have received it.
+    /// The progress of the in-sync replicas. Cluster mode uses this field instead of `replicas`. A failover may promote
+    /// any in-sync replica, so a write is safe only when every in-sync replica has the write.
     in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,
@@ -104,7 +106,7 @@ impl AckCondition {
 }
 
 impl Acks {
-    /// Counts the replicas and local append-only files that have reached the required offset.
+    /// Returns how many replicas have reached `need.offset`, and whether the local append-only file has reached it.
     pub fn count(&self, need: &AckCondition) -> AckCount {
         let has = |received: u64, synced: u64| match need.local {
             None => received >= need.offset,

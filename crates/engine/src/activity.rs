@@ -20,7 +20,8 @@ struct ThreadActivity {
     batch: AtomicU64,
     /// Id of the client that sent the batch.
     client: AtomicU64,
-    /// The registry id of the recorded command, plus 1. If this is 0, neither a command nor a key is recorded.
+    /// The command's id in the registry, plus 1. The value 0 means that no command is recorded. `len` and `key` are
+    /// then not valid either.
     command: AtomicUsize,
     /// Length of the key in bytes.
     len: AtomicUsize,

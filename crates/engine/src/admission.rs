@@ -36,7 +36,7 @@ pub enum Moment<'a, 'k> {
     },
 }
 
-/// The caller that wants to run the command, with the state that its checks need.
+/// The source of a command, such as a client or EXEC. Each variant holds the state that the admission checks need.
 #[derive(Debug)]
 pub enum Requester<'a> {
     /// A command sent by a client. The second field is the key's hash if the command has exactly one key. Routing
@@ -178,7 +178,7 @@ impl Denial {
         }
     }
 
-    /// Writes and counts the error reply.
+    /// Writes the error as the reply, and adds it to the error statistics.
     #[cold]
     pub fn reply(self, w: &mut Worker) {
         let text = self.into_text();

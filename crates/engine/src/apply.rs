@@ -140,7 +140,7 @@ impl Applier {
         &self.session.client
     }
 
-    /// Returns the database that the log has selected.
+    /// Returns the currently selected database. A SELECT in the log changes it.
     pub fn db(&self) -> u32 {
         self.session.db
     }
@@ -274,8 +274,8 @@ impl Applier {
         }
     }
 
-    /// Skips a command that is not allowed in an AOF or replication stream. Skipping a write command loses data, so
-    /// that case returns an error.
+    /// Skips a command that is not allowed in an AOF or replication stream. Returns an error if it is a write command,
+    /// because data is then lost.
     fn skip(&mut self, entry: &CommandEntry, raw: &[u8]) -> Result<(), ApplyError> {
         match entry.run {
             Run::Container => return self.skip_command(wrong_arity(entry), raw),
@@ -358,7 +358,8 @@ impl Applier {
         };
         queue.raw.extend_from_slice(raw);
         if let Some(error) = queue.failed.take() {
-            // As in a client's transaction, a queuing error aborts the whole transaction.
+            // An error occurred while the commands were being queued. Skip the whole transaction, as EXEC does for a
+            // client.
             return self.skip_command(error, &queue.raw);
         }
         let engine = Arc::clone(&self.w.engine);
@@ -395,8 +396,8 @@ impl Applier {
         self.at_least_one(set)
     }
 
-    /// On a replica, adds shard 0 to `set` if the set is empty. The caller then locks at least one shard. Starting a
-    /// snapshot needs all shard locks, so none can start while the command is appended to the log.
+    /// Makes a replica lock at least one shard, by adding shard 0 to an empty `set`. A snapshot needs every shard lock
+    /// to start. Holding one lock therefore keeps a snapshot from starting while the command is being logged.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
         if let ShardSet::Some(shards) = &set
             && shards.is_empty()
@@ -537,7 +538,7 @@ impl Applier {
     fn react(&mut self) {
         execute::after_unlock(&mut self.w);
         if !self.w.effects.ready.is_empty() {
-            // Temporarily reset `source`, so that the commands of blocked clients run as normal client commands.
+            // The blocked commands come from clients, not from the log. Reset `source` to its default while they run.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);
             self.w.source = source;

@@ -60,7 +60,8 @@ pub struct Waiter {
     place: WaitTicket,
     /// Shards of all keys of the command.
     shards: ShardSet,
-    /// When to retry the command even if no key changes, in ms on the monotonic clock. 0 means never.
+    /// The time of a scheduled retry, in ms on the monotonic clock, or 0 if there is none. The command then runs again
+    /// even if its keys have not changed.
     alarm_ms: AtomicI64,
     /// Whether the waiter can still get a reply. A thread must hold this lock to run the waiter's command or to end the
     /// wait.
@@ -248,9 +249,10 @@ impl Blocking {
         })
     }
 
-    /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the caller's lock on the waiter.
+    /// Unblocks a client and sends it `reply`, which may be empty. `wait_state` is the guard of `waiter.wait_state`.
     ///
-    /// The caller must either pass the locked shards of the waiter's keys in `locked`, or hold no shard locks at all.
+    /// If `locked` is `Some`, it must cover the shards of the waiter's keys. If it is `None`, the caller must not hold
+    /// any shard lock.
     fn finish(
         &self,
         waiter: &Waiter,
@@ -338,10 +340,11 @@ fn resolved(args: Args<'_>, resolved: &[(usize, Box<[u8]>)]) -> OwnedFrame {
     OwnedFrame::from_args(words)
 }
 
-/// Returns the *class* of a blocked command, a number that groups waiters with the same requirements.
+/// Returns the *class* of a blocked command. Commands have the same class if they need the same thing from a key, such
+/// as a list element.
 ///
-/// If a key cannot serve one waiter, the other waiters of that class are skipped too. For `needs`, see
-/// [`holdfast_commands::ctx::KeyWait::needs`].
+/// If a key cannot serve one waiter, it cannot serve any waiter of the same class, so all of them are skipped. For
+/// `needs`, see [`holdfast_commands::ctx::KeyWait::needs`].
 fn class(entry: &CommandEntry, needs: u64) -> u64 {
     let kind = match awaited_kind(entry) {
         Some(Kind::List) => 0,

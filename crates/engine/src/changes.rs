@@ -16,8 +16,8 @@ use crate::client::Clients;
 /// tracking enabled, pending changes are also reported before each read in the transaction or script. Keys that are
 /// loaded at startup or in a full synchronization are not reported individually.
 pub trait ChangeListener: Send + Sync {
-    /// Called with the database and the name of each key that was written, deleted, expired or evicted.
-    /// Keys are collected only while a [`KeyInterest`] is registered.
+    /// Called for keys that were written, deleted, expired or evicted. Each key is a (database, name) pair. The engine
+    /// collects these keys only while a [`KeyInterest`] is registered.
     fn changed(&self, _context: &ChangeContext<'_, '_>, _keys: &[(u32, Box<[u8]>)]) {}
 
     /// Called when whole databases were emptied, swapped or replaced. `emptied_all` is `true` for FLUSHALL.
@@ -41,7 +41,7 @@ pub struct ChangeContext<'a, 'k> {
 pub struct KeyInterest(Arc<AtomicUsize>);
 
 impl KeyInterest {
-    /// Increments the count of components that need to know the changed keys.
+    /// Registers one more component that needs to know which keys change.
     pub fn register(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }

@@ -54,7 +54,7 @@ pub mod flag {
     pub const TRACKING: u32 = 1 << 8;
     /// `R`: the target of CLIENT TRACKING REDIRECT has disconnected.
     pub const TRACKING_BROKEN: u32 = 1 << 9;
-    /// `B`: tracks by prefix.
+    /// `B`: the client uses CLIENT TRACKING in BCAST mode, which selects keys by prefix.
     pub const TRACKING_BCAST: u32 = 1 << 10;
     /// OPTIN mode: keys are tracked only for the command that follows `CLIENT CACHING yes`.
     pub const TRACKING_OPTIN: u32 = 1 << 11;
@@ -68,7 +68,8 @@ pub mod flag {
     pub const TRACKING_MODES: u32 = TRACKING_BCAST | TRACKING_OPTIN | TRACKING_OPTOUT | TRACKING_NOLOOP;
     /// Connected over TLS.
     pub const TLS: u32 = 1 << 16;
-    /// The client sees the nodes' own addresses because of `cluster-announce-client-external-only`.
+    /// The client is on the local subnet, and `cluster-announce-client-external-only` is set. The client is therefore
+    /// given the nodes' own addresses, not those announced to external clients.
     pub const LOCAL_SUBNET: u32 = 1 << 28;
     /// The client is subscribed to shard channels whose slots have moved to another node.
     pub const SHARD_CHANNELS_MOVED: u32 = 1 << 17;
@@ -144,8 +145,8 @@ pub struct Client {
     pub fd: i32,
     /// Monotonic time when the connection was created, in ms.
     pub created_ms: i64,
-    /// Sequence number of the group commit that let this client's last reply pass the [reply gate](crate::gate). Reset
-    /// to 0 when the client waits at the gate again.
+    /// Identifies the AOF group commit that released this client's last reply from the [reply gate](crate::gate). Holds
+    /// the commit's sequence number, or 0 once the client starts waiting again.
     pub released_in: AtomicU32,
     /// Client name, user name and library information.
     pub names: Mutex<Names>,
@@ -176,9 +177,10 @@ pub struct Client {
     pub multi_mem: AtomicUsize,
     /// Number of watched keys.
     pub watched: AtomicUsize,
-    /// A shared flag that is set when a watched key changes. The field is `None` if no key is watched.
+    /// A shared flag that becomes true when one of the client's WATCH keys is modified. `None` if the client watches no
+    /// key.
     pub watch_flag: Mutex<Option<WatchFlag>>,
-    /// The client's waiter while it is blocked.
+    /// Describes what the client is waiting for during a blocking command such as BLPOP.
     pub waits: Mutex<Weak<Waiter>>,
     /// Size of a partially received command, in bytes.
     pub query_buffer: AtomicUsize,
@@ -201,7 +203,7 @@ pub struct Client {
     mail: Mutex<Vec<u8>>,
     has_mail: AtomicBool,
     mail_limit: AtomicUsize,
-    /// True if a message in the mailbox may reveal the result of a write.
+    /// True if the mailbox has a message that may tell the client the result of a write.
     mail_tells_of_writes: AtomicBool,
     end: AtomicU32,
 }
@@ -210,7 +212,7 @@ const END_KILL: u32 = 1;
 const END_OVERFLOW: u32 = 2;
 
 impl Client {
-    /// Creates the shared part of a new connection. `steady_ms` is the current monotonic time.
+    /// Creates the state that a new connection shares with other threads. `steady_ms` is the current monotonic time.
     pub fn new(id: u64, addr: String, laddr: String, fd: i32, steady_ms: i64, unix: bool) -> Self {
         Self {
             id,
@@ -355,9 +357,9 @@ impl Client {
             + self.names.lock().memory()
     }
 
-    /// Updates the client's memory use for a subscription name or tracked prefix. `more` is true if the name was added,
-    /// and false if it was removed. The name counts twice, because both the connection and the server's tables store
-    /// it.
+    /// Adds the size of `name` to the client's memory use, or subtracts it if `more` is false. `name` is a subscribed
+    /// channel or pattern, or a tracked prefix. Its length counts twice, because the connection and the server each
+    /// store a copy.
     pub fn note_interest(&self, name: &[u8], more: bool) {
         const ENTRY_OVERHEAD_BYTES: usize = 64;
         let bytes = 2 * name.len() + ENTRY_OVERHEAD_BYTES;
@@ -408,7 +410,7 @@ impl Client {
         self.waker.wake();
     }
 
-    /// Sets the hard limit for mailbox and output combined, in bytes. 0 means no limit.
+    /// Limits the combined size of the mailbox and the unsent output, in bytes. This is the hard limit; 0 disables it.
     pub fn set_mail_limit(&self, bytes: usize) {
         self.mail_limit
             .store(if bytes == 0 { usize::MAX } else { bytes }, Ordering::Relaxed);
@@ -507,7 +509,8 @@ impl Drop for Handshake<'_> {
 }
 
 impl Clients {
-    /// Adds a connection that is still in its TLS handshake to the client count, until the returned guard is dropped.
+    /// Counts a connection as a client during its TLS handshake. Dropping the returned guard removes the connection
+    /// from the count.
     pub fn handshake(&self) -> Handshake<'_> {
         self.count.fetch_add(1, Ordering::Relaxed);
         Handshake(&self.count)

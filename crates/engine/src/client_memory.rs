@@ -158,7 +158,7 @@ mod tests {
         memory.note_all(&clients);
         assert!(large.is_killed() && !middle.is_killed() && !protected.is_killed());
         assert_eq!(memory.evicted(), 1);
-        // `large` has been evicted, so reporting its memory again must not cause another eviction.
+        // The client `large` is already evicted. If it reports its memory again, no other client should be evicted.
         memory.note(&clients, &large);
         memory.forget(&large);
         assert!(!middle.is_killed());

@@ -53,8 +53,8 @@ fn unix_ms() -> i64 {
     since_1970.map_or(0, |time| time.as_millis() as i64)
 }
 
-/// A per-thread estimate of the monotonic clock, computed from the wall clock to save a clock read. It is corrected
-/// once a second and whenever the wall clock jumps.
+/// A thread's estimate of the monotonic time. The estimate is derived from the wall clock, so that the thread reads one
+/// clock instead of two. It is corrected once a second and whenever the wall clock jumps.
 #[derive(Debug, Default)]
 pub struct SteadyClock {
     unix_ms: i64,

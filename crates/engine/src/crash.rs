@@ -52,7 +52,7 @@ pub fn contain<R>(job: impl FnOnce() -> R) -> Result<R, String> {
     result.map_err(|_| "it panicked: see the report in the log".to_owned())
 }
 
-/// The point at which DEBUG PANIC makes a later command or job panic. Works only in debug builds.
+/// DEBUG PANIC can make a later command or job panic. This enum selects where. Works only in debug builds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PanicPhase {
@@ -77,7 +77,7 @@ pub fn arm(phase: PanicPhase) {
     ARMED.store(phase as u8, Ordering::Relaxed);
 }
 
-/// Marks a point where [`arm`] can make a thread panic. Costs nothing in release builds.
+/// Panics if [`arm`] has requested a panic in `phase`. Does nothing in release builds.
 #[inline]
 pub fn point(phase: PanicPhase) {
     if cfg!(debug_assertions)

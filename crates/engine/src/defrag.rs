@@ -11,11 +11,13 @@ use holdfast_storage::keyspace::Keyspace;
 
 use crate::memory;
 
-/// Delay after a pass that moved little, because the remaining waste is then outside the keyspace.
+/// Delay before the next pass if the last pass moved few allocations. In that case, the remaining fragmentation is
+/// outside the keyspace, so another pass would not help.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// A pass that moves at most this percentage of the examined allocations is followed by [`RETRY_DELAY`].
+/// If a pass moves at most this percentage of the allocations that it examines, the next pass waits for
+/// [`RETRY_DELAY`].
 const LOW_HIT_PERCENT: u64 = 1;
-/// Upper bound on the work per tick, because the other periodic jobs wait meanwhile.
+/// Maximum time spent on defragmentation in one tick. The other periodic jobs cannot run during this time.
 const MAX_WORK_PER_TICK: Duration = Duration::from_millis(100);
 
 /// The defragmentation fields of INFO.
@@ -23,11 +25,11 @@ const MAX_WORK_PER_TICK: Duration = Duration::from_millis(100);
 pub struct DefragStats {
     /// Allocations moved.
     pub hits: AtomicU64,
-    /// Allocations left in place.
+    /// Number of allocations that were examined but not moved.
     pub misses: AtomicU64,
     /// Keys with at least one moved allocation.
     pub key_hits: AtomicU64,
-    /// Keys with no moved allocation.
+    /// Number of scanned keys for which no allocation was moved.
     pub key_misses: AtomicU64,
     /// Elapsed time of all passes, in ms.
     pub total_ms: AtomicU64,
@@ -69,14 +71,16 @@ pub struct DefragJob {
 struct RunningPass {
     pass: DefragPass,
     started: Instant,
-    /// The highest fragmentation during the pass, in percent. Using it keeps the pass from slowing down as it succeeds.
+    /// The highest fragmentation seen during this pass, in percent. The pass's share of CPU time is based on this peak.
+    /// If it were based on the current value, the pass would slow down as the fragmentation drops.
     peak_percent: i64,
     moved: u64,
     examined: u64,
 }
 
 impl DefragJob {
-    /// Starts, continues or ends a pass. The caller sleeps for `pause` between calls.
+    /// Does one step of defragmentation: starts, continues or ends a pass over the keyspace. `pause` is how long the
+    /// caller sleeps between two calls.
     pub fn tick(&mut self, keyspace: &Keyspace, config: &Config, stats: &DefragStats, pause: Duration) {
         if !config.flag(Param::Activedefrag) {
             return self.stop(stats, None);
@@ -132,7 +136,8 @@ impl RunningPass {
             let counts = self
                 .pass
                 .advance(keyspace, max_allocations, || Instant::now() >= unlock_at);
-            // Waiting for a locked shard would delay the other periodic jobs.
+            // Stop for now if another thread has locked the shard. Waiting for the lock would delay the other periodic
+            // jobs.
             let Some(counts) = counts else { break };
             self.moved += counts.hits;
             self.examined += counts.hits + counts.misses;
@@ -145,7 +150,8 @@ impl RunningPass {
     }
 }
 
-/// Returns the unused slab space as a percentage of the allocated bytes, if it reaches both thresholds.
+/// Returns the fragmentation: the unused space in the allocator's slabs, as a percentage of the allocated bytes.
+/// Returns `None` if the unused space is below the configured minimum, either in bytes or in percent.
 fn excess_fragmentation_percent(config: &Config) -> Option<i64> {
     let figures = memory::figures();
     let wasted = figures.active.saturating_sub(figures.allocated);
@@ -155,7 +161,8 @@ fn excess_fragmentation_percent(config: &Config) -> Option<i64> {
     is_excessive.then_some(percent)
 }
 
-/// Interpolates the CPU percentage between the two fragmentation thresholds.
+/// Returns the percentage of CPU time to spend on defragmentation. It grows linearly from `min` to `max` as
+/// `fragmentation` grows from `lower` to `upper`.
 fn cpu_percent(fragmentation: i64, [lower, upper]: [i64; 2], [min, max]: [i64; 2]) -> u32 {
     let percent = min + (fragmentation - lower) * (max - min) / (upper - lower).max(1);
     percent.max(min).min(max) as u32

@@ -100,7 +100,7 @@ pub struct Engine {
     pub listeners: Listeners,
     /// Start time of the shutdown that is in progress.
     pub shutdown_since: Mutex<Option<Instant>>,
-    /// The append-only file error that is currently causing writes to be refused, if any.
+    /// The current AOF error, if any. The server refuses writes while there is one.
     aof_error: Mutex<Option<String>>,
     /// The queue of values to free in the background.
     pub reclaim: Reclaim,
@@ -146,7 +146,7 @@ pub struct Engine {
     pub output_crowded: AtomicBool,
 }
 
-/// The lowest memory use at which eviction has reached its time limit.
+/// The lowest memory usage seen at the end of an eviction run that ran out of time.
 #[derive(Clone, Copy, Debug)]
 struct EvictionLow {
     config_version: u64,
@@ -165,7 +165,8 @@ impl Engine {
         }) as u32;
         let log = Arc::new(ReplicationLog::new(UNREAD_LOG_BYTES));
         if config.flag(Param::ClusterEnabled) {
-            // Failovers and the in-sync set compare offsets even before a replica connects.
+            // Start the log even though no replica is connected yet. A cluster needs log offsets to decide on failovers
+            // and to maintain the in-sync set.
             log.start_recording();
         }
         let clock = Clock::default();

@@ -58,8 +58,8 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
                 return ShardSet::All;
             }
             let mut keys = KeyRefs::new();
-            // Ignore the error, because the command handler reports malformed arguments. The handler can only access
-            // the keys found before the error, and those are in `keys`.
+            // Ignore the error, because the handler will report the malformed arguments. `keys` still holds the keys
+            // that were found before the error, and the handler uses no others.
             let _malformed = find_keys(entry.spec, frame, &mut keys);
             for key in keys {
                 set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
@@ -69,8 +69,8 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
     set
 }
 
-/// Runs a data command on its locked shards, writes its reply and propagates its effects. Returns `Some` if the command
-/// must block; nothing has been written in that case.
+/// Runs a data command on its locked shards, writes its reply and propagates its effects. If the command must block,
+/// writes no reply and returns the keys to wait for.
 pub fn run_locked(
     w: &mut Worker,
     caller: &Caller,
@@ -145,8 +145,8 @@ pub fn run_locked(
         locked.note_logged(w.written_to);
     }
     match entry.keys {
-        // The command locked the shards one at a time, so it may have read any recent write. Delay its reply until all
-        // writes so far are durable.
+        // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
+        // reply until every write logged so far is durable.
         KeyPlan::ShardByShard => w.record_read_dependency(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => {
             w.record_read_dependency(locked.logged_to())
@@ -174,12 +174,12 @@ pub fn run_locked(
 
 #[cold]
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
-    // Send pending invalidations before tracking the keys of this read. Otherwise the client would get an invalidation
-    // for an older change, and would discard a value that is up to date.
+    // Send pending invalidations first, and only then track the keys that this command read. Otherwise an older change
+    // would invalidate the up-to-date value that the client has just read.
     notify_listeners(w, locked, w.issuer.client_id);
     let mut keys = KeyRefs::new();
-    // Ignore the error, because the command has already reported its malformed arguments to the client. As in Redis,
-    // the keys found before the error are still tracked.
+    // Ignore malformed arguments, because the client has already been given an error reply. Track the keys that were
+    // found, as Redis does.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     let keys = keys
         .iter()
@@ -243,7 +243,7 @@ pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
     append(w, db, 1);
 }
 
-/// Logs the fields and keys that were removed by expiry or eviction.
+/// Appends delete commands to the replication log for expired fields, and for expired or evicted keys.
 pub fn log_removals(w: &mut Worker) {
     w.counters.expired_fields += std::mem::take(&mut w.effects.expired_fields);
     for i in 0..w.effects.field_removals.len() {
@@ -351,7 +351,7 @@ pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
     report_changes(w, locked);
 }
 
-/// Logs a transaction's changes and returns its published messages.
+/// Appends a transaction's writes to the log. Returns its encoded Pub/Sub messages, which are not logged yet.
 fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     let Transaction {
         commands,
@@ -432,8 +432,8 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
         return false;
     }
     let volatile_only = w.policy.volatile_only();
-    // Free the value on this thread unless lazy eviction is enabled. The `reclaim` thread would free it only later, and
-    // more keys than necessary would be evicted in the meantime.
+    // Free the value immediately unless lazy eviction is enabled. If the `reclaim` thread freed it later, eviction
+    // would continue in the meantime and remove too many keys.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
     let engine = w.engine_handle();
     remove_one(w, db, key, free_now, |data, key| {
@@ -509,9 +509,9 @@ const EXPIRE_BATCH: usize = 64;
 /// The result of [`expire_chunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkState {
-    /// The chunk was not scanned. Either it does not exist, or the server is not allowed to expire keys right now.
+    /// The chunk was not scanned, because there is no such chunk or because the server must not expire keys right now.
     Missing,
-    /// No removable expired keys remain.
+    /// The chunk has no more expired keys that can be removed.
     Clean,
     /// There are more expired keys.
     HasMore,
@@ -532,7 +532,8 @@ fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<
     }
     Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_in_bucket(hash);
     log_removals(w);
-    // Report the removals as made by the server (client id 0), so that a NOLOOP client still gets the invalidations.
+    // Pass client id 0, which stands for the server. With the writer's id, a writer that uses NOLOOP would get no
+    // invalidations for the expired keys.
     notify_listeners(w, locked, 0);
 }
 
@@ -564,7 +565,8 @@ fn remove_one(
         locked.note_logged(w.written_to);
     }
     crash::end_change();
-    // Pass client id 0, because no client made this change. Even tracking clients that use NOLOOP are then notified.
+    // Pass client id 0, because the server made this change. NOLOOP only hides a client's own changes, so it does not
+    // suppress this invalidation.
     notify_listeners(w, &locked, 0);
     drop(locked);
     if free_now {
@@ -587,7 +589,7 @@ pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
     }
 }
 
-/// Clears `Worker::defers_changes`, and reports the changes made since it was set.
+/// Clears the flag `Worker::defers_changes`, and reports the changes that were deferred.
 pub(crate) fn report_deferred_changes(w: &mut Worker, locked: &Locked<'_>) {
     w.defers_changes = false;
     report_changes(w, locked);
@@ -614,7 +616,7 @@ fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
     }
 }
 
-/// Adds the shards of queued commands to a set.
+/// Returns `all` plus the shards that the commands in `queue` need.
 pub fn add_shards_of_queue(
     keyspace: &Keyspace,
     queue: &[(&'static CommandEntry, OwnedFrame)],
@@ -637,7 +639,7 @@ pub fn add_shards_of_queue(
 #[inline]
 fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
     if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.issuer.import_source) {
-        // The server that sent the command decides when keys expire.
+        // Treat an expired key as live. The server that produced this command is responsible for deleting the key.
         OnExpired::Ignore
     } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {
         // Treat an expired key as missing, but do not delete it. Reads must not change data in import mode, on a

@@ -50,13 +50,13 @@ const fn bit(source: GateSource) -> u64 {
     1 << source as u8
 }
 
-/// How far the gate is open for one client. A reply may be sent if its log offset is within these limits.
+/// The log offsets up to which one client's replies may be sent. A reply that depends on a later offset must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
-    /// A reply to a write may be sent if its log offset is at most this value.
+    /// The reply to a write command may be sent if it depends on no write beyond this log offset.
     pub wrote: u64,
-    /// A reply to a read may be sent if its log offset is at most this value. The value can exceed `wrote`, because
-    /// reads stop waiting when the disk fails or too few replicas remain.
+    /// The reply to a read command may be sent if it depends on no write beyond this log offset. This offset can exceed
+    /// `wrote`: when the disk fails or too few replicas remain, only write commands keep waiting.
     pub read: u64,
     /// True if the server's role has changed since the replies were produced. Replies that are still waiting will then
     /// never be sent.
@@ -71,7 +71,8 @@ impl Open {
         is_over: false,
     };
 
-    /// Returns `true` if a reply that depends on `offset` may be sent. `wrote` is set if the reply reflects a write.
+    /// Returns `true` if a reply that depends on `offset` may be sent. `wrote` is true if the reply reports the result
+    /// of a write.
     pub fn allows_reply(self, offset: u64, wrote: bool) -> bool {
         offset <= if wrote { self.wrote } else { self.read }
     }
@@ -92,7 +93,7 @@ pub struct Gate {
     /// A bit mask of the `GateSource`s that currently cannot confirm writes, because the disk is failing or there are
     /// too few replicas.
     stuck: AtomicU8,
-    /// See [`Gate::set_strict_reads`].
+    /// True if read commands keep waiting for an AOF that cannot be written. See [`Gate::set_strict_reads`].
     has_strict_reads: AtomicBool,
     /// The waiting clients, in one list per worker thread. This way each thread is woken only once, and then wakes its
     /// own clients without system calls.
@@ -105,7 +106,8 @@ struct Lane {
     waiting: Mutex<Vec<(u64, Arc<Client>)>>,
     /// Group commit state. Decides whether to delay the next fsync to collect more writes.
     round: Mutex<Round>,
-    /// True if the thread should poll its sockets again instead of sleeping.
+    /// True if the AOF commit is being delayed to collect more writes. The thread must then keep polling its sockets
+    /// instead of sleeping.
     should_delay_commit: AtomicBool,
     /// The highest log offset that any client has waited for since the last [`Gate::take_requested_offset`], or 0 if
     /// there were no waits.
@@ -140,8 +142,8 @@ impl Gate {
         self.state.load(Ordering::Acquire) >> ERA_SHIFT
     }
 
-    /// Returns `true` if replies can be sent immediately. Two conditions must hold: replies wait for neither the AOF
-    /// nor replicas, and the role has not changed since `era` was read from `Gate::era`.
+    /// Returns `true` if replies can be sent immediately. This requires that waiting is turned off for both the AOF and
+    /// the replicas. The server's role must also be unchanged since the caller got `era` from `Gate::era`.
     #[inline]
     pub fn is_fully_open(&self, era: u64) -> bool {
         self.state.load(Ordering::Acquire) == era << ERA_SHIFT
@@ -152,7 +154,8 @@ impl Gate {
         self.least(self.state.load(Ordering::Acquire))
     }
 
-    /// Returns the lowest log offset confirmed by the selected sources. `sources` has one bit per `GateSource`.
+    /// Returns the highest log offset that all the given sources have confirmed. `sources` has one bit per
+    /// `GateSource`.
     fn least(&self, sources: u64) -> u64 {
         let counting = self
             .has
@@ -169,9 +172,9 @@ impl Gate {
         let state = self.state.load(Ordering::Acquire);
         let waits = !client.has_flag(flag::NO_REPLICATION_ACKS);
         if waits && state >> ERA_SHIFT != era {
-            // The role has changed, so only writes that the replicas confirmed before the change may be acknowledged.
-            // `settled` holds that offset, but only for the latest role change. After several changes, treat all writes
-            // as unconfirmed.
+            // The server's role has changed. A write may be acknowledged only if the replicas confirmed it before the
+            // change. `settled` is the offset that they had confirmed at the latest role change. Older offsets are not
+            // kept, so after several role changes, treat all writes as unconfirmed.
             let is_last = state >> ERA_SHIFT == era + 1;
             let settled = if is_last {
                 self.settled.load(Ordering::Acquire)
@@ -217,10 +220,11 @@ impl Gate {
         logged_to.max(self.floor.load(Ordering::Acquire))
     }
 
-    /// Sets the minimum log offset that replies to data commands wait for.
+    /// Makes every reply to a data command wait until at least `offset` is confirmed.
     ///
     /// A reply normally waits for the last write to the shards that its command used. The offset of that write is
-    /// unknown if the data was loaded from a file or replicated from a former primary. The minimum covers such data.
+    /// unknown if the data was loaded from a file or replicated from a former primary. Replies that use such data wait
+    /// for `offset` instead.
     pub fn set_floor(&self, offset: u64) {
         self.floor.store(offset, Ordering::Release);
     }
@@ -289,8 +293,8 @@ impl Gate {
         taken
     }
 
-    /// Records whether writes to the append-only file are failing. While they fail, replies to reads stop waiting for
-    /// the file and are sent. Replies to writes keep waiting.
+    /// Records whether the append-only file is currently unwritable. While it is, read commands are answered without
+    /// waiting for the file. Write commands keep waiting.
     pub fn set_stuck(&self, stuck: bool) {
         self.set_stuck_source(GateSource::AppendOnlyFile, stuck);
     }
@@ -304,7 +308,8 @@ impl Gate {
             false => self.stuck.fetch_and(!bit, Ordering::AcqRel),
         };
         match (before & bit != 0, stuck) {
-            // Wake all clients, because replies to reads can now be sent. Only the clients that wrote will wait again.
+            // Read commands can now be answered, so wake all clients. A client that ran a write command resumes
+            // waiting.
             (false, true) if source == GateSource::InSyncReplicas => self.wake_all(),
             (false, true) | (true, false) => self.wake(),
             (false, false) | (true, true) => {}
@@ -345,13 +350,14 @@ impl Gate {
         open.wrote < offset && !self.is_stuck()
     }
 
-    /// Returns the number of waits that have started on event loop `lane`. [`Self::take_requested_offset`] resets the
-    /// count.
+    /// Returns how many times a client on event loop `lane` has started to wait at the gate.
+    /// [`Self::take_requested_offset`] resets the count.
     pub fn request_count(&self, lane: usize) -> u32 {
         self.lanes[lane].times.load(Ordering::Relaxed)
     }
 
-    /// Returns the highest offset that a thread's clients have waited for since the last call.
+    /// Returns the highest log offset that a client on event loop `lane` has waited for, and resets it. Returns `None`
+    /// if no client has started to wait since the previous call.
     pub fn take_requested_offset(&self, lane: usize) -> Option<u64> {
         let lane = &self.lanes[lane];
         lane.times.store(0, Ordering::Relaxed);
@@ -361,10 +367,11 @@ impl Gate {
         }
     }
 
-    /// Returns `true` if an idle event loop should wait for more writes before it commits the AOF (group commit).
+    /// Returns `true` if the idle event loop `lane` should delay its AOF commit, so that the commit can include more
+    /// writes (group commit).
     ///
-    /// `lane` is the loop's index. The wait ends at most `longest` after the loop released its previous group of
-    /// replies.
+    /// `longest` limits the delay. It is counted from the moment when the loop released the replies of its previous
+    /// commit.
     pub fn should_delay_commit(&self, lane: usize, longest: Duration) -> bool {
         let lane = &self.lanes[lane];
         if lane.times.load(Ordering::Relaxed) == 0 {
@@ -394,8 +401,8 @@ impl Gate {
                 .should_delay_commit
                 .swap(false, Ordering::Relaxed)
             {
-                // Keep the runtime from sleeping while it collects more writes. After a yield, it polls the sockets
-                // without blocking and then runs this task again.
+                // The commit is being delayed to collect more writes, so the event loop must not sleep. Yielding makes
+                // Tokio poll the sockets without blocking and then run this task again.
                 let _pending = pin!(tokio::task::yield_now()).poll(cx);
             }
             Poll::Pending
@@ -432,9 +439,9 @@ impl Gate {
                 }
             }
             if self.is_stuck() {
-                // The AOF or the replicas cannot confirm writes now, so read commands stop waiting. Wake all
-                // connections to send those replies. Keep the connections in the list, because write commands must
-                // still wait.
+                // The AOF or the replicas cannot confirm writes now. In this state, read commands are answered without
+                // waiting, so wake all connections. Leave the connections in the list, because their write commands
+                // must still wait.
                 free.extend(waiting.iter().map(|(_, client)| Arc::clone(client)));
             }
             free
@@ -532,7 +539,7 @@ mod tests {
         assert!(!open.allows_reply(6, false));
         assert!(!gate.is_fully_open(0) && gate.is_fully_open(1));
         assert_eq!(gate.open_for(&waits, 1), Open::WIDE);
-        // After a second role change, no reply from before the first change may be sent.
+        // Change the role a second time. Replies produced before the first change must now all stay unsent.
         gate.end_era();
         assert!(!gate.open_for(&waits, 0).allows_reply(1, true));
     }

@@ -1,5 +1,5 @@
-//! Locks the keys of a client's data command. The client does not have to wait for slow commands that use other keys
-//! (ADR 0038).
+//! Takes the locks for a client's data command. If a slow command is running on other keys of the same shard, the
+//! client does not have to wait for it (ADR 0038).
 //!
 //! Must not know: sessions, replies.
 
@@ -42,13 +42,13 @@ impl Drop for LockWaitTimer<'_> {
 
 /// Locks the keys of a command.
 ///
-/// If a slow command is using one of the keys, stores that command's id in `awaited` and returns `KeyInUse`. The caller
-/// then retries later.
+/// If a slow command is using one of the keys, this function stores that command's id in `awaited` and returns
+/// `KeyInUse`. The caller retries later.
 ///
-/// If another slow command has taken the key by then, this function blocks until it gets the lock. Otherwise a series
-/// of slow commands could starve the client.
+/// If the retry finds a different slow command using the key, this function blocks until it gets the lock. Blocking
+/// ensures that a series of slow commands cannot starve the client.
 ///
-/// Adds the waiting time to `waited_nanos`. The clock is read only if a lock is taken by another thread.
+/// Time spent waiting is added to `waited_nanos`. If all locks are free, the clock is not read.
 pub(crate) fn lock<'k>(
     engine: &'k Engine,
     entry: &CommandEntry,
@@ -112,8 +112,8 @@ fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4
         return frame.get(index.into()).into_iter().collect();
     }
     let mut keys = KeyRefs::new();
-    // Ignore the error, because the command handler reports malformed arguments. `keys` then holds only the keys before
-    // the malformed argument, and the handler cannot access any others.
+    // If an argument is malformed, `keys` gets only the keys before that argument. That is enough, because the command
+    // handler fails at the same argument and reports the error.
     let _malformed = find_keys(entry.spec, frame, &mut keys);
     keys.iter().map(|key| frame.arg(key.index as usize)).collect()
 }

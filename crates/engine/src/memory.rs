@@ -56,8 +56,9 @@ pub fn purge() -> bool {
         };
         for arena in 0..arenas as usize {
             mib[1] = arena;
-            // This fails for an arena that was never used, which has nothing to release anyway.
-            // `Access::update` cannot be used: it shares one buffer for both values, so it writes the old value back.
+            // The read fails for an arena that was never used. Such an arena has no pages to release, so skip it. Read
+            // and write in separate calls, because `Access::update` uses one buffer for the old and the new value, and
+            // so ends up writing the old one.
             if let Ok(before) = Access::<isize>::read(&mib) {
                 done |= mib.write(0_isize).is_ok() && mib.write(before).is_ok();
             }

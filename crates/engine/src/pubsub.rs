@@ -152,8 +152,8 @@ impl PubSub {
         if !self.is_used() {
             return 0;
         }
-        // Keep the partition locked while delivering to pattern subscribers, so that they also see the messages in the
-        // same order. See `Channels`.
+        // Hold the partition's lock until the pattern subscribers have the message too. This ensures that all
+        // subscribers receive a channel's messages in the same order. See `Channels`.
         let part = self.channels.part(channel);
         let mut sent = part
             .get(channel)

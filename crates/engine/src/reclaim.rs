@@ -56,8 +56,8 @@ impl Reclaim {
 
     /// Records that `n` objects have been freed.
     ///
-    /// Updates `used_memory` before `pending_bytes`. Eviction is based on `used_memory - pending_bytes`, so the
-    /// opposite order would briefly overstate memory use.
+    /// Eviction is based on `used_memory - pending_bytes`, and both values decrease here. `used_memory` must decrease
+    /// first. Otherwise the difference would briefly be too high, and keys could be evicted needlessly.
     fn freed(&self, n: u64, bytes: u64) {
         memory::publish();
         self.pending.fetch_sub(n, Ordering::Relaxed);
@@ -65,7 +65,8 @@ impl Reclaim {
     }
 }
 
-/// Frees garbage until the server is dropped. Calls `after` with the number of freed objects after each batch.
+/// Frees the batches that arrive on the channel, until the server is dropped. Calls the callback `after` once per
+/// batch, passing the number of freed objects.
 pub fn run(reclaim: &Reclaim, rest: &Receiver<Vec<Garbage>>, after: impl Fn(u64)) {
     while let Ok(batch) = rest.recv() {
         let (n, bytes) = (batch.len() as u64, bytes_of(&batch));

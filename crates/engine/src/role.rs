@@ -26,16 +26,15 @@ pub struct Role {
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 
-/// Gives the engine access to the `replication` crate. GET and SET on a primary do not call these methods, because the
-/// methods take locks.
+/// Gives the engine access to the `replication` crate. These methods take locks, so they are not used on hot paths such
+/// as GET and SET on a primary.
 pub trait RoleOwner: Send + Sync {
     /// Returns `true` if the link to the primary is up.
     fn is_link_up(&self) -> bool;
     /// Appends commands that change no data, such as PUBLISH, to the replication log. Returns the new end offset, or
     /// `None` if appending is currently not allowed.
     fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id to save in a data file. `end` is the log offset at which the file's data was
-    /// captured.
+    /// Returns the replication id to save in a data file that contains all writes up to the log offset `end`.
     fn id_at(&self, end: u64) -> ReplId;
     /// Called when the data has been loaded.
     fn load_finished(&self);

@@ -37,7 +37,7 @@ pub enum Flow {
     Continue,
     /// Send pending output and close.
     Close,
-    /// Block on keys.
+    /// Wait until one of the keys of a blocking command, such as BLPOP, is ready.
     Blocked(Wait),
     /// Wait until the pause ends, then run this command.
     Paused(OwnedFrame),
@@ -45,7 +45,7 @@ pub enum Flow {
     Replica(Box<dyn std::any::Any + Send>),
 }
 
-/// A client's wait in a blocking command.
+/// The state of a client that is waiting in a blocking command, such as BLPOP.
 #[derive(Debug)]
 pub struct Wait {
     /// The client's entry in the wait queues.
@@ -54,7 +54,7 @@ pub struct Wait {
     pub timeout_ms: Option<u64>,
 }
 
-/// Whether replies are sent: CLIENT REPLY.
+/// The mode set by CLIENT REPLY. It determines which commands get a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replies {
     /// Reply to every command.
@@ -92,10 +92,11 @@ pub enum Arrival {
     TimedOut,
 }
 
-/// Lookup results computed before a command runs.
+/// The data that is looked up before a command runs: the command's registry entry and the hash of its key.
 #[derive(Debug)]
 struct Plan<'e> {
-    /// The engine. It is borrowed once per batch, which saves two atomic operations per command.
+    /// A reference to the engine that is shared by the whole batch. Cloning the `Arc` instead would cost two atomic
+    /// operations per command.
     engine: &'e Engine,
     found: Result<&'static CommandEntry, LookupError>,
     /// The key's hash, for a single-key command.
@@ -127,8 +128,9 @@ pub struct Session {
     pub replies: Replies,
     /// True if CLIENT TRACKING is on.
     pub tracks: bool,
-    /// The log offset that the next WAIT will wait for. After a write, this is the end of that write. After any other
-    /// command it is [`WHOLE_LOG`], because the client may have read other clients' writes. Initially 0.
+    /// The log offset that this client's next WAIT will wait for. It starts at 0. After a write command, it is the
+    /// offset at which that write ends. After any other command, it is [`WHOLE_LOG`], because the client may have read
+    /// data that other clients wrote.
     pub seen_to: u64,
     /// Subscribed channels.
     pub channels: BTreeSet<Box<[u8]>>,
@@ -140,13 +142,14 @@ pub struct Session {
     pub is_monitor: bool,
     /// Monotonic time when the client was last released from a pause or throttle, in ms.
     pub released_at_ms: i64,
-    /// True if this client's next command is delayed by a pause or write throttling. If a command is delayed for
-    /// another reason, it is simply retried after a short time.
+    /// True if this client's next command is delayed because clients are paused or writes are throttled. False for
+    /// other delays, in which case the command is retried after a short time.
     pub is_held: bool,
-    /// True if this client's next command waits for eviction. Each retry evicts more keys, so it needs no delay.
+    /// True if this client's next command cannot run until more keys are evicted. The command is retried without a
+    /// delay, because the retries themselves evict the keys.
     pub waits_for_eviction: bool,
-    /// `Some` if pending mailbox messages were copied to the reply buffer before a command ran. The value is `true` if
-    /// those messages may reveal the result of a write.
+    /// `Some` if messages from the mailbox were copied to the reply buffer before a command ran. `Some(true)` means
+    /// that the client could learn the result of a write from those messages.
     pub early_mail: Option<bool>,
     /// The slow command that this client is waiting for, if any. That command belongs to another client and has locked
     /// a key that this client needs.

@@ -13,7 +13,7 @@ use crate::registry::Registry;
 
 macro_rules! counters {
     ($($(#[$m:meta])* $name:ident),* $(,)?) => {
-        /// Counts that a thread has collected but not yet added to the shared statistics.
+        /// A thread's local counters. Their values have not been added to the shared statistics yet.
         #[derive(Debug, Default, Clone, PartialEq, Eq)]
         pub struct Counters { $($(#[$m])* pub $name: u64),* }
 
@@ -60,11 +60,11 @@ counters! {
     output_limit_disconnections,
     /// Clients disconnected for exceeding the query buffer limit.
     query_limit_disconnections,
-    /// Reads from sockets.
+    /// Number of socket reads.
     reads,
-    /// Writes to sockets.
+    /// Number of socket writes.
     writes,
-    /// Changes to the data.
+    /// Number of changes made to the data.
     dirty,
     /// Failed authentication attempts.
     auth_failures,
@@ -166,7 +166,7 @@ pub struct Stats {
     exceeded_since_ms: AtomicI64,
     /// Highest `used_memory` seen.
     pub peak_memory: AtomicU64,
-    /// The baseline subtracted from `dirty` to get the number of changes since the last save.
+    /// `dirty - dirty_base` is the number of changes since the last save.
     pub dirty_base: AtomicI64,
 }
 
@@ -238,7 +238,7 @@ impl Stats {
         sum
     }
 
-    /// Counts an error reply by its error code.
+    /// Increments the counter for the error code at the start of `text`, such as `WRONGTYPE`.
     pub fn note_error(&self, row: usize, text: &[u8]) {
         if self.errors_off.load(Ordering::Relaxed) {
             return;
@@ -294,8 +294,8 @@ impl Stats {
         }
     }
 
-    /// Returns two durations in ms: the total time spent above `maxmemory`, and the time since memory use last rose
-    /// above it. The second is 0 if memory use is within the limit now.
+    /// Returns how long memory use has exceeded `maxmemory`, in ms, as `(total, current)`. `current` covers only the
+    /// ongoing period, and is 0 if memory use is within the limit now.
     pub fn exceeded_ms(&self, steady_ms: i64) -> (u64, u64) {
         let current = match self.exceeded_since_ms.load(Ordering::Relaxed) {
             0 => 0,

@@ -24,8 +24,8 @@ pub enum Cause {
 }
 
 const CAUSES: usize = 4;
-/// Polling intervals of a throttled connection, in ms. The fast interval applies when a snapshot causes the throttling.
-/// Such throttling is brief, and nothing wakes the connection when it ends.
+/// How often a throttled connection checks whether it may continue, in ms. The fast interval is used when the cause is
+/// a snapshot, because that throttling is brief and ends without waking the connection.
 const FAST_POLL_INTERVAL_MS: u64 = 1;
 const SLOW_POLL_INTERVAL_MS: u64 = 50;
 
@@ -64,8 +64,8 @@ impl Throttle {
         }
     }
 
-    /// Throttles writers according to how full the snapshot buffer is. No wakeup is needed when this throttling ends,
-    /// because the clients poll.
+    /// Turns write throttling on or off, depending on how full the snapshot buffer is. This does not wake the throttled
+    /// clients, because they poll for the change.
     pub fn set_snapshot(&self, pressure: Pressure) {
         for (cause, on) in [
             (Cause::Snapshot, pressure >= Pressure::Some),

@@ -55,13 +55,13 @@ pub struct Worker {
     pub propagation: Propagation,
     /// The running transaction's pending log entries.
     pub transaction: Option<Transaction>,
-    /// Log offset at the end of the running command's writes, or 0 if it wrote nothing.
+    /// The log offset just after the last write of the running command. 0 if the command wrote nothing.
     pub written_to: u64,
     /// The log offset that must be durable before this batch's replies are sent. Stored as offset + 1, so that 0 can
     /// mean "none". See [`Worker::record_read_dependency`].
     seen: u64,
-    /// The number of role changes that had occurred when the batch began. The [reply gate](crate::gate) uses it to
-    /// detect a later role change.
+    /// A counter of role changes, copied at the start of the batch. The [reply gate](crate::gate) compares it with the
+    /// current count to detect a role change.
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
@@ -75,7 +75,7 @@ pub struct Worker {
     pub scratch: DecodeScratch,
     /// Cached Unix time in ms. Refreshed for each batch and after a slow command.
     pub now_ms: i64,
-    /// The monotonic time corresponding to `now_ms`, for durations. See [`crate::clock`].
+    /// The monotonic clock in ms, cached together with `now_ms`. Use it to measure durations. See [`crate::clock`].
     pub steady_ms: i64,
     steady: SteadyClock,
     /// Configured size limits for handlers.
@@ -98,7 +98,7 @@ pub struct Worker {
     pub policy: EvictionPolicy,
     /// Candidates for eviction.
     pub pool: Pool,
-    /// Counts not yet added to the server's statistics.
+    /// This worker's counters. They have not been added to the server's statistics yet.
     pub counters: Counters,
     /// The command timer.
     pub meter: Meter,
@@ -116,14 +116,15 @@ pub struct Worker {
     batches: u64,
 }
 
-/// The client of the running command. It is replaced as a whole while a blocked client's command runs.
+/// The client that sent the running command. When a worker serves a blocked client, it temporarily swaps in that
+/// client's `Issuer`.
 #[derive(Debug, Default)]
 pub struct Issuer {
     /// The client, for SLOWLOG and MONITOR.
     pub client: Option<Arc<Client>>,
-    /// The client id that changes are attributed to, or 0 for none.
+    /// The id of the client that is reported as the author of the changes. 0 means no client.
     pub client_id: u64,
-    /// The client, if its reads are tracked.
+    /// The client, if CLIENT TRACKING must record the keys that this command reads.
     pub tracker: Option<Arc<Client>>,
     /// True if import mode is on and the client has called CLIENT IMPORT-SOURCE.
     pub import_source: bool,
@@ -140,19 +141,21 @@ pub struct Transaction {
     pub commands: Vec<(u32, Vec<u8>)>,
     /// Total number of commands to log. One executed command may produce several.
     pub count: usize,
-    /// The transaction's publish commands, encoded for the log. They change no data and are logged after its writes.
+    /// Commands such as PUBLISH, encoded for the log. They change no data and are logged after the transaction's
+    /// writes.
     pub messages: Vec<u8>,
     /// Messages for other nodes of the cluster. They are sent after the commands are logged.
     pub cluster_messages: Vec<OutgoingMessage>,
-    /// True if shutdown interrupted the transaction. It is then not logged, so a restart never sees part of it.
+    /// True if shutdown interrupted the transaction. None of its commands are logged, so that the server does not load
+    /// a partial transaction after a restart.
     pub is_void: bool,
 }
 
 /// Buffers larger than this (in bytes) are freed after a batch.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;
 
-/// A per-thread wrapper around the `Arc<Engine>`. Commands clone a reference to the wrapper, so that threads do not
-/// contend for the engine's reference count.
+/// A per-thread wrapper around the `Arc<Engine>`. Commands clone a pointer to this wrapper instead of cloning the
+/// `Arc<Engine>`. Otherwise all threads would contend for one reference count.
 #[repr(align(128))]
 #[derive(Debug)]
 pub struct LocalEngine(Arc<Engine>);
@@ -285,8 +288,8 @@ impl Worker {
         self.seen = self.seen.max(logged_to + 1);
     }
 
-    /// Returns the log offset that must be durable before the pending replies are sent, and clears the stored offset.
-    /// See [`Self::record_read_dependency`].
+    /// Returns and clears the offset that [`Self::record_read_dependency`] stored. The log must be durable up to this
+    /// offset before the pending replies are sent.
     #[inline]
     pub fn take_read_dependency(&mut self) -> Option<u64> {
         std::mem::take(&mut self.seen).checked_sub(1)
@@ -311,8 +314,8 @@ impl Worker {
         self.meter.in_script = false;
     }
 
-    /// Makes the next command record which keys it changes, but only if a listener needs that information. The
-    /// command's shards must already be locked.
+    /// Enables the recording of changed keys for the next command, if a listener needs them. The command's shards must
+    /// already be locked.
     #[inline]
     pub fn collect_changed_keys(&mut self) {
         self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();

@@ -45,8 +45,8 @@ const TAG: usize = 16;
 const BLOCK: usize = 64 << 10;
 /// The last-block flag: the top bit of a block's length field.
 const LAST_BLOCK_FLAG: u32 = 1 << 31;
-/// Number of blocks encrypted with one key. The key changes long before a nonce could repeat or the AES-GCM data limit
-/// could be reached.
+/// Number of blocks after which the encryption key changes. The number is small enough that nonces never repeat, and
+/// that each key stays far below the AES-GCM data limit.
 const BLOCKS_PER_SEGMENT: u32 = 1 << 24;
 /// The constant first 7 bytes of the 12-byte nonce. The STREAM construction supplies the other 5 bytes. A constant
 /// prefix is safe because no two files share a key.
@@ -67,7 +67,7 @@ pub enum DecryptError {
     /// No keys are configured.
     #[error("the file is encrypted with key \"{0}\", and there is no encryption-key-file")]
     NoKeys(String),
-    /// A block failed authentication. It was modified, or the key ID now refers to a different key.
+    /// A block failed authentication. Either the block was modified, or the key file has the wrong key for this key ID.
     #[error(
         "block {block} at byte {at} of the encrypted file is damaged, or the key named \"{key}\" is not the one that it was written with"
     )]

@@ -40,8 +40,8 @@ pub trait WriteFile: Write + Send + Debug {
     fn cut(&mut self, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Finishes writing. An encrypted file writes an end marker so that truncation can be detected. Call this before
-    /// the final sync. A log interrupted by a crash has no end marker.
+    /// Finishes the file. Call this before the final sync. If the file is encrypted, appends an end marker, so that
+    /// readers can detect truncation. After a crash, an AOF that was still being written lacks this marker.
     fn finish(&mut self) -> io::Result<()> {
         self.flush()
     }
@@ -75,7 +75,7 @@ pub trait Fs: Send + Sync + Debug {
     fn read_at(&self, path: &Path, from: u64, len: usize) -> io::Result<Vec<u8>>;
     /// Returns a file's on-disk length in bytes, or a `NotFound` error if it does not exist.
     fn len(&self, path: &Path) -> io::Result<u64>;
-    /// Returns `true` if the file has no readable content.
+    /// Returns `true` if reading the file would yield no bytes.
     fn is_blank(&self, path: &Path) -> io::Result<bool> {
         Ok(self.len(path)? == 0)
     }

@@ -44,7 +44,7 @@ pub enum RdbOpenError {
 /// An open file.
 pub type Reader = FileReader<Box<dyn Read + Send>>;
 
-/// An observer that controls a running save. It is called after each step.
+/// Callbacks that a running save invokes after each step. They receive its progress, and can slow or cancel the save.
 pub trait Watcher {
     /// Reports that `done` keys have been saved. Returns `false` to cancel the save.
     fn keys(&self, done: u64) -> bool;

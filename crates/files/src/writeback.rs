@@ -1,5 +1,5 @@
-//! Syncs a large file incrementally while it is being written. Otherwise unsynced data would pile up in memory. The
-//! final sync would then occupy a CPU core in the kernel for so long that clients would notice the delay.
+//! Syncs a large file in small steps while it is being written. A single sync at the end would have much more data to
+//! write. It would keep a CPU core busy in the kernel, and thus delay clients.
 //!
 //! Must not know: what is in the file.
 

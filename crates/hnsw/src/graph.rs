@@ -54,8 +54,8 @@ pub struct NodeLinks {
 }
 
 impl Graph {
-    /// Creates a graph that aims for at most `2 * m` links per node in layer 0, and `m` in other layers. `m` is clamped
-    /// to the range from 4 to 128.
+    /// Creates an empty graph. The soft limit on a node's links is `2 * m` in layer 0, and `m` in the other layers. `m`
+    /// is clamped to `4..=128`.
     pub fn new(m: usize) -> Self {
         Self {
             nodes: SharedRows::new(1, CHUNK_BYTES),

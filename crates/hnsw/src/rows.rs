@@ -17,7 +17,8 @@ pub struct SharedRows<T> {
 }
 
 impl<T: Clone> SharedRows<T> {
-    /// Creates a table with `width` items per row. A chunk holds up to `chunk_bytes`, but at least one row.
+    /// Creates a table with `width` items per row. Rows are allocated in chunks of at most `chunk_bytes`. If a row is
+    /// larger than that, each chunk holds one row.
     pub fn new(width: usize, chunk_bytes: usize) -> Self {
         let rows_per_chunk = (chunk_bytes / (width * size_of::<T>())).max(1) as u32;
         Self {

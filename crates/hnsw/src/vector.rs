@@ -37,7 +37,7 @@ pub struct EncodedVector<'a> {
     pub bytes: Cow<'a, [u8]>,
     /// The Euclidean length of the original vector, or 1 for a zero vector.
     pub norm: f32,
-    /// The scale of [`Quantization::Int8`]: a component with this value is encoded as 127. Always 0 for other formats.
+    /// For [`Quantization::Int8`], the component value that the byte 127 represents. For other formats, this is 0.
     pub range: f32,
 }
 
@@ -81,7 +81,8 @@ impl VectorFormat {
         }
     }
 
-    /// Approximates the original vector. The components of a binary vector are 1 or -1.
+    /// Reconstructs an approximation of the original vector. With binary quantization, each returned component is 1 or
+    /// -1.
     pub fn decode(self, vector: &EncodedVector<'_>) -> Vec<f32> {
         let EncodedVector { bytes, norm, range } = vector;
         match self.quantization {

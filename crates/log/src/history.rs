@@ -105,19 +105,19 @@ pub enum Why {
     /// The replica uses this server's previous replication ID, but its offset is past the point at which this server
     /// switched IDs.
     PastSecond {
-        /// The first byte requested.
+        /// The offset that the replica sent in PSYNC.
         wanted: i64,
-        /// The highest offset at which a partial resync with the previous replication ID is possible.
+        /// The last offset for which the previous replication ID is valid.
         end: u64,
     },
     /// The requested bytes are no longer in the backlog.
     NotKept {
-        /// The first byte requested.
+        /// The offset that the replica sent in PSYNC.
         wanted: i64,
     },
     /// The requested bytes do not exist yet.
     NotYet {
-        /// The first byte requested.
+        /// The offset that the replica sent in PSYNC.
         wanted: i64,
     },
 }
@@ -143,7 +143,8 @@ impl History {
         self.second
     }
 
-    /// Switches to the new `id` when this replica is promoted at log offset `end`.
+    /// Switches to the replication ID `id` because this replica has become a primary. The old ID stays valid up to the
+    /// log offset `end`.
     pub fn promoted(&mut self, id: ReplId, end: u64) {
         self.second = Some(Second { id: self.id, end });
         self.id = id;

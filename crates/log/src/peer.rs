@@ -28,8 +28,8 @@ pub struct Introduction {
     pub eof: bool,
     /// True if the replica accepts a new replication ID in `+CONTINUE` (`capa psync2`).
     pub psync2: bool,
-    /// True if the replica announced `capa promotable`. Sentinel may promote such a replica. The capability also states
-    /// that the replica has data from this server, possibly from before this server restarted.
+    /// True if the replica announced `capa promotable`. This means two things: Sentinel may promote the replica, and
+    /// the replica holds data from this server. That data may predate this server's last restart.
     pub promotable: bool,
     /// True if the replica wants only a snapshot, without the stream (`rdb-only 1`).
     pub rdb_only: bool,
@@ -107,7 +107,7 @@ impl Introduction {
             b"capa" if value.eq_ignore_ascii_case(b"eof") => self.eof = true,
             b"capa" if value.eq_ignore_ascii_case(b"psync2") => self.psync2 = true,
             b"capa" if value.eq_ignore_ascii_case(b"promotable") => self.promotable = true,
-            // Later versions may add capabilities, which a primary can safely ignore.
+            // Ignore the version and unknown capabilities, because newer replicas may announce additional capabilities.
             b"capa" | b"version" => {}
             b"rdb-only" => {
                 self.rdb_only = match number(value) {

@@ -9,7 +9,7 @@ pub const MAX_OFFSET: u64 = u64::MAX / 4;
 /// The position of a dataset in a replication history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPosition {
-    /// The replication id of the log up to this position.
+    /// The replication ID under which the log was written up to this position.
     pub id: ReplId,
     /// The replication offset.
     pub offset: u64,

@@ -15,16 +15,16 @@
 //!
 //! Must not know: clocks, the written data, the clients.
 
-/// The permitted write rate is chosen so that the remaining buffer space would last this long, in ms.
+/// The throttle divides the free buffer space by this time, in ms, to get the permitted write rate.
 const TIME_LEFT_MS: u64 = 5_000;
-/// Maximum burst size, expressed as milliseconds of writing at the permitted rate. Unused write allowance accumulates
-/// only up to this amount.
+/// Limits bursts of writes. While writers are idle, they save up their allowance for at most this many ms.
 const MAX_BURST_MS: u64 = 20;
-/// Minimum write rate, in bytes per second. Writers may continue at this rate after the retained data has reached its
-/// limit.
+/// Minimum write rate, in bytes per second. Writers keep this rate even when the data retained for replicas has reached
+/// its limit.
 ///
-/// The rate is low enough that only a very slow replica lets the retained data grow to twice the limit. For example,
-/// with a limit of 5% of the data set, the replica would have to receive and load its snapshot at under 5 MB/s.
+/// A replica is dropped when that data reaches twice the limit, but at this rate that takes a long time. For example,
+/// suppose that the limit is 5% of the data set. A replica is then dropped only if it receives and loads the snapshot
+/// at less than 5 MB/s.
 const MIN_BYTES_PER_SEC: u64 = 256 << 10;
 
 /// The write rate limiter for full synchronizations.
@@ -44,22 +44,23 @@ pub struct ThrottleSample {
     pub now_ms: u64,
     /// Number of bytes retained for the replicas that are in a full synchronization.
     pub held: u64,
-    /// Limit on retained bytes.
+    /// The limit for `held`, in bytes.
     pub bound: u64,
     /// Offset of the log's end.
     pub end: u64,
 }
 
 impl ThrottleSample {
-    /// Returns `true` if retained data has reached twice the bound. Writers are then blocked, and the replica that is
-    /// furthest behind should be dropped.
+    /// Returns `true` if `held` is at least twice `bound`. In that state, the throttle blocks all writers, and the
+    /// caller should disconnect the replica that lags the most.
     pub fn is_full(&self) -> bool {
         self.held >= self.bound.saturating_mul(2)
     }
 }
 
 impl FullSyncThrottle {
-    /// Returns `true` if writers may proceed until the next sample.
+    /// Updates the throttle with a new sample. Returns `true` if clients may write. The result is valid until the next
+    /// call.
     pub fn is_open(&mut self, sample: ThrottleSample) -> bool {
         let passed_ms = sample.now_ms.saturating_sub(self.sampled_ms);
         let grown = i64::try_from(sample.end.saturating_sub(self.end)).unwrap_or(i64::MAX);
@@ -80,8 +81,8 @@ impl FullSyncThrottle {
             i64::try_from(bytes).unwrap_or(i64::MAX)
         };
         let room = self.room.saturating_sub(grown).saturating_add(rate(passed_ms));
-        // `room` is the number of bytes that may still be written. While `room` is negative, writers wait. A huge
-        // command could cause a very long wait, so `room` has a lower bound.
+        // `room` is the number of bytes that may still be written. Writers wait until it is positive. Limit how
+        // negative it can get, so that one huge command cannot block writers for very long.
         self.room = room.clamp(-rate(TIME_LEFT_MS), rate(MAX_BURST_MS));
         self.room > 0 && !sample.is_full()
     }
@@ -152,7 +153,7 @@ mod tests {
             let least = 60 * MIN_BYTES_PER_SEC.min(rate * 1000) / 10 * 9;
             assert!(written - before > least, "{} at {rate}", written - before);
         }
-        // Stalls are bounded regardless of burst size.
+        // Check that writers are blocked for only a limited time, even after a huge burst.
         let (_, _, longest) = run_and_wait(20_000, 10_000_000, 0);
         assert!(longest < TIME_LEFT_MS + MAX_BURST_MS, "{longest} ms");
     }
@@ -166,8 +167,8 @@ mod tests {
         assert!((taken..most).contains(&written), "{written} of {taken}");
     }
 
-    /// Checks that the retained log data stays close to its limit at any writer and replica speed. Two kinds of excess
-    /// are allowed: writes between two samples, and writes at the guaranteed minimum rate.
+    /// Checks the limit on retained log data, for many speeds of writer and replica. The data may exceed the limit for
+    /// two reasons: the throttle reacts only at the next sample, and it always permits a minimum write rate.
     #[test]
     fn many_seeds_stay_below_the_bound() {
         for seed in 0..200u64 {

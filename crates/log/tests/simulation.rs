@@ -58,8 +58,8 @@ impl Data {
 /// A replica's link.
 enum Link {
     Down,
-    /// A snapshot transfer that completes after `left` more steps. `reader` makes the log retain all data after the
-    /// snapshot point.
+    /// A snapshot is being transferred. `left` is the number of simulation steps until it arrives. Holding `reader`
+    /// keeps the primary from discarding the log after the snapshot point.
     Transfer {
         id: ReplId,
         offset: u64,
@@ -84,7 +84,7 @@ struct Node {
     saved: (History, u64, Data),
 }
 
-/// All servers, plus the data observed at each replication ID and offset.
+/// The state of the simulation. `known` records which data set was seen at each pair of replication ID and offset.
 struct World {
     nodes: Vec<Node>,
     chance: Chance,
@@ -192,8 +192,8 @@ impl World {
         node.saved = (node.history, node.log.end_offset(), node.data);
     }
 
-    /// Restarts a server from its saved state. A primary takes a new replication ID, because its replicas may have
-    /// received data that is missing from the saved state.
+    /// Restarts a server from its saved state. A primary's saved state may be older than the data that its replicas
+    /// have received, so the primary gets a new replication ID.
     fn restart(&mut self, n: usize) {
         let id = self.chance.id();
         let node = &mut self.nodes[n];

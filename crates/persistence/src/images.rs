@@ -49,7 +49,7 @@ impl PressureWatcher for SnapshotThrottle {
 }
 
 impl Images {
-    /// Starts monitoring the memory used by old values that are kept for the snapshot `cut`.
+    /// Starts monitoring how much memory the given snapshot uses for old values.
     pub fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
         let brake = SnapshotThrottle {
             throttle: Arc::clone(&persistence.engine.throttle),
@@ -97,9 +97,8 @@ pub fn cron(persistence: &Persistence) {
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
     if persistence.snapshots.running_for(&paced).is_some() {
-        // Never abandon a snapshot that is being sent to a replica or a migration target. It would not help, because
-        // the slow receiver would just request another snapshot. A receiver that stalls completely is disconnected
-        // instead.
+        // Never abandon a snapshot for a replica or a migration target, because the receiver would just need another
+        // snapshot. If the receiver stops reading completely, it is disconnected.
         return;
     }
     if since.elapsed() < Duration::from_millis(timeout_ms) {

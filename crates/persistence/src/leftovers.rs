@@ -15,7 +15,8 @@ fn writer_of(name: &str) -> Option<i32> {
     number.strip_prefix("repl-").unwrap_or(number).parse().ok()
 }
 
-/// Removes temporary snapshots from the working directory. Does nothing if another server may be using it.
+/// Removes temporary snapshot files from the working directory. Does nothing if another server may share that
+/// directory.
 pub fn remove(persistence: &Persistence) {
     if !persistence.saving.neighbours.is_alone() {
         return;
@@ -33,8 +34,8 @@ pub fn remove(persistence: &Persistence) {
         let Some(process) = writer_of(&name.to_string_lossy()) else {
             continue;
         };
-        // A file with this process's pid is a leftover too, because a server in a container may get the same pid at
-        // every start.
+        // Also remove a file that is named after this process's pid. An earlier run wrote it: in a container, the
+        // server may get the same pid at every start.
         let is_own = process == std::process::id() as i32;
         let is_gone = process > 0 && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH);
         if !is_own && !is_gone {

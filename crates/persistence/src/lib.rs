@@ -35,7 +35,7 @@ use snapshots::Snapshots;
 /// The persistence state of one server.
 #[derive(Debug)]
 pub struct Persistence {
-    /// The data and the clients.
+    /// The engine, which holds the keyspace and the client list.
     pub engine: Arc<Engine>,
     /// Runs the server-level (non-data) commands found while replaying the AOF.
     pub commands: Weak<dyn ServerCommands>,
@@ -61,7 +61,8 @@ pub struct DiskOptions {
     pub lock_directory: bool,
     /// Interval between attempts to write the append-only file after an error.
     pub retry_interval: Duration,
-    /// Maximum time that a shutdown waits for the initial rewrite after the AOF was turned on.
+    /// Turning on the AOF starts a rewrite that creates the first base file. A shutdown waits at most this long for
+    /// that rewrite.
     pub first_base_timeout: Duration,
 }
 
@@ -115,7 +116,8 @@ impl Persistence {
 }
 
 impl ChangeListener for Persistence {
-    /// Schedules a save after FLUSHALL, because the old snapshot would bring the data back after a crash.
+    /// Schedules a save after FLUSHALL. Otherwise a restart after a crash would load the deleted keys from the old
+    /// snapshot.
     fn flushed(&self, _: &ChangeContext<'_, '_>, emptied_all: bool) {
         if emptied_all && !self.engine.config.save_points().is_empty() {
             self.saving.scheduled.store(true, Ordering::Relaxed);

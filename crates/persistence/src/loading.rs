@@ -83,7 +83,7 @@ impl Loading {
         self.current.lock().clone()
     }
 
-    /// Registers a load. INFO shows it until the returned guard is dropped.
+    /// Makes INFO show `progress` while data is being loaded. Dropping the returned guard removes it from INFO.
     pub fn show(&self, mut progress: LoadProgress) -> VisibleLoad<'_> {
         progress.key_delay = Arc::clone(&self.key_delay);
         let progress = Arc::new(progress);
@@ -136,8 +136,8 @@ impl Drop for VisibleLoad<'_> {
 
 /// Loads the server's RDB file. Returns `None` if the file does not exist.
 ///
-/// If the caller has locked all shards, it passes the lock and its worker in `locked`. Otherwise loading uses several
-/// threads.
+/// A caller that has already locked all shards must pass its lock guard and its `Worker` in `locked`. If `locked` is
+/// `None`, several threads load the file in parallel.
 ///
 /// # Errors
 /// Returns an error if the file is not a complete RDB or contains unsupported data.
@@ -158,8 +158,8 @@ pub fn load(
         .show(LoadProgress::new(persistence.engine.now_ms(), fs.len(&path)?));
     let progress = &*shown.progress;
     tracing::info!(file = %path.display(), "Loading DB in memory");
-    // At startup, a cluster node does not know yet whether it is still a primary. So it must keep expired keys, as a
-    // replica does.
+    // A replica keeps expired keys when it loads a file. A cluster node must do so at startup too, because it does not
+    // know yet whether it is a primary or a replica.
     let may_follow = persistence.engine.role.is_replica()
         || (locked.is_none() && persistence.engine.routing.get().is_some());
     let options = LoadOptions {

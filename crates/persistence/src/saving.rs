@@ -29,9 +29,9 @@ pub const SNAPSHOT_BUSY_ERROR: &str = "Another child process is active (AOF?): c
 /// Save status and statistics.
 #[derive(Debug)]
 pub struct Saving {
-    /// The file system to use, backed by [`Saving::encryption`].
+    /// The file system for reading and writing data files. This is [`Saving::encryption`] as a trait object.
     pub fs: Arc<dyn Fs>,
-    /// The layer that encrypts files if keys are configured.
+    /// The file system wrapper that encrypts files. It encrypts only if encryption keys are configured.
     pub encryption: Arc<EncryptedFs>,
     /// Detects other servers that use the same data directory.
     pub neighbours: Neighbours,
@@ -49,12 +49,13 @@ pub struct Saving {
     last_duration_s: AtomicI64,
     /// Number of successful saves.
     saves: AtomicU64,
-    /// True if a snapshot was saved for shutdown. Any later changes must then be saved after all workers have stopped.
+    /// True once the shutdown sequence has saved a snapshot. If the data changes afterwards, it must be saved again
+    /// when all workers have stopped.
     saved_for_shutdown: AtomicBool,
 }
 
 impl Saving {
-    /// Creates the initial state. Startup counts as a save, as in Redis.
+    /// Creates the initial state. As in Redis, the time of the last save is initialized to the startup time.
     pub fn new(files: Arc<dyn Fs>, now_ms: i64) -> Self {
         let encryption = Arc::new(EncryptedFs::new(files, None));
         Self {
@@ -92,8 +93,8 @@ impl Saving {
         self.saves.load(Ordering::Relaxed)
     }
 
-    /// Records whether a snapshot was saved in preparation for shutdown. If one was, [`save_remaining_changes`] saves
-    /// again when the data has changed since.
+    /// Records whether a snapshot has been saved for the coming shutdown. If the data changes after that snapshot,
+    /// [`save_remaining_changes`] saves another one.
     pub fn set_saved_for_shutdown(&self, saved: bool) {
         self.saved_for_shutdown.store(saved, Ordering::Relaxed);
     }
@@ -120,7 +121,7 @@ pub fn changes(persistence: &Persistence) -> u64 {
 /// is already running.
 pub fn path(persistence: &Persistence) -> PathBuf {
     let name = String::from_utf8_lossy(&persistence.engine.config.text(Param::Dbfilename)).into_owned();
-    // If the directory is gone, the error surfaces when the path is used.
+    // Ignore the error if the working directory was deleted. The caller gets an error later, when it uses the path.
     persistence.saving.fs.working_dir().unwrap_or_default().join(name)
 }
 
@@ -171,8 +172,8 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
     Ok(())
 }
 
-/// Saves the current data. Calls `cut_made` once the snapshot point is fixed. Changes made after that point are not
-/// saved. No lock may be held.
+/// Saves the current data. Calls `cut_made` as soon as the snapshot's point in time has been chosen. Later changes are
+/// not saved. The caller must not hold any lock.
 ///
 /// # Errors
 /// See [`NotSaved`]. The old file is unchanged.
@@ -182,7 +183,8 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     saving
         .tried_at_ms
         .store(persistence.engine.steady_ms(), Ordering::Relaxed);
-    // Resolve the path first, because a client may change the directory as soon as it learns that the save has started.
+    // Resolve the path before reporting that the save has started. After that report, the client may run CONFIG SET
+    // dir.
     let path = path(persistence);
     let cut = snapshots::cut(persistence, claim, HeaderOptions::default())
         .map_err(|e| NotSaved::Failed(e.to_string()))?;
@@ -283,7 +285,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
     if due.is_none() && !scheduled {
         return;
     }
-    // Another snapshot may have started in the meantime. The save then stays due and is retried later.
+    // The claim fails if another snapshot has just started. In that case, a later call tries the save again.
     let Some(claim) = persistence.snapshots.claim(Purpose::BackgroundSave) else {
         return;
     };
@@ -294,15 +296,17 @@ pub fn cron(persistence: &Arc<Persistence>) {
             point.seconds
         );
     }
-    // Clear the flag before the snapshot starts, so that a BGSAVE SCHEDULE during this save triggers another one.
+    // Clear the flag before the save starts. A BGSAVE SCHEDULE that arrives during the save then sets the flag again
+    // and causes a second save.
     let scheduled = saving.scheduled.swap(false, Ordering::Relaxed);
     if begin_in_background(persistence, claim).is_err() && scheduled {
         saving.scheduled.store(true, Ordering::Relaxed);
     }
 }
 
-/// Saves a second time during shutdown, if the data has changed since the first save. Clients can still write after the
-/// first save starts, until writes are paused. Runs at the end of shutdown, after all work has stopped.
+/// Saves the data again if it has changed since the shutdown's first save. This can happen because clients may write
+/// between the start of that save and the moment when writes are paused. Called at the end of shutdown, after all work
+/// has stopped.
 ///
 /// Also removes the temporary file of a cancelled save. The thread that created the file may be blocked on the disk and
 /// unable to remove it.

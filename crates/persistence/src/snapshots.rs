@@ -32,9 +32,9 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Purpose {
     /// A foreground save, for SAVE or shutdown. The caller waits until it completes.
     Save,
-    /// BGSAVE, or a save point.
+    /// A background save, started by BGSAVE or by the `save` directive.
     BackgroundSave,
-    /// The base of the append-only file.
+    /// An AOF rewrite. The snapshot becomes the AOF's new base file.
     Rewrite,
     /// A replica's full synchronization.
     FullSync,
@@ -55,9 +55,9 @@ pub struct Snapshots {
     logged_at: Mutex<Option<Instant>>,
     /// The old values of keys that were changed before the snapshot scanned them.
     pub images: Images,
-    /// Peak size of the old values kept for the last RDB save, in bytes.
+    /// Peak memory, in bytes, that the last RDB save used to keep the old values of keys that changed while it ran.
     pub last_save_images: AtomicU64,
-    /// Peak size of the old values kept for the last AOF rewrite, in bytes.
+    /// Peak memory, in bytes, that the last AOF rewrite used to keep the old values of keys that changed while it ran.
     pub last_rewrite_images: AtomicU64,
 }
 
@@ -137,7 +137,8 @@ impl Snapshots {
         running.map(|(purpose, since)| (purpose, since.elapsed()))
     }
 
-    /// Returns the elapsed time of the running snapshot if it has one of these purposes.
+    /// Returns how long the current snapshot has been running. Returns `None` if there is no snapshot, or if its
+    /// purpose is not in `purposes`.
     pub fn running_for(&self, purposes: &[Purpose]) -> Option<Duration> {
         let (purpose, time) = self.running()?;
         purposes.contains(&purpose).then_some(time)
@@ -242,11 +243,11 @@ pub fn cut<'k>(
     cut_then(persistence, claim, notes, |_, _| {})
 }
 
-/// Starts a snapshot, and calls `at_cut` with the log offset and the selected database at the snapshot point. No
-/// changes can be appended to the log while `at_cut` runs.
+/// Starts a snapshot and calls `at_cut`. The arguments of `at_cut` are the log offset of the snapshot point and the
+/// database that is selected there. No changes can be appended to the log while `at_cut` runs.
 ///
 /// # Errors
-/// Fails like [`cut`], without calling `at_cut`.
+/// Fails in the same cases as [`cut`]. `at_cut` is then not called.
 pub fn cut_then<'k>(
     persistence: &'k Persistence,
     _claim: &Claim,
@@ -257,8 +258,8 @@ pub fn cut_then<'k>(
     let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
-    // Lock the function libraries too. The shard locks are not enough, because a library can be changed and logged
-    // without them.
+    // Lock the function libraries too. Commands such as FUNCTION LOAD change a library and write to the log without
+    // locking any shard.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
     let notes = HeaderOptions {
@@ -310,8 +311,8 @@ pub fn begin_file(
         (persistence.engine.now_ms() / 1000).to_string().as_bytes(),
     );
     file.aux("used-mem", memory::used().to_string().as_bytes());
-    // As in Redis 7.0.15, omit the replication position on a primary that has never had a replica, because no replica
-    // could resume from it.
+    // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
+    // position for a partial resync. Redis 7.0.15 omits it too.
     let role = &persistence.engine.role;
     let is_known = role.is_replica() || role.has_backlog();
     if let Some((offset, db)) = notes.place.filter(|_| is_known)

@@ -7,11 +7,8 @@ use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, Uid, faccessat};
 
-/// Checks the permissions of the working directory, if save points are configured. A full disk passes the check,
-/// because the server can still load and serve its data.
-///
-/// # Errors
-/// Returns a message for the operator. With `stop-writes-on-bgsave-error no`, the message is only logged.
+/// Checks that the server has permission to write to the working directory. Does nothing without save points. Free
+/// space is not checked, because a server with a full disk can still load and serve its data.
 pub fn check(config: &Config) -> Result<(), String> {
     if config.save_points().is_empty() {
         return Ok(());

@@ -12,7 +12,7 @@ use holdfast_storage::user_data;
 /// Time allowed for the report of a SIGABRT, in seconds.
 const REPORT_TIMEOUT_SECS: u32 = 30;
 
-/// True if the process raised SIGABRT itself, after it logged the cause.
+/// True if the process is aborting deliberately. The cause is already logged, so the SIGABRT needs no further report.
 static IS_ABORTING: AtomicBool = AtomicBool::new(false);
 
 /// Logs a panic with a backtrace. `command` describes the work that the thread was doing.
@@ -36,7 +36,8 @@ pub fn crash(cause: &str) -> ! {
 
 /// Logs a received SIGABRT, and aborts the process. `running` lists the commands and jobs that are in progress.
 pub fn on_abort_signal(running: impl FnOnce() -> Vec<String>) -> ! {
-    // The report needs locks that a stuck thread may hold. In that case, SIGALRM terminates the process.
+    // Building the report could block forever on a lock that a stuck thread holds. Set an alarm, so that SIGALRM
+    // terminates the process in that case.
     nix::unistd::alarm::set(REPORT_TIMEOUT_SECS);
     if !IS_ABORTING.load(Ordering::SeqCst) {
         let running = running().join("; ");
@@ -73,7 +74,7 @@ fn log(details: &str) {
     if tracing::enabled!(tracing::Level::ERROR) {
         tracing::error!("{report}");
     } else {
-        // `loglevel nothing` must not hide a crash.
+        // Logging is off (`loglevel nothing`), so report the crash on stderr.
         let _best_effort = writeln!(io::stderr(), "{report}");
     }
 }

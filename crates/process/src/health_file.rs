@@ -1,7 +1,8 @@
-//! Tells `holdfast healthcheck` how to reach this server, so that an image's health check works with any configuration.
+//! Writes a file that tells `holdfast healthcheck` how to reach this server. A container's health check therefore works
+//! with any server configuration.
 //!
-//! The variable `HOLDFAST_HEALTH_FILE` names the file. It is empty while the server loads its data at startup.
-//! Afterwards it holds the tool's options, one per line.
+//! The environment variable `HOLDFAST_HEALTH_FILE` holds the path. The file is empty while the server loads its data at
+//! startup. Afterwards the file holds the options for `holdfast healthcheck`, one per line.
 
 use holdfast_config::{Config, Param};
 
@@ -35,7 +36,8 @@ fn options(config: &Config) -> String {
     }
 }
 
-/// Returns the options for the certificate that this server uses as a client, unless its key needs a password.
+/// Returns the `holdfast healthcheck` options that select this server's client certificate. Returns `None` if there is
+/// no certificate, or if its key needs a password.
 fn identity(config: &Config) -> Option<String> {
     let [cert, key, password] = match config.text(Param::TlsClientCertFile).is_empty() {
         true => [Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass],

@@ -1,4 +1,5 @@
-//! Reports the server's state to the service manager that `supervised` selects. See `sd_notify(3)`.
+//! Reports the server's state to a service manager, such as systemd. The `supervised` directive selects the manager.
+//! See `sd_notify(3)`.
 
 use std::env;
 use std::ffi::{OsStr, OsString};

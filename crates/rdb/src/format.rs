@@ -44,7 +44,7 @@ impl RdbFormat {
         self.dialect
     }
 
-    /// Returns `true` if Redis 7.0 and every Valkey can read the data.
+    /// Returns `true` if Redis 7.0 and all versions of Valkey can read this format.
     pub fn is_portable(self) -> bool {
         self.features == DataFeatures::NONE
     }

@@ -100,8 +100,8 @@ fn node(input: &mut impl RdbInput) -> Result<Option<ListNode>, RdbError> {
             if !element.is_empty() {
                 return Ok(Some(ListNode::plain(element)));
             }
-            // Store the empty element in a packed node. Otherwise it would later be saved as an empty plain node, which
-            // Redis rejects.
+            // Redis rejects a plain node that is empty. Put the empty string into a packed node, so that Redis can load
+            // the list after Holdfast has saved it.
             let mut pack = Listpack::new();
             pack.push_back(&element);
             Ok(Some(ListNode::packed(pack)))

@@ -23,13 +23,13 @@ pub(crate) fn max_decompressed_len(len: u64) -> u64 {
     len.saturating_mul(MAX_COPY_BYTES as u64 / 3)
 }
 
-/// The compressor's position table, reused across strings.
+/// An LZF compressor. It keeps its hash table between strings, to avoid allocating a new one each time.
 #[derive(Clone)]
 pub(crate) struct Compressor {
     /// Maps the hash of a three-byte sequence to its most recent position, stored as `base + position + 1`.
     positions: Vec<u32>,
-    /// Offset added to every value stored in `positions`. It is increased for each new string. Stale entries from
-    /// earlier strings can be recognized by comparing them with `base`, so the table rarely needs clearing.
+    /// An offset that is added to every value in `positions`, and that grows with each new string. A value that is not
+    /// above `base` comes from an earlier string and is ignored, so the table rarely needs clearing.
     base: u32,
 }
 

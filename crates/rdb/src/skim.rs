@@ -90,7 +90,8 @@ impl<I: RdbInput> RdbInput for Chain<'_, I> {
     }
 }
 
-/// A part of an element.
+/// How one part of a collection's element is encoded. For example, a sorted set element has two parts: the member and
+/// the score.
 #[derive(Clone, Copy)]
 enum ElementPart {
     Text,

@@ -43,7 +43,7 @@ types! {
     Hash = 4,
     /// A sorted set with its scores stored as 8-byte doubles.
     Zset2 = 5,
-    /// A module value in the old format, which cannot be skipped.
+    /// A module value in the old format. A reader cannot skip it, because only the module knows where it ends.
     Module = 6,
     /// A module's value.
     Module2 = 7,
@@ -67,7 +67,7 @@ types! {
     ZsetListpack = 17,
     /// A list whose nodes are listpacks or single large elements.
     ListQuicklist2 = 18,
-    /// A stream with the counters of Redis 7.0.
+    /// A stream that also stores the counters added in Redis 7.0, such as `entries-added`.
     StreamListpacks2 = 19,
     /// A set in a listpack.
     SetListpack = 20,
@@ -81,7 +81,7 @@ types! {
     HashMetadata = 24,
     /// A listpack hash whose fields may expire (Redis 7.4).
     HashListpackEx = 25,
-    /// A stream that also stores idempotent IDs (Redis 8.6).
+    /// A stream that also stores the IDs that XADD IDMP uses to detect duplicates (Redis 8.6).
     StreamListpacks4 = 26,
     /// A stream that also stores the entries released by XNACK (Redis 8.8).
     StreamListpacks5 = 27,
@@ -91,14 +91,14 @@ types! {
     Array = 28,
 }
 
-/// Selects the Redis or the Valkey format for writing hashes with expiring fields. A choice is needed because the
-/// default RDB version cannot represent such hashes.
+/// The RDB format to use for hashes with expiring fields. The default RDB version cannot store such hashes, and Redis
+/// and Valkey have each added their own format for them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// Redis 7.4, version 12.
+    /// The format of Redis 7.4 (RDB version 12).
     #[default]
     Redis,
-    /// Valkey 9, version 80.
+    /// The format of Valkey 9 (RDB version 80).
     Valkey,
 }
 

@@ -23,13 +23,13 @@ use crate::{extension, hash, list, set, stream, zset};
 /// Configured size limits that determine the encodings of loaded values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EncodingLimits {
-    /// `list-max-listpack-size`.
+    /// The size limit for each listpack in a list (`list-max-listpack-size`).
     pub list: ListLimits,
-    /// `set-max-*`.
+    /// The size limits for sets in the intset and listpack encodings (`set-max-*`).
     pub set: SetLimits,
-    /// `hash-max-listpack-*`.
+    /// The size limits for hashes in the listpack encoding (`hash-max-listpack-*`).
     pub hash: HashLimits,
-    /// `zset-max-listpack-*`.
+    /// The size limits for sorted sets in the listpack encoding (`zset-max-listpack-*`).
     pub zset: ZsetLimits,
 }
 

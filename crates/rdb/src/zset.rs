@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! Reads and writes sorted sets in the RDB format.
 
 use std::io::{self, Write};
 
@@ -42,8 +42,8 @@ pub(crate) fn read(input: &mut impl RdbInput, ty: Type, limits: &ZsetLimits) -> 
                 error: None,
             };
             let zset = if count <= limits.max_listpack_entries as u64 {
-                // Read all members first, because their lengths determine the encoding. Starting with a listpack and
-                // converting it later would lose the sign of a -0 score.
+                // Read all members before choosing the encoding, because one long member rules out a listpack. Do not
+                // start with a listpack and convert it later, because a listpack stores the score -0 as 0.
                 let mut some = Vec::new();
                 for member in members.by_ref() {
                     some.push(member); // avoid `collect`, because the declared count is untrusted
@@ -104,8 +104,8 @@ impl<I: RdbInput> Iterator for Members<'_, I> {
         }
     }
 
-    /// Returns the member count declared in the input, so that a large sorted set is built in the large encoding from
-    /// the start. No memory is preallocated based on this count.
+    /// Returns the number of remaining members according to the input. The caller uses this number to choose the sorted
+    /// set's encoding in advance, but not to preallocate memory.
     fn size_hint(&self) -> (usize, Option<usize>) {
         (usize::try_from(self.left).unwrap_or(usize::MAX), None)
     }

@@ -89,8 +89,8 @@ impl Failover {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// Returns `true` if the next PSYNC should include FAILOVER, which asks the target to take over. In that case, also
-    /// increments `request_count`.
+    /// Returns `true` and increments `request_count` if the next PSYNC should have the FAILOVER option. That option
+    /// asks the failover's target to become the primary.
     pub fn record_failover_request(&self) -> bool {
         let asks = self.state() == FailoverState::InProgress;
         if asks {
@@ -188,8 +188,8 @@ pub fn answered(replication: &Arc<Replication>, answer: Result<(), &str>) {
         return;
     }
     if let Err(refusal) = answer {
-        // The reply to an earlier request may have been lost. If a retry finds that the target is already a primary,
-        // the failover has succeeded.
+        // The target may have accepted an earlier `PSYNC ... FAILOVER` whose reply was lost. It then rejects the retry
+        // because it is already a primary. That rejection means that the failover has succeeded.
         let has_taken_over =
             failover.request_count.load(Ordering::Relaxed) > 1 && refusal.contains(PSYNC_FAILOVER_ERROR);
         if !has_taken_over {
@@ -230,8 +230,8 @@ fn is_wanted(replica: &AttachedReplica, options: &FailoverOptions) -> bool {
 /// Waits until a replica has caught up, then fails over to it.
 fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, number: u64) {
     let failover = &replication.failover;
-    // Wait for any REPLICAOF that started before this failover to finish. REPLICAOF holds all shard locks when it
-    // checks for a failover, so locking a single shard is enough to wait for it.
+    // A REPLICAOF may have started before this failover. Wait until it has finished. Locking any one shard is enough,
+    // because REPLICAOF has all shards locked when it checks whether a failover is running.
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
@@ -285,8 +285,8 @@ fn ask(replication: &Replication) -> Option<AckRequest> {
     })
 }
 
-/// Makes this server a replica of the target. `end` is the expected end offset of the log, if any. Returns `false`
-/// without changing the role if the log has grown past `end`.
+/// Makes this server a replica of the failover's target. If `end` is given, the log must still end at that offset. If
+/// the log has grown, this server stays the primary and the function returns `false`.
 fn step_down_for(
     replication: &Arc<Replication>,
     number: u64,
@@ -308,8 +308,8 @@ fn step_down_for(
     }
     failover.set(FailoverState::InProgress);
     replica::follow(replication, &mut all, &functions, host.to_owned(), port, None);
-    // Close the target's replication connection. If the target has not taken over yet, it will do so after reading the
-    // remaining data.
+    // Close the connection over which the target replicated from this server. If the target is not the primary yet, it
+    // first reads the data that was already sent, and then takes over.
     for replica in replication.primary.replicas() {
         if replica.is_at(host, port) {
             replica.client.kill();

@@ -86,8 +86,8 @@ impl ReplicationState {
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
-    /// Returns the offset that `node` has acknowledged, or `None` if `node` is neither in the in-sync set nor joining
-    /// it.
+    /// Returns the offset that `node` has acknowledged. Returns `None` unless `node` is an in-sync replica or is
+    /// becoming one.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
@@ -118,8 +118,8 @@ impl Replication {
         replication
     }
 
-    /// Returns `true` if replicated commands must be written to this node's AOF before they are acknowledged to the
-    /// primary. This keeps the node from losing acknowledged writes if it is promoted and then restarts.
+    /// Returns `true` if this replica must write commands to its AOF before it acknowledges them. Otherwise a replica
+    /// that is promoted and then restarted could lose acknowledged writes.
     pub fn acks_after_aof_write(&self) -> bool {
         self.engine.routing.get().is_some()
             && self.engine.config.replication_acks() == ReplicationAcks::InSync
@@ -143,7 +143,7 @@ impl Replication {
         self.state.lock().role.clone()
     }
 
-    /// Returns a log reader for a replica's partial resync request.
+    /// Handles a replica's request for a partial resync. Returns a log reader that starts at the requested offset.
     ///
     /// # Errors
     /// Returns the reason ([`Why`]) that a full sync is needed instead.
@@ -170,8 +170,8 @@ impl Replication {
         self.append_message(commands)
     }
 
-    /// Stops or resumes appending non-write commands to the log. Used at shutdown, so that the log does not grow past
-    /// the offset saved in the final data file.
+    /// Sets whether the server is shutting down. During shutdown, commands that change no data are not appended to the
+    /// log. The log must not grow past the offset that is saved in the final data file.
     pub fn set_shutting_down(&self, on: bool) {
         self.state.lock().is_shutting_down = on;
     }
@@ -181,8 +181,8 @@ impl Replication {
         self.state.lock().history
     }
 
-    /// Records that this server's current replication id is about to be sent to replicas. The id that was loaded from
-    /// the files is no longer used afterwards.
+    /// Forgets the replication id and offset that were loaded from the files. Call this before sending the server's
+    /// current replication id to a replica.
     pub fn mark_id_shared(&self) {
         self.state.lock().restored_position = None;
     }
@@ -193,8 +193,8 @@ impl Replication {
     /// a primary and learn only later that it is a replica. If it has written nothing in between, it can still resync
     /// from the position saved in its files.
     ///
-    /// This server's own replicas are disconnected only when the history changes. They therefore stay connected if the
-    /// new primary's address turns out to be wrong.
+    /// This function does not disconnect this server's own replicas. That happens later, if the replication history
+    /// changes. A wrong address for the new primary therefore does not disconnect them.
     pub fn become_replica(&self, all: &Locked<'_>, host: String, port: u16, node: Option<NodeId>) {
         assert!(all.holds_all(), "a role change requires all shard locks");
         let known = {
@@ -235,13 +235,14 @@ impl Replication {
             state.history.promoted(new_id(), end);
             state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
-            // Replicas learn the new id when they reconnect, and resume from their offset. Disconnect them before
-            // anything is appended, or they would store the new entries under the old replication id.
+            // Disconnect the replicas before anything is appended to the log. Otherwise they would store the new
+            // entries under the old replication id. When they reconnect, they learn the new id and resume from their
+            // offset.
             self.disconnect_replicas();
         }
         self.engine.note_role(false);
-        // Recount the good replicas now. No replica is connected yet, and `min-replicas-to-write` must already apply to
-        // the first write.
+        // Update the replica count for `min-replicas-to-write` now, so that the check is correct for the very first
+        // write. No replica is connected yet.
         self.primary.refresh_good(self);
         true
     }
@@ -275,7 +276,7 @@ impl Replication {
         self.disconnect_replicas();
     }
 
-    /// Restores the replication id and offset that a loaded file records.
+    /// Restores the replication id and offset from the metadata of a loaded file.
     ///
     /// A replica keeps the id, and can partially resync if its primary's backlog still contains the offset. A primary
     /// takes a new id, because other servers may have logged more writes under the old id. As in Redis 7.0.15, the old
@@ -337,7 +338,7 @@ impl Replication {
         self.engine.log.start_mirroring(db);
     }
 
-    /// Starts a new history, preventing partial resyncs from the old one (DEBUG CHANGE-REPL-ID).
+    /// Generates a new replication id (DEBUG CHANGE-REPL-ID). Replicas that have the old id then need a full sync.
     pub fn change_id(&self) {
         let mut state = self.state.lock();
         state.history.replaced(new_id());
@@ -361,8 +362,8 @@ impl RoleOwner for Replication {
         self.follower.is_up()
     }
 
-    /// Logs commands that change no data, such as GETACK or PUBLISH. This is allowed during FAILOVER until the log is
-    /// frozen. The failover then has to wait until the replica has received these commands too.
+    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This also works during FAILOVER,
+    /// which then waits for the replica to receive these commands. It stops working once FAILOVER has frozen the log.
     fn append_message(&self, commands: &[u8]) -> Option<u64> {
         let state = self.state.lock();
         let may_grow = state.role == ConfiguredRole::Primary
@@ -371,7 +372,7 @@ impl RoleOwner for Replication {
         may_grow.then(|| self.engine.log.append_control(commands))
     }
 
-    /// Returns the replication id to store in an RDB or AOF file. `end` is the replication offset of the file's data.
+    /// Returns the replication id to store in an RDB or AOF file that holds the data up to replication offset `end`.
     /// The caller must hold all shard locks.
     fn id_at(&self, end: u64) -> ReplId {
         let state = self.state.lock();
@@ -413,8 +414,8 @@ impl HistoryKeeper for Replication {
         self.resume(place);
     }
 
-    /// Returns the log's end position, from which replication can resume, or `None` if replication has never been used.
-    /// The caller must hold all shards.
+    /// Returns the position of the end of the log. Replication can resume from there. Returns `None` on a primary that
+    /// has no backlog. The caller must hold all shard locks.
     fn place(&self, all: &Locked<'_>) -> Option<LogPosition> {
         assert!(all.holds_all(), "the log position requires all shard locks");
         if !self.engine.role.is_replica() && !self.engine.role.has_backlog() {

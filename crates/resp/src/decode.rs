@@ -84,7 +84,7 @@ pub struct DecodeScratch {
     slots: Vec<Slot>,
     /// Commands of a batch.
     batch: Vec<BatchedCommandEnd>,
-    /// A reusable decoder state for commands that arrive in several reads.
+    /// An unused `Partial`, kept to save an allocation the next time that a command is split across socket reads.
     spare: Option<Box<Partial>>,
 }
 
@@ -125,7 +125,7 @@ impl DecodeScratch {
 /// cannot run past the end of the argument.
 pub type BigRead<'a> = bytes::buf::Limit<&'a mut Vec<u8>>;
 
-/// Maximum capacity that `DecodeScratch::slots` keeps between commands, in arguments.
+/// Maximum number of argument slots that `DecodeScratch::slots` keeps allocated after a command.
 const MAX_RETAINED_SLOTS: usize = 16 << 10;
 
 /// A connection's command decoder. It takes only a pointer's worth of memory unless a command is partly received.

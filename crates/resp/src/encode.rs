@@ -69,8 +69,8 @@ impl Reply {
         self.limit = bytes;
     }
 
-    /// Returns `true` if the size limit caused a string to be omitted since the last call. The reply is then incomplete
-    /// and must not be sent.
+    /// Returns `true` if the reply is truncated, and clears that flag. A reply is truncated when a string does not fit
+    /// within the size limit. Such a reply must not be sent.
     #[inline]
     pub fn take_truncated(&mut self) -> bool {
         std::mem::take(&mut self.is_cut)

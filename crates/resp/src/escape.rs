@@ -1,7 +1,7 @@
 //! Escapes binary strings for MONITOR, configuration files and printed replies.
 
-/// Appends `bytes` as printable ASCII with C string escapes. Between double quotes, [`crate::split_args`] parses the
-/// result back to `bytes`.
+/// Appends `bytes` to `out` as printable ASCII, using C escapes such as `\n`. If the result is enclosed in double
+/// quotes, [`crate::split_args`] turns it back into `bytes`.
 pub fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         match byte {

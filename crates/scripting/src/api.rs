@@ -38,7 +38,7 @@ pub(crate) struct ApiState {
     pub(crate) memory_limit: Cell<usize>,
     /// State of the library that is being loaded, if any: the start time and the functions registered so far.
     pub(crate) loading: RefCell<Option<(Instant, Vec<Registered>)>>,
-    /// True if the library load has timed out.
+    /// True if loading a function library took too long.
     pub(crate) timed_out: Cell<bool>,
     argv: RefCell<OwnedFrame>,
 }

@@ -12,7 +12,7 @@ pub(crate) const MAX_RESULTS: usize = 7900;
 /// Chunk name of `sandbox.lua` as shown in messages.
 pub(crate) const SANDBOX: &str = "sandbox";
 
-/// The arguments of a library function call. They are numbered from 1, as in error messages.
+/// The arguments that a Lua script passed to a Rust function. They are numbered from 1, as in error messages.
 pub(crate) struct LuaArgs<'a> {
     lua: &'a Lua,
     values: MultiValue,
@@ -87,8 +87,8 @@ impl<'a> LuaArgs<'a> {
         self.error(number, &format!("{expected} expected, got {got}"))
     }
 
-    /// Builds the error for an invalid argument value. The function name in the message is taken from the script's call
-    /// site.
+    /// Builds the error for an invalid argument value. The message uses the name by which the script called the
+    /// function.
     pub(crate) fn error(&self, number: usize, message: &str) -> Error {
         let (name, is_method) = self
             .lua
@@ -116,7 +116,8 @@ impl<'a> LuaArgs<'a> {
         )
     }
 
-    /// Adds the script location of the current call to `error`. The error must not already include a location.
+    /// Prefixes `error` with the script's name and the line number of the current call. `error` must not already have
+    /// such a prefix.
     pub(crate) fn with_location(&self, error: Error) -> Error {
         match error {
             Error::RuntimeError(message) => self.raise(&message),
@@ -133,7 +134,7 @@ impl<'a> LuaArgs<'a> {
 /// Builds an error. If the failing function was called from the script's Lua code, the message starts with the location
 /// of that call.
 pub(crate) fn raise(lua: &Lua, message: &str) -> Error {
-    // Check two stack levels, because the script may have called the failing function through a sandbox wrapper.
+    // The script's stack frame is at level 1, or at level 2 if the call went through a sandbox wrapper.
     let place = (1..=2).find_map(|level| {
         lua.inspect_stack(level, |caller| {
             let source = caller.source().short_src.unwrap_or_default();

@@ -45,8 +45,7 @@ fn shift(args: &LuaArgs<'_>, shift: fn(u32, u32) -> u32) -> Result<i32> {
     Ok(shift(bits, operand(args, 2)? & 31) as i32)
 }
 
-/// Formats a number as hexadecimal. The second argument specifies how many of the least significant digits to return. A
-/// negative count selects upper case.
+/// Implements `bit.tohex(x, n)`, which returns the last `n` hex digits of `x`. A negative `n` selects upper case.
 fn to_hex(args: &LuaArgs<'_>) -> Result<String> {
     let bits = operand(args, 1)?;
     let digits = if args.len() < 2 {

@@ -42,8 +42,8 @@ pub enum Tick {
 pub trait Host {
     /// Runs a command and returns its reply, encoded in protocol `proto`. The reply is valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
-    /// Returns the memory limit that should now apply to the Lua state, in bytes. `None` selects the limit that the
-    /// script started with. Called after each command.
+    /// Called after each command to update the memory limit of the Lua state. Returns the new limit in bytes, or `None`
+    /// to use the script's initial limit.
     fn memory_limit(&self) -> Option<usize> {
         None
     }

@@ -12,7 +12,7 @@
 
 use std::collections::HashSet;
 
-/// Maximum script length for the analysis, in bytes. Longer scripts fail the check.
+/// Maximum length of a script that is analyzed, in bytes. A longer script is assumed to use undeclared keys.
 const MAX_SOURCE_BYTES: usize = 64 << 10;
 
 /// Positions of a command's key arguments. The command name is argument 0.
@@ -131,8 +131,7 @@ struct AnalyzedScript<'s> {
     tokens: &'s [LuaToken<'s>],
     /// Lua variables that are assigned an element of `KEYS` at least once.
     keys: HashSet<&'s [u8]>,
-    /// Lua variables that may hold something other than a key. At least one assignment gives them a value that does not
-    /// come from `KEYS`.
+    /// Lua variables that are assigned a value from outside `KEYS` at least once.
     others: HashSet<&'s [u8]>,
 }
 
@@ -195,8 +194,8 @@ impl<'s> AnalyzedScript<'s> {
         is_key.then(|| self.closing(at + 1)).flatten().map(|end| end + 1)
     }
 
-    /// Returns `true` if the token at index `at` ends the preceding expression. An operator or a call would continue
-    /// the expression instead.
+    /// Returns `true` if the expression before token `at` is complete. Returns `false` if that token continues the
+    /// expression, as `..` or `(` does.
     fn ends_value(&self, at: usize) -> bool {
         match self.tokens.get(at) {
             None => true,
@@ -253,8 +252,8 @@ impl<'s> AnalyzedScript<'s> {
         equals
     }
 
-    /// Records which variables of a `for` loop hold keys. Only `key` in `for _, key in ipairs(KEYS) do` counts as a
-    /// key.
+    /// Records for each variable of a `for` loop whether it holds a declared key. Only one form is recognized: in
+    /// `for i, k in ipairs(KEYS) do`, the variable `k` holds a declared key.
     fn read_for(&mut self, at: usize) {
         let words = ["in", "ipairs", "(", "KEYS", ")", "do"];
         let over_keys = self.is(at + 1, ",") && words.iter().zip(at + 3..).all(|(word, i)| self.is(i, word));

@@ -6,7 +6,8 @@ use sha1::{Digest, Sha1};
 
 use crate::args::truncate;
 
-/// The POSIX `drand48` generator, with 48 bits of state. It gives scripts the same numbers on every machine.
+/// The POSIX `drand48` random number generator, with 48 bits of state. A given seed produces the same sequence on every
+/// machine.
 #[derive(Debug)]
 pub(crate) struct Random(Cell<u64>);
 

@@ -18,14 +18,14 @@ const MAX_STEPS: usize = if cfg!(test) { 1 << 20 } else { 1 << 24 };
 /// Cost of converting one table, in steps (see `MAX_STEPS`). A table costs more than a scalar, because it must be
 /// checked for special fields such as `err`.
 const TABLE_STEPS: usize = 8;
-/// Cost of converting one member of a map or set, in steps (see `MAX_STEPS`). These members cost extra because they are
-/// buffered before they are written.
+/// Number of steps (see `MAX_STEPS`) charged for converting one member of a map or set. Such a member costs more than
+/// an array element, because it is buffered before it is written.
 const BUFFERED_MEMBER_STEPS: usize = 8;
-/// Number of moved bytes that count as one step of work (see `MAX_STEPS`). An array's elements are written first, so
-/// they must be moved to make room for its header.
+/// Moving this many bytes costs one step (see `MAX_STEPS`). Bytes are moved when an array's header is inserted in front
+/// of the elements, which are written first.
 const BYTES_PER_STEP: usize = 64;
 
-/// An array, map or set of the script's result that has been partly written to the reply.
+/// The state of an array, map or set while its elements are being written to the reply.
 enum ResultFrame {
     Array {
         table: Table,

@@ -12,7 +12,7 @@ const STEPS_PER_CHECK: usize = 1 << 17;
 /// Reading or writing one Lua value counts as this many steps toward `STEPS_PER_CHECK`.
 pub(crate) const STEPS_PER_VALUE: usize = 16;
 
-/// A counter for the work done during one library function call, in steps.
+/// Counts the steps (units of work) that a Rust function performs during one call from Lua.
 #[derive(Debug)]
 pub(crate) struct StepCounter<'l> {
     lua: &'l Lua,

@@ -1,5 +1,5 @@
-//! Replacements for some of Lua's `string` functions. The originals can overflow the native stack. They can also run
-//! for minutes without calling Lua's hook, so the script cannot be aborted during that time.
+//! Replaces some of Lua's `string` functions. The built-in versions can overflow the native stack. They can also run
+//! for minutes without calling Lua's debug hook, which the server needs in order to abort a script.
 
 use std::rc::Rc;
 

@@ -303,8 +303,8 @@ fn length_before(args: &LuaArgs<'_>, results: &mut Vec<Value>) -> Result<usize> 
     Ok(to_word(length) as usize)
 }
 
-/// Reads an integer, keeping only its low 64 bits. For wider integers, Redis locates the sign bit with a shift that
-/// overflows. To match its behavior on x86-64, the shift count is taken modulo 64.
+/// Reads an integer and keeps only its low 64 bits. If the integer is wider than that, Redis's sign extension shifts by
+/// 64 bits or more. An x86-64 CPU takes the shift count modulo 64, and so does this function.
 fn get_integer(bytes: &[u8], big_endian: bool, signed: bool) -> f64 {
     let join = |word: u64, byte: &u8| word << 8 | u64::from(*byte);
     let word = if big_endian {

@@ -18,8 +18,9 @@ use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
 use crate::result;
 
-/// Number of Lua instructions between clock checks in the hook. They normally take a few microseconds in total. The
-/// number is low because a single instruction, such as concatenating long strings, can take milliseconds.
+/// The Lua hook reads the clock each time a script has run this many instructions. That is normally every few
+/// microseconds. The interval is this short because some instructions take milliseconds, such as concatenating long
+/// strings.
 const HOOK_INTERVAL_INSTRUCTIONS: u32 = 1000;
 /// Garbage collection threshold, in bytes. If the Lua state uses more memory than this after a script has run, garbage
 /// is collected immediately.

@@ -44,7 +44,8 @@ impl AdminBackend for Server {
                 "A restore is incomplete. If 'holdfast restore' was interrupted, run it again.".to_owned(),
             );
         }
-        // Omit the details, because they name other nodes and the probe needs no login.
+        // Do not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the
+        // probe.
         let cluster = self.cluster.get()?;
         let is_down = !cluster.routing.is_ok(&engine.config, &cluster.view());
         is_down.then(|| "The cluster is down. CLUSTER INFO shows the reason.".to_owned())

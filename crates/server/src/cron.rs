@@ -1,4 +1,4 @@
-//! Periodic jobs, one per row of `JOBS`. They run on their own thread and never take time from a worker.
+//! Runs the periodic jobs listed in `JOBS`. The jobs run on a dedicated thread, not on the workers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -215,8 +215,8 @@ fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     cron.expire_pace.note(true)
 }
 
-/// Removes expired hash fields. Skips a shard if its earliest field expiry time is still in the future. Does nothing if
-/// no hash has expiring fields.
+/// Removes expired hash fields. Skips the shards in which no field has expired yet. Returns immediately if no hash
+/// field has a TTL.
 fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
@@ -262,7 +262,8 @@ struct TimeBudget {
 }
 
 impl TimeBudget {
-    /// Returns the time budget for the next run. `share` is the minimum budget, in thousandths of `period`.
+    /// Returns how long the job may run next time. The base budget is `share / 1000` of `period`. It grows while the
+    /// job fails to finish its work, up to three quarters of `period`.
     fn budget(&self, period: Duration, share: u32) -> Duration {
         (period * share / 1000 * (1 << self.doublings)).min(period * 3 / 4)
     }
@@ -284,7 +285,7 @@ fn period(engine: &Engine) -> Duration {
     Duration::from_secs(1) / hz
 }
 
-/// Returns the databases that have keys with an expiry in this shard.
+/// Returns the numbers of the databases in `shard` that contain at least one key with a TTL.
 fn volatile_dbs(engine: &Engine, shard: u16) -> Vec<u32> {
     let mut locked = engine.keyspace.lock_one(shard);
     let dbs = locked.shard(shard).dbs.iter().enumerate();

@@ -17,8 +17,8 @@ pub fn install() {
     std::panic::set_hook(Box::new(report));
 }
 
-/// Registers the server with the panic hook, and starts the thread that reports SIGABRT. systemd's watchdog sends that
-/// signal to a stuck server, so the report must not depend on another thread.
+/// Registers the server with the panic hook, and starts a thread that logs a report on SIGABRT. A dedicated thread is
+/// needed because systemd's watchdog sends SIGABRT when the server's other threads are stuck.
 pub fn watch(server: &Arc<Server>) -> std::io::Result<()> {
     let _first = SERVER.set(Arc::downgrade(server));
     let runtime = holdfast_threads::runtime().enable_io().build()?;
@@ -52,7 +52,7 @@ fn report(panic: &PanicHookInfo<'_>) {
         _ => "no command".to_owned(),
     };
     bug_report::log_panic(panic, &command);
-    // A worker's runtime catches panics in its tasks and drops the connection.
+    // A panic in a worker's task is not fatal. The runtime catches the panic and drops that task's connection.
     let is_task = holdfast_threads::event_loop::in_task();
     if crash::has_unlogged_change() {
         tracing::error!(

@@ -49,7 +49,7 @@ pub struct Server {
     pub(crate) workers: OnceLock<Workers>,
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,
-    /// Sends rebind requests to the listening thread.
+    /// The channel for asking the listening thread to bind its sockets again.
     pub(crate) rebinds: OnceLock<tokio::sync::mpsc::UnboundedSender<RebindReply>>,
 }
 

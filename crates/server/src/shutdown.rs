@@ -147,8 +147,8 @@ fn refuse(server: &Server, asked: &[Arc<Waiter>]) {
 /// Returns `false` if the shutdown failed or was aborted. The clients that requested the shutdown have then been
 /// notified.
 pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
-    // Do not wait for replicas if this is a SHUTDOWN NOSAVE during a busy script. Operators use that command to stop a
-    // runaway script, and the wait would block on the script's locks.
+    // Operators use SHUTDOWN NOSAVE to stop a runaway script. In that case, do not wait for replicas, because waiting
+    // needs locks that the script holds.
     let stops_busy_script = options.save == Some(false) && server.engine.scripts.busy.text().is_some();
     let must_have_no_slots = options.safe && !options.force;
     let may_hand_over = options.failover || !(options.now || must_have_no_slots && serves_slots(server));
@@ -202,8 +202,8 @@ fn timeout(server: &Server) -> Duration {
     Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
 }
 
-/// Pauses writes and waits up to `shutdown-timeout` for all replicas to catch up. Returns `false` after SHUTDOWN ABORT,
-/// in which case the caller has nothing to clean up.
+/// Pauses writes, then waits for all replicas to catch up, for at most `shutdown-timeout`. Returns `false` if SHUTDOWN
+/// ABORT interrupted the wait. The caller then has nothing to clean up.
 fn wait_for_replicas(server: &Server) -> bool {
     if !primary::has_lagging_replicas(&server.replication) {
         return true;
@@ -218,7 +218,7 @@ fn wait_for_replicas(server: &Server) -> bool {
         server.engine.set_write_pause(WritePause::Shutdown, true);
         state.waits
     };
-    // Lock all shards once, to wait for writes that started before the pause.
+    // Writes that started before the pause may still be running. Wait for them by locking and unlocking all shards.
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.request_acks(&server.replication, end);
@@ -250,8 +250,8 @@ fn wait_for_replicas(server: &Server) -> bool {
 /// # Errors
 /// Returns an error if the save fails. The server then keeps running.
 pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
-    // If the AOF has just been enabled, wait for its first base file. Without it, a restart would load old data or
-    // none.
+    // If the AOF has just been enabled, wait until its first base file is written. Without that file, the next startup
+    // would load outdated data or no data at all.
     let until = Instant::now() + server.persistence.disk.first_base_timeout;
     while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
@@ -301,8 +301,8 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Ok(());
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
-    // Stop replicating, because the client pause does not apply to commands from the primary. Changes that arrived
-    // during the save would be missing from the file.
+    // Stop applying the primary's stream, which the client pause does not affect. Otherwise the data could change
+    // during the save, and the file would lack those changes.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
     let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, true);

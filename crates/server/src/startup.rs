@@ -230,7 +230,8 @@ fn log_ready(config: &Config) {
     }
 }
 
-/// The accept tasks and their sockets. The sockets are kept so that listening can resume if a rebind fails.
+/// The listening sockets, and the tasks that accept connections on them. The sockets are stored so that the server can
+/// return to them if binding to new addresses fails.
 struct Accepting {
     tasks: tokio::task::JoinSet<()>,
     sockets: Vec<Listening>,
@@ -245,9 +246,9 @@ fn spawn_acceptors(server: &Arc<Server>, sockets: Vec<Listening>) -> io::Result<
     Ok(Accepting { tasks, sockets })
 }
 
-/// Rebinds to the configured addresses. Normally the new sockets are bound before the old sockets are closed. That can
-/// fail if the address changes but the port does not. In that case the old sockets are closed first, and are reopened
-/// if binding still fails.
+/// Replaces the listening sockets with sockets on the configured addresses. Normally the new sockets are bound before
+/// the old ones are closed. This can fail with "address in use" if the port stays the same. The function then closes
+/// the old sockets and tries again. If that fails too, it reopens the old sockets.
 async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Result<()> {
     let new = match bind::bind_tcp(&server.engine.config) {
         Ok(new) => new,
@@ -318,7 +319,8 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
     Ok(loaded)
 }
 
-/// Saves before shutdown, if required. Returns `false` if that fails and the server keeps running.
+/// Saves the data before a shutdown, if that is required. Returns `false` if the shutdown must be cancelled because the
+/// save failed.
 async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
     let flags = match why {
         ShutdownCause::Asked => return true, // the SHUTDOWN command has already done the save
@@ -348,7 +350,8 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
 enum ShutdownCause {
     /// A client sent SHUTDOWN.
     Asked,
-    /// A signal. The field is the directive that holds the shutdown options for it, such as `shutdown-on-sigterm`.
+    /// The process received a signal. The `Param` is the directive that configures the shutdown for this signal, such
+    /// as `shutdown-on-sigterm`.
     Signal(Param),
 }
 

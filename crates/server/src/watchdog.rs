@@ -29,12 +29,12 @@ use crate::server::Server;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A batch that runs longer than this is reported. The report is repeated each time the batch's running time doubles.
 const SLOW_BATCH_THRESHOLD: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for a stuck worker when no acknowledged write is at risk. The value is below ten seconds,
-/// because Docker kills a stopping container after that time.
+/// How long a shutdown waits for a stuck worker if exiting would lose no acknowledged write. This must be under ten
+/// seconds, because `docker stop` then kills the container.
 const STUCK_WORKER_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a shutdown waits for a stuck worker if exiting would lose unsaved data.
 const STUCK_WORKER_UNSAVED_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for flushing the append-only file when the process exits without waiting for its workers.
+/// How long a forced exit waits for the append-only file to be flushed. A forced exit does not wait for the workers.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The watchdog's last observation of one thread.
@@ -74,8 +74,8 @@ impl ThreadWatch {
         }
         let is_due = took >= self.report_at;
         if is_due {
-            // Do not count a stall for the cron thread. It is not a client event loop, and is usually just waiting for
-            // a stalled worker's locks.
+            // Leave the cron thread out of the stall counter. That thread serves no clients. When it stalls, it is
+            // usually just waiting for a lock that a stalled worker holds.
             if self.report_at == SLOW_BATCH_THRESHOLD && self.row != server.engine.rows.of(RowOwner::Cron) {
                 server.engine.activity.count_stall();
             }
@@ -85,8 +85,8 @@ impl ThreadWatch {
         Some((took, is_due))
     }
 
-    /// Enables BUSY replies if the thread's script is over its time limit. Normally the script's Lua hook enables them,
-    /// but the hook does not run while the script is stuck in a single command.
+    /// Makes the server reply BUSY to other clients if this thread's script has exceeded its time limit. Normally the
+    /// script's Lua hook does this, but the hook cannot run while the script is stuck in a single command.
     fn note_script(&self, server: &Server, took: Duration) {
         let busy = &server.engine.scripts.busy;
         let threshold = server.engine.config.int(Param::BusyReplyThreshold).max(0) as u64;

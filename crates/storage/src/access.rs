@@ -49,7 +49,7 @@ fn minutes(now_ms: i64) -> u32 {
     (now_ms / 60_000) as u32 & 0xFFFF
 }
 
-/// Returns the LFU counter of `clock`, decayed by the elapsed time.
+/// Returns the LFU counter stored in `clock`, reduced by 1 for every `decay_minutes` since the last access.
 pub fn lfu_counter(clock: u32, now_ms: i64, decay_minutes: u32) -> u8 {
     let counter = (clock & 0xFF) as u8;
     let idle = minutes(now_ms).wrapping_sub(clock >> 8) & 0xFFFF;

@@ -53,7 +53,7 @@ pub enum Expiry {
 pub enum OnExpired {
     /// Remove the key (on a primary).
     Remove,
-    /// Treat the key as missing (on a replica, where the primary decides when to delete it).
+    /// Treat the key as missing, but do not delete it. Replicas do this, because only the primary deletes expired keys.
     Hide,
     /// Treat the key as not expired (while loading or applying the primary's stream).
     Ignore,
@@ -402,8 +402,8 @@ impl<'a, 'k> Data<'a, 'k> {
     ///
     /// Each call also makes progress on field expiry: it removes expired fields from at most one key in the same shard.
     pub fn expire_in_bucket(&mut self, hash: KeyHash) {
-        /// Maximum number of keys removed per call. It is larger than a bucket's capacity, because the bucket refills
-        /// from its overflow list as keys are removed.
+        /// Maximum number of keys removed per call. The limit is larger than a bucket's capacity, because each removal
+        /// can move another key from the overflow list into the bucket.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
         let (db, now_ms) = (self.db, self.now_ms);
@@ -435,8 +435,8 @@ impl Db {
     }
 }
 
-/// Saves an entry's current value for a running snapshot that has not visited the entry yet. Called before the entry is
-/// changed or removed.
+/// Called before an entry is changed or removed. If a snapshot is in progress and has not reached the entry yet, saves
+/// the current value for that snapshot.
 #[inline]
 fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
     if let Some(cut) = &shard.snapshot {
@@ -463,15 +463,16 @@ fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     }
 }
 
-/// If the removed key held a stream, wakes the clients that are blocked on that key. They must find out that their
-/// consumer group no longer exists.
+/// Wakes the clients blocked on a removed key, if the key held a stream. Clients in XREADGROUP must get an error,
+/// because their consumer group was removed with the stream.
 fn signal_key_removed(effects: &mut Effects, shard: &Shard, db: u32, key: &[u8], entry: &Entry) {
     if entry.kind() == Kind::Stream && shard.is_awaited(db, key) {
         effects.ready.push((db, key.into()));
     }
 }
 
-/// A value with more allocations than this (see `free_effort`) is queued and freed later.
+/// A value is freed immediately if it consists of at most this many allocations (see `free_effort`). Larger values are
+/// queued and freed later.
 const MAX_INLINE_FREE_EFFORT: usize = 64;
 
 fn discard(effects: &mut Effects, mut value: Value) {

@@ -18,9 +18,9 @@ pub struct DefragCounts {
     pub hits: u64,
     /// Allocations left in place.
     pub misses: u64,
-    /// Keys with at least one moved allocation.
+    /// Number of scanned keys for which at least one allocation was moved.
     pub key_hits: u64,
-    /// Keys with no moved allocation.
+    /// Number of scanned keys for which no allocation was moved.
     pub key_misses: u64,
 }
 
@@ -31,14 +31,15 @@ impl DefragCounts {
     }
 }
 
-/// The position of a pass. It holds no pointers, so the keyspace may change freely between calls.
+/// The progress of a defragmentation pass. This struct holds no pointers into the keyspace, so keys may change while
+/// the pass is paused.
 #[derive(Debug)]
 pub struct DefragPass {
     relocator: Relocator,
     shard: usize,
     db: usize,
     phase: TablePhase,
-    /// The unfinished keys of the last scanned bucket.
+    /// Keys from the last scanned bucket whose values are not fully defragmented yet.
     large_keys: Vec<UnfinishedKey>,
 }
 
@@ -72,8 +73,9 @@ impl DefragPass {
         self.shard >= keyspace.shard_count()
     }
 
-    /// Locks one shard and works until it is finished or `should_pause` returns `true`. A value can be interrupted once
-    /// `max_allocations` of its allocations have been examined. The pass must not be complete.
+    /// Locks one shard and defragments it until the shard is done or `should_pause` returns `true`. The work can pause
+    /// inside a value, after examining `max_allocations` allocations of that value. Do not call this after the pass has
+    /// finished.
     ///
     /// Returns `None` without waiting if the shard is already locked.
     pub fn advance(
@@ -128,7 +130,8 @@ impl DefragPass {
         let mut step = 0;
         while entry.defragment(step, relocator) {
             step += 1;
-            // Steps count too, because a step examines nothing if its part is shared or too large to move.
+            // Count at least one allocation per step. A step skips memory that is shared or too large to move, so the
+            // relocator's counters alone might never reach the limit.
             let examined = (relocator.hits - hits + relocator.misses - misses).max(step as u64);
             if examined >= max_allocations {
                 self.large_keys.push(UnfinishedKey {

@@ -75,11 +75,12 @@ pub enum RemovalCause {
     Expired,
     /// The key was evicted to free memory.
     Evicted,
-    /// The key was a hash whose last fields expired.
+    /// The key was a hash, and all its remaining fields expired.
     Emptied,
 }
 
-/// A key that was removed automatically. Logged as a DEL before the command that triggered the removal.
+/// A key that the server removed because of expiry or eviction. The log gets a DEL for the key, followed by the command
+/// that triggered the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
     /// Database number.
@@ -90,7 +91,8 @@ pub struct Removal {
     pub why: RemovalCause,
 }
 
-/// Expired hash fields. Logged as an HDEL before the command that triggered their removal.
+/// Hash fields that were removed because they expired. The log gets an HDEL for them, followed by the command that
+/// triggered the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRemoval {
     /// Database number.
@@ -213,14 +215,14 @@ impl Effects {
         }
     }
 
-    /// Inserts `event` before the most recently raised event. The caller passes that most recent event as `last`.
+    /// Records `event`. If the event list ends with `last`, inserts `event` just before that entry.
     pub fn event_before(&mut self, db: u32, event: Event, last: Event, key: &[u8]) {
         let recorded = self.events.pop_if(|recorded| recorded.event == last);
         self.event(db, event, key);
         self.events.extend(recorded);
     }
 
-    /// Records an event if its class has listeners.
+    /// Records a keyspace event if the event's class is enabled in `event_mask`.
     #[inline]
     pub fn event(&mut self, db: u32, event: Event, key: &[u8]) {
         if self.event_mask & event.0 as u16 != 0 {

@@ -89,8 +89,8 @@ impl Pool {
             } else {
                 (start + step) % shards
             };
-            // Skip a shard that a slow command has locked. Only the fallback scan over all shards waits for such a
-            // lock.
+            // During random sampling, skip a shard that a slow command has locked. The later scan over all shards does
+            // not skip it, but waits for the lock.
             if step < MAX_RANDOM_PROBES && keyspace.narrowing(shard as u16).is_some() {
                 continue;
             }

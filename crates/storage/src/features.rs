@@ -1,5 +1,5 @@
-//! Tracks which features of the data need a newer RDB version, such as hash field expiry. A snapshot writes its version
-//! before the first key, so it must know the features in use before it scans the data.
+//! Tracks whether the data uses features that need a newer RDB version, such as hash field expiry. An RDB file starts
+//! with its version, so a snapshot must know these features before it scans any key.
 //!
 //! Must not know: file formats and their versions.
 
@@ -109,7 +109,7 @@ impl FeatureCounts {
         }
     }
 
-    /// Returns `features` plus every feature that at least one key uses.
+    /// Adds every feature whose key count is above zero to `features`, and returns the result.
     pub(crate) fn add_to(&self, features: DataFeatures) -> DataFeatures {
         DataFeature::ALL.into_iter().fold(features, |features, feature| {
             features.with(feature, self.0[feature.index()] > 0)

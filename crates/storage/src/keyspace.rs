@@ -35,7 +35,7 @@ use crate::slot;
 use crate::snapshot::SnapshotCut;
 use crate::value::ValueRef;
 
-/// Limits on the number of keys whose shards [`Keyspace::prefetch_keys`] locks together.
+/// Minimum and maximum number of keys in a group. [`Keyspace::prefetch_keys`] locks the shards of one group at a time.
 const MIN_PREFETCH_GROUP: usize = 4;
 const MAX_PREFETCH_GROUP: usize = 16;
 
@@ -56,8 +56,8 @@ struct PaddedShard(Mutex<Shard>);
 #[derive(Debug)]
 pub struct Keyspace {
     shards: Box<[PaddedShard]>,
-    /// For each shard, the keys that other clients can still use while a slow command holds the shard's lock. See
-    /// [`Locked::narrow`].
+    /// One entry per shard. While a slow command has the shard locked, the entry gives other clients access to the keys
+    /// that the command does not need. See [`Locked::narrow`].
     remainders: Box<[Remainder]>,
     hasher: foldhash::fast::RandomState,
     databases: u32,
@@ -69,11 +69,11 @@ pub struct Keyspace {
     pub hidden: Hidden,
     /// The most recently started snapshot.
     cut: Mutex<Weak<SnapshotCut>>,
-    /// The permit to lock more shards while already holding some. Only one thread may do so at a time, because two such
-    /// threads could deadlock. See [`Extender`].
+    /// A thread that has already locked some shards must hold this mutex to lock more. Two threads that did so at the
+    /// same time could deadlock. See [`Extender`].
     extender: Mutex<()>,
-    /// True while a thread runs `Locked::extend_to_all`. To avoid a deadlock, other threads that are waiting for a
-    /// shard must then release the shards that they hold.
+    /// True while a thread runs `Locked::extend_to_all`. During that time, any other thread that waits for a shard must
+    /// release the shards that it has already locked. Otherwise the two threads could deadlock.
     extending: AtomicBool,
     /// Held during `Locked::extend_to_all`. Threads that had to release their shards wait on this mutex before they
     /// retry.
@@ -88,8 +88,8 @@ fn prefetch_start<T>(value: &T) {
 }
 
 impl Locked<'_> {
-    /// Returns the features that the data uses and older RDB versions cannot store, such as hash field expiry. All
-    /// shards must be locked.
+    /// Returns the newer features that the data uses, such as expiring hash fields. Older RDB versions cannot store
+    /// these features. All shards must be locked.
     pub fn features(&mut self) -> DataFeatures {
         let mut features =
             DataFeatures::NONE.with(DataFeature::FieldExpiry, self.keyspace().has_expiring_fields());
@@ -210,9 +210,10 @@ impl Keyspace {
 
     /// Prefetches the entries of keys that will be looked up soon. Skips shards that another thread has locked.
     ///
-    /// A lookup follows four pointers, and each may miss the cache. Each step is done for a group of keys at once, so
-    /// that their misses overlap. The group's shards stay locked meanwhile, because locking would end the overlap. Groups
-    /// are smaller if more `threads` compete for the locks.
+    /// Looking up a key follows four pointers, and each can cause a cache miss. This function follows the first pointer
+    /// for a whole group of keys, then the second, and so on. The CPU can then wait for several cache misses at once.
+    /// The group's shards stay locked throughout, because taking a lock between the steps would stall the CPU. The
+    /// larger `threads` is, the smaller the groups are, to limit lock contention.
     pub fn prefetch_keys(&self, db: u32, keys: &[KeyHash], threads: usize) {
         let lock_of = |key: &KeyHash| &self.shards[usize::from(self.shard_of(key.slot))].0;
         for key in keys {
@@ -226,7 +227,8 @@ impl Keyspace {
             }
             let mut tables: [Option<&KeyTable>; MAX_PREFETCH_GROUP] = [None; MAX_PREFETCH_GROUP];
             for (i, key) in group.iter().enumerate() {
-                // An earlier key with the same hash tag may have locked the shard.
+                // Locking fails if this thread has already locked the shard for an earlier key in the same slot. In
+                // that case, use the earlier key's guard.
                 let earlier = || guards[group.iter().position(|other| other.slot == key.slot)?].as_ref();
                 if let Some(shard) = guards[i].as_ref().or_else(earlier) {
                     let db = &shard.dbs[db as usize];

@@ -34,7 +34,7 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     (close > 0).then(|| &rest[..close])
 }
 
-/// Returns `false` only if `key` contains no `{`. Tests 8 bytes at a time.
+/// Returns `true` if `key` may contain a `{`, and `false` if it certainly does not. Tests 8 bytes at a time.
 #[inline]
 fn may_hold_open_brace(key: &[u8]) -> bool {
     const LOW: u64 = 0x0101_0101_0101_0101;
@@ -66,7 +66,8 @@ pub fn crc16(data: &[u8]) -> u16 {
         // table lookups. The running CRC is XORed into the first two bytes.
         let b = u64::from_le_bytes(*block) ^ u64::from(crc.swap_bytes());
         let at = |n: u32| look_up(7 - n as usize, (b >> (8 * n)) as u8);
-        // First combine the terms that are independent of the previous block's CRC.
+        // Only `at(0)` and `at(1)` depend on the previous block's CRC. Combine them last, so that the CPU can compute
+        // the other terms early.
         crc = ((at(2) ^ at(3)) ^ (at(4) ^ at(5)) ^ (at(6) ^ at(7))) ^ (at(0) ^ at(1));
     }
     if let Some((b, rest)) = tail.split_first_chunk::<4>() {
@@ -87,8 +88,9 @@ fn look_up(zeros: usize, byte: u8) -> u16 {
     TABLES[zeros][usize::from(byte)]
 }
 
-/// `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes. This replaces eight dependent lookups with eight
-/// independent ones (slicing-by-8; 4 KiB in total).
+/// `TABLES[n][b]` is the CRC of byte `b` followed by `n` zero bytes. With these tables (4 KiB), the CPU can look up
+/// eight bytes in parallel. With one table, each lookup would need the previous result. The method is called
+/// slicing-by-8.
 static TABLES: [[u16; 256]; 8] = tables();
 
 const fn tables() -> [[u16; 256]; 8] {

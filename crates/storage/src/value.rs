@@ -23,8 +23,8 @@ use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 
-/// A separately allocated string. Its buffer is initially shared with the network layer. The first modification turns
-/// it into a private, growable buffer.
+/// A separately allocated string. At first it shares a buffer with the network layer. When a command modifies the
+/// string, the string gets its own growable buffer.
 #[derive(Debug)]
 pub enum HeapStr {
     /// Unmodified, reference-counted bytes.
@@ -35,8 +35,8 @@ pub enum HeapStr {
     Walked(Box<WalkedStr>),
 }
 
-/// A snapshot scans strings of at least this many bytes in pieces. A shorter string is shared with the snapshot, and is
-/// copied in full if a command modifies it. That copy takes a few tenths of a millisecond.
+/// A snapshot scans a string in pieces if the string has at least this many bytes. For a shorter string, the snapshot
+/// shares the whole buffer. A command that modifies it must then copy it, which takes a few tenths of a millisecond.
 const MIN_SLICED_STRING_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 impl HeapStr {
@@ -57,7 +57,7 @@ impl HeapStr {
         }
     }
 
-    /// Returns the bytes as a growable buffer. Copies them once if they are shared.
+    /// Returns the bytes as a growable buffer. A shared string is first copied into its own buffer.
     pub fn make_mut(&mut self) -> &mut Vec<u8> {
         if let Self::Shared(b) = self {
             *self = Self::Owned(Vec::from(std::mem::take(b)));
@@ -89,7 +89,8 @@ impl HeapStr {
         }
     }
 
-    /// Offers the buffer to the relocator, unless a reply or a snapshot shares it.
+    /// Lets the relocator move the buffer to reduce fragmentation. Skips a buffer that is shared with a reply or a
+    /// snapshot.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         match self {
             Self::Owned(buffer) => relocator.vec(buffer),
@@ -326,7 +327,7 @@ impl<'a> ValueMut<'a> {
         self.undoable_any().filter(|big| big.is_big())
     }
 
-    /// Returns the collection if a snapshot has started scanning it and has not finished.
+    /// Returns the collection if a snapshot is in the middle of scanning it.
     pub(crate) fn into_undoable_open(self) -> Option<&'a mut dyn Undoable> {
         self.undoable_any().filter(|big| big.origin().is_some())
     }

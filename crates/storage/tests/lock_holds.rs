@@ -30,8 +30,8 @@ struct Sum {
     elements: u64,
     bytes: u64,
     written: usize,
-    /// Time at which the last value was completely written. The measurement stops here, because the rest of the step
-    /// (freeing memory) runs without the lock.
+    /// Time at which this sink received the end of the most recent value. The measurement stops at that time, because
+    /// the scan step then releases the lock and only frees memory.
     ended: Option<Duration>,
 }
 
@@ -84,7 +84,7 @@ impl SnapshotSink for Sum {
     }
 }
 
-/// Returns this thread's CPU time. Unlike wall-clock time, it does not inflate the measurements when the thread is
+/// Returns this thread's CPU time. Wall-clock time is not used, because it also advances while the thread is
 /// descheduled.
 fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
@@ -297,7 +297,7 @@ fn big_value_snapshot_is_unaffected_by_changes() {
         }
         let longest = |times: Times| times.into_iter().max().unwrap_or_default();
         let (step, change) = (longest(steps), longest(changes));
-        // Lists and streams are written in one piece after the lock is released.
+        // The snapshot serializes a whole list or stream at once, after releasing the lock.
         let locked = !matches!(kind, "list" | "stream");
         let note = if locked { "" } else { " (no lock)" };
         println!("{kind:14} {step:>12.1?}{note:10} {change:>12.1?}");

@@ -11,8 +11,8 @@ const ENTRIES: u64 = 1_000_000;
 const PAGE: usize = 4096;
 /// Maximum bytes per entry, including node, tree and allocator overhead.
 ///
-/// The limit allows nearly one byte per entry for memory that has been freed but is still resident. The streams in this
-/// test all grow at the same rate, so no stream can reuse the small blocks that another has outgrown.
+/// Nearly one byte of this limit is for memory that is free but still resident. A growing stream frees its small
+/// blocks. The other streams grow at the same rate, so those blocks are too small for them too.
 const MAX_ENTRY_BYTES: f64 = 15.0;
 
 fn resident_bytes() -> usize {
@@ -25,7 +25,7 @@ fn resident_bytes() -> usize {
         * PAGE
 }
 
-/// Appends entries as `XADD stream:N * f N g v` would, several per millisecond.
+/// Fills the streams with entries that have two short fields, `f` and `g`. Several entry ids share each millisecond.
 fn fill(streams: &mut [Stream]) {
     let limits = StreamLimits::default();
     for n in 0..ENTRIES {

@@ -29,8 +29,8 @@ thread_local! {
 
 /// Starts a task on this thread's event loop, or on its tokio runtime if it has no event loop.
 ///
-/// Use this instead of `tokio::spawn` for a task that may wait for a lock. While a tokio task is blocked, no other
-/// thread can take over the event loop.
+/// Use this instead of `tokio::spawn` if the task may wait for a lock. A task from `tokio::spawn` would block the whole
+/// runtime while waiting, so that no other thread could take over the event loop.
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     match CURRENT.with_borrow(Clone::clone) {
         Some(event_loop) => event_loop.spawn(future),
@@ -38,7 +38,7 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Returns `true` if this thread is running a task. A panic then ends only that task.
+/// Returns `true` if this thread is running an async task. A panic in a task ends the task, but not the thread.
 pub fn in_task() -> bool {
     IN_TASK.get() || tokio::task::try_id().is_some()
 }
@@ -80,7 +80,7 @@ impl EventLoop {
         })
     }
 
-    /// Starts a task. Unlike a tokio task, it is never forced to yield, even if its socket is always ready.
+    /// Starts a task on this loop. Tokio forces a task to yield if its socket is always ready, but this loop does not.
     pub fn spawn(self: &Arc<Self>, future: impl Future<Output = ()> + Send + 'static) {
         let this = Arc::clone(self);
         let (runnable, task) = async_task::spawn(future, move |runnable| this.schedule(runnable));
@@ -156,14 +156,16 @@ impl EventLoop {
         self.claim(ticket).then_some(has_yielded).ok_or(TakenOver)
     }
 
-    /// Returns the id of the task poll that is in progress, or `None` if no task is running. This id is called a
-    /// *ticket*.
+    /// Returns the current ticket, or `None` if no task is running. A *ticket* is a number that identifies one call to
+    /// a task's `poll`.
     pub(crate) fn running_ticket(&self) -> Option<u64> {
         Some(self.progress.load(SeqCst)).filter(|progress| progress % 2 == 1)
     }
 
-    /// Tries to take ownership of the loop. Two threads can race here: the loop's own thread when its task ends, and
-    /// the monitor thread when it finds the task too slow. Only the first call with a given `ticket` returns `true`.
+    /// Tries to take ownership of the loop. Only the first call with a given `ticket` returns `true`.
+    ///
+    /// Two threads can race here. The thread that runs a task calls this when the task returns. The monitor thread
+    /// calls this if the task has been running for too long.
     pub(crate) fn claim(&self, ticket: u64) -> bool {
         self.progress
             .compare_exchange(ticket, ticket + 1, SeqCst, SeqCst)

@@ -14,7 +14,8 @@ pub mod pool;
 use std::io;
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
-/// Starts a thread. A long-running thread without a runtime must call [`memory::publish`] before it blocks.
+/// Starts a thread. If the thread is long-lived, it must call [`memory::publish`] each time before it blocks, so that
+/// its allocations are counted. Threads that run an async runtime do this automatically.
 ///
 /// # Errors
 /// Returns an error if the OS cannot create a thread.

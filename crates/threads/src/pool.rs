@@ -17,12 +17,13 @@ use parking_lot::{Condvar, Mutex};
 use crate::event_loop::EventLoop;
 use crate::memory;
 
-/// Interval between checks for slow tasks. A loop moves to another thread if two checks find the same task running.
+/// Interval between checks for slow tasks. If the same task is running at two consecutive checks, its event loop moves
+/// to another thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The settings of a [`LoopPool`].
 pub struct PoolOptions {
-    /// Maximum number of threads in addition to one per event loop. They are started on demand.
+    /// Maximum number of standby threads. The pool has one thread per event loop, and starts standby threads on demand.
     pub standby_threads: usize,
     /// Stack size of each thread.
     pub stack_bytes: usize,
@@ -45,8 +46,8 @@ pub struct LoopPool {
 
 #[derive(Default)]
 struct PoolState {
-    /// The event loops. Each is paired with an id for the `poll` call that it was running at the monitor's last check.
-    /// If the id is unchanged at the next check, the task is slow.
+    /// Each event loop, with the id of the `poll` call that was in progress when the monitor last checked. If the
+    /// monitor sees the same id at its next check, that call is still running, so the task is slow.
     loops: Vec<(Arc<EventLoop>, Option<u64>)>,
     /// The loops that are waiting for a thread.
     unattended: Vec<Arc<EventLoop>>,
@@ -87,7 +88,7 @@ impl LoopPool {
         Ok(())
     }
 
-    /// Returns how often an event loop has moved to another thread.
+    /// Returns the total number of times that event loops have moved to another thread.
     pub fn takeovers(&self) -> u64 {
         self.takeovers.load(Relaxed)
     }
@@ -133,9 +134,8 @@ impl LoopPool {
                 }
             };
             if event_loop.run(&self.is_stopped, on_task).is_err() {
-                // Another thread took over the loop while this thread ran a slow task. Wake the loop so that its
-                // `before_sleep` hook runs again. That hook finishes the task's work, for example by committing the
-                // AOF.
+                // Another thread took over the loop while this thread ran a slow task. The task may have left work for
+                // the loop's `before_sleep` hook, such as writing the AOF. Wake the loop so that the hook runs again.
                 event_loop.wake();
             }
             self.state.lock().idle_threads += 1;
@@ -234,7 +234,8 @@ mod tests {
         (pool, event_loop)
     }
 
-    /// Spawns a task that reports its start, and then blocks its thread until the sender is dropped.
+    /// Spawns a task that blocks its thread. The returned receiver gets a message when the task starts. Drop the
+    /// returned sender to unblock the task.
     fn block(event_loop: &Arc<EventLoop>) -> (Receiver<()>, Sender<()>) {
         let ((start, started), (release, released)) = (channel(), channel());
         event_loop.spawn(async move {

@@ -50,7 +50,7 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
     drop(gifts);
     assert_exact("when what they left is free", 2);
 
-    // A runtime's thread publishes its memory usage when it goes idle.
+    // Check that a thread that runs an async runtime reports its memory usage when it becomes idle.
     let (sender, receiver) = channel();
     let (go_on, wait) = tokio::sync::oneshot::channel::<()>();
     let thread = spawn("runtime", move || {

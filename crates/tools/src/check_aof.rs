@@ -90,7 +90,7 @@ macro_rules! say {
 /// A problem found in an AOF file. The valid part of the file ends there.
 struct AofFault {
     what: String,
-    /// True if truncating the file repairs it, because all data before the problem is known to be valid.
+    /// True if all data before the problem is known to be valid, so that truncation repairs the file.
     repairable: bool,
 }
 

@@ -69,8 +69,8 @@ pub fn manifests(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// Acquires all server lock files in the directory that contains `file`. This prevents a server from using the
-/// directory until the returned locks are dropped.
+/// Locks every `*.lock` file in the directory of `file`. A server cannot use the directory until the caller drops the
+/// returned locks.
 pub fn lock_directory(file: &Path) -> Result<Vec<Flock<File>>, String> {
     let dir = directory_of(file);
     let mut held = Vec::new();

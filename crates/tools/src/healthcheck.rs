@@ -40,7 +40,8 @@ pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
     Ok(line == "+PONG" || line.starts_with('-') && (options.live || !line.starts_with("-LOADING")))
 }
 
-/// Reads the options that the server has written for this tool, unless the command line selects a server.
+/// Reads the file named by `HOLDFAST_HEALTH_FILE`, in which the server says how to connect to it. Returns `None` if the
+/// command line already gives a host, port, socket or TLS.
 fn read_health_file(options: &Healthcheck) -> Option<String> {
     if options.host.is_some() || options.port.is_some() || options.socket.is_some() || options.tls {
         return None;
@@ -48,7 +49,8 @@ fn read_health_file(options: &Healthcheck) -> Option<String> {
     std::fs::read_to_string(std::env::var_os("HOLDFAST_HEALTH_FILE")?).ok()
 }
 
-/// Uses a separate thread, so that one timeout covers the name lookup, the handshake and the reply.
+/// Sends PING and waits at most `timeout` for the reply. The work runs on a separate thread, so that the timeout also
+/// covers the DNS lookup and the handshake.
 fn ask_within(target: Healthcheck, timeout: Duration) -> Result<String, String> {
     let (host, port) = tcp_address(&target);
     let name = match &target.socket {
@@ -85,7 +87,8 @@ fn ask(target: &Healthcheck) -> io::Result<String> {
 }
 
 fn ping(mut stream: impl Read + Write) -> io::Result<String> {
-    // A server with too many clients sends an error and closes the connection. That error can still be read.
+    // Ignore a broken pipe. A server with too many clients sends an error reply and closes the connection. The write
+    // may then fail, but the reply can still be read.
     if let Err(error) = stream.write_all(b"*1\r\n$4\r\nPING\r\n")
         && error.kind() != io::ErrorKind::BrokenPipe
     {

@@ -1,9 +1,7 @@
-//! Finds the keys that take the most space in an append-only file. A key's size is the total size of the commands on
-//! that key. Only the largest keys are tracked, so memory use stays low for any file size.
+//! Finds the keys that take the most space in an append-only file. The space for a key is the total size of all
+//! commands that use the key. Only the largest keys are tracked, so memory use stays low for any file size.
 //!
-//! Must not know: what the commands do.
-//!
-//! This module only knows which arguments are keys.
+//! Must not know: anything about a command except which of its arguments are keys.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
-//! `man-pages` and `completions`: generated from the tools' command lines and the server's directives.
+//! The `man-pages` and `completions` subcommands. They generate their output from the definitions of the tools'
+//! arguments and of the server's directives.
 
 use std::io::Write;
 use std::path::Path;
@@ -40,14 +41,15 @@ pub fn write_man_pages(parts: &ManualParts, directory: &Path) -> Result<bool, St
 /// # Errors
 /// Fails if `out` cannot be written.
 pub fn print_completions(parts: &ManualParts, shell: Shell, out: &mut dyn Write) -> Result<bool, String> {
-    // The generator panics on a write error, so it writes to memory.
+    // Generate the script in memory first, because `clap_complete` panics on a write error.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(parts), "holdfast", &mut script);
     out.write_all(&script).map_err(|error| error.to_string())?;
     Ok(true)
 }
 
-/// Describes the whole command line. The server parses its own options, because they follow redis-server's rules.
+/// Builds a clap description of the whole command line. It is not used to parse the server's options, because those
+/// follow the syntax of redis-server.
 fn command(parts: &ManualParts) -> Command {
     let ManualParts { directives, tools } = parts;
     let option = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);

@@ -126,7 +126,8 @@ impl<'a> AttributeFilter<'a> {
         }
     }
 
-    /// Returns the number of values that the steps leave on the stack, or `None` if an operand is missing.
+    /// Returns the size that the stack would have after evaluating the expression. Returns `None` if an operator lacks
+    /// an operand.
     fn result_count(&self) -> Option<usize> {
         self.steps.iter().try_fold(0usize, |depth, step| match step {
             FilterStep::Literal(_) | FilterStep::Field(_) => Some(depth + 1),

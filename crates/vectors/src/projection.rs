@@ -34,7 +34,8 @@ impl Projection {
         })
     }
 
-    /// Multiplies the matrix by `input`. The products are added in order, so that the result is rounded as in Redis.
+    /// Multiplies the matrix by `input`. Each row is summed from left to right, to get the same floating-point rounding
+    /// as Redis.
     pub(crate) fn apply(&self, input: &[f32]) -> Vec<f32> {
         let rows = self.matrix.chunks_exact(self.input_dimensions);
         rows.map(|row| row.iter().zip(input).fold(0.0, |sum, (a, b)| sum + a * b))

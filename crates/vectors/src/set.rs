@@ -21,7 +21,8 @@ pub(crate) const DIMENSIONS: RangeInclusive<usize> = 1..=65_536;
 pub(crate) const M_RANGE: RangeInclusive<usize> = 4..=4096;
 pub(crate) const DEFAULT_M: usize = 16;
 
-/// Named vectors with an index for similarity search. An element has the same ID in `members`, `vectors` and `graph`.
+/// A set of named vectors, plus an index for similarity search. Each element has one ID, which is used in `members`,
+/// `vectors` and `graph`.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorSet {
     pub(crate) members: VectorMembers,
@@ -133,9 +134,10 @@ impl ExtensionValue for VectorSet {
     }
 
     fn duplicate_bytes(&self) -> usize {
-        /// Approximate number of bytes that the first write to a cloned set must copy (copy-on-write).
+        /// When a cloned set is first modified, about this many bytes must be copied (copy-on-write).
         const FIRST_WRITE_BYTES: usize = 1 << 20;
-        // Add about one byte per element, for the pointers to the chunks that a set shares with its copy.
+        // A set shares its chunks with its clone, but each needs its own pointers to them. Add about one byte per
+        // element for these pointers.
         self.memory_usage(1).min(FIRST_WRITE_BYTES + self.elements())
     }
 

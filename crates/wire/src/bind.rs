@@ -33,8 +33,8 @@ pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     Ok(listeners)
 }
 
-/// Binds the cluster bus on the same addresses as the client listeners, or on all addresses if clients use only a Unix
-/// socket.
+/// Opens the listening sockets of the cluster bus. They use the IP addresses on which the server listens for clients.
+/// If the server accepts clients only on a Unix socket, the bus listens on all addresses.
 ///
 /// # Errors
 /// Returns an error naming the address that could not be bound.
@@ -70,7 +70,7 @@ fn bind_port(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListener
     bind_each(config, config.bind(), port)
 }
 
-/// Binds a list of (address, whether it is optional).
+/// Binds `port` on each of `addresses`. The `bool` is true if the address is optional.
 fn bind_each(
     config: &Config,
     addresses: Vec<(String, bool)>,

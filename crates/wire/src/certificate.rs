@@ -13,8 +13,8 @@ use crate::x509_v1::V1Certificate;
 /// The attribute type of a common name (RFC 5280, appendix A.1).
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
-/// Returns the names in `field` of the client's certificate. The handshake must be complete, so that the certificate
-/// is verified.
+/// Returns the user names from the given field of the client's certificate. Call this only after the handshake, which
+/// verifies the certificate.
 pub fn user_names(connection: &ServerConnection, field: TlsUserField) -> Vec<Vec<u8>> {
     let leaf = connection.peer_certificates().and_then(<[_]>::first);
     if field == TlsUserField::CommonName

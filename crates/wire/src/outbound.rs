@@ -154,8 +154,8 @@ fn over_tls(tls: &Tls, host: &str, mut tcp: TcpStream, within: Duration) -> io::
     Ok(StreamOwned::new(session, tcp))
 }
 
-/// Reads from the TLS stream without flushing pending writes. `TlsStream::read` flushes first, so a write error would
-/// hide data that has already arrived.
+/// Reads from the TLS stream without flushing pending writes. `TlsStream::read` is avoided because it flushes first. If
+/// that flush failed, the caller could not read the data that has already arrived.
 fn read_tls(tls: &mut TlsStream, buf: &mut [u8]) -> io::Result<usize> {
     loop {
         match tls.conn.reader().read(buf) {

@@ -29,8 +29,8 @@ impl KernelRoute {
     }
 }
 
-/// Returns `true` if `peer` is a loopback address, or a host other than a gateway in a directly attached IPv4 subnet.
-/// Only loopback is detected on systems other than Linux.
+/// Returns `true` if `peer` is a loopback address. On Linux, also returns `true` if `peer` is in the same IPv4 subnet
+/// as one of this machine's interfaces, unless `peer` is a gateway.
 pub fn is_local(peer: SocketAddr) -> bool {
     let routes = || std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     match peer.ip().to_canonical() {
@@ -54,7 +54,8 @@ mod tests {
                      eth0 00000000 010012AC 0003 0 0 0 00000000\n\
                      eth0 000012AC 00000000 0001 0 0 0 0000FFFF\n";
         assert!(is_attached(table, Ipv4Addr::new(172, 18, 3, 7)));
-        // The host's address on Linux, and its address on Docker Desktop.
+        // The Docker host does not count as attached. The first address is the host on Linux, and the second is the
+        // host on Docker Desktop.
         assert!(!is_attached(table, Ipv4Addr::new(172, 18, 0, 1)));
         assert!(!is_attached(table, Ipv4Addr::new(192, 168, 65, 1)));
     }

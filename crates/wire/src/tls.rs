@@ -31,7 +31,7 @@ use crate::x509_v1::V1Certificate;
 pub use explain::explain;
 use verify::PeerVerifier;
 
-/// The directives for the certificate, key and key password of incoming connections.
+/// The directives that set the certificate, the private key and the key's password. They apply to incoming connections.
 const SERVER_FILES: [Param; 3] = [Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass];
 /// The directives that override [`SERVER_FILES`] for outgoing connections.
 const CLIENT_FILES: [Param; 3] = [
@@ -43,8 +43,8 @@ const CLIENT_FILES: [Param; 3] = [
 const UNSUPPORTED_ENCRYPTION: &str = "the key is encrypted with an unsupported method. Convert it with \
     'openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD.key -out NEW.key'";
 
-/// Size of the TLS session cache when `tls-session-cache-size` is 0. This large value approximates Redis, where 0 means
-/// no limit.
+/// Number of TLS sessions that are cached if `tls-session-cache-size` is 0. In Redis, 0 means no limit. Holdfast uses
+/// this large limit instead.
 const UNLIMITED_CACHE_SESSIONS: usize = 1 << 20;
 
 /// Why TLS cannot be used as configured. The text is for the log.
@@ -82,8 +82,8 @@ pub struct TlsConfigs {
 #[derive(Debug, Default)]
 pub struct Tls {
     made: Mutex<TlsConfigs>,
-    /// The state of the certificate files. The lock is held while they are loaded, so that an automatic reload cannot
-    /// overwrite the result of a concurrent CONFIG SET.
+    /// The state of the certificate files. A thread holds this mutex while it loads the files. Otherwise an automatic
+    /// reload could overwrite the result of a concurrent CONFIG SET.
     files: Mutex<reload::TlsFiles>,
 }
 
@@ -123,7 +123,8 @@ impl Tls {
             make(config, outgoing)?
         };
         let mut current = self.made.lock();
-        // A running bus keeps using TLS, even if CONFIG SET disables `tls-cluster`.
+        // If CONFIG SET has disabled `tls-cluster`, keep the old configuration of the cluster bus. A bus that started
+        // with TLS continues to use it.
         let bus = made.bus.or(current.bus.take());
         *current = TlsConfigs { bus, ..made };
         Ok(())
@@ -192,7 +193,8 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
             ..TlsConfigs::default()
         });
     }
-    // The bus resumes no sessions, so it verifies the certificate of every connection.
+    // Disable TLS session resumption on the cluster bus, so that the peer's certificate is verified on every
+    // connection.
     let bus = config
         .flag(Param::TlsCluster)
         .then(|| incoming(verifier.clone(), None));

@@ -13,7 +13,8 @@ use rustls::CertificateError;
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
 use webpki::RawPublicKeyEntity;
 
-/// The fields of a version 1 certificate. Names and the algorithm exclude their DER header, as in `webpki`.
+/// The fields of a version 1 certificate. As in `webpki`, the fields `subject`, `issuer` and `algorithm` are stored
+/// without their DER headers.
 pub(crate) struct V1Certificate<'a> {
     pub subject: &'a [u8],
     pub public_key: SubjectPublicKeyInfoDer<'a>,
@@ -73,8 +74,8 @@ impl<'a> V1Certificate<'a> {
         }
     }
 
-    /// Returns `true` if `authority` signed this certificate with one of `algorithms`. An authority with name
-    /// constraints never matches, because this module does not evaluate them.
+    /// Returns `true` if `authority` signed this certificate with one of `algorithms`. Always returns `false` if the
+    /// authority has X.509 name constraints, because this module cannot check such constraints.
     pub fn is_issued_by(
         &self,
         authority: &TrustAnchor<'_>,

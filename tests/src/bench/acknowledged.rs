@@ -27,7 +27,8 @@ struct WriteRound {
     p99_ms: f64,
 }
 
-/// Measures all settings in interleaved rounds of the given duration, and returns a Markdown table of the medians.
+/// Benchmarks each configuration, and returns a Markdown table of the medians. In each round, the configurations take
+/// turns and run for `duration` each.
 ///
 /// # Errors
 /// Fails if a cluster does not form or a write is rejected.

@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::server::{Role, Server};
 use crate::wait::wait_within;
 
-/// Target for resident memory divided by used memory.
+/// The goal for the ratio of resident memory to used memory.
 pub const TARGET_RATIO: f64 = 1.2;
 /// Enables defragmentation with thresholds for a small data set, and with enough CPU time to finish soon.
 pub const ENABLE_DEFRAG: &str = "CONFIG SET active-defrag-ignore-bytes 1mb active-defrag-threshold-lower 5 \
@@ -50,12 +50,14 @@ pub const CHURNS: [Churn; 3] = [
 ];
 
 impl Churn {
-    /// Returns the names of the rows without and with defragmentation.
+    /// Returns the names of this workload's two result rows. The first row has defragmentation off, the second has it
+    /// on.
     pub fn row_names(&self) -> [String; 2] {
         [self.name.to_owned(), format!("{}, `activedefrag yes`", self.name)]
     }
 
-    /// Writes each item with 20 to 200 bytes and again with 20 to 600 bytes, then deletes half of the items.
+    /// Writes each item with a value of 20 to 200 bytes, and then again with a value of 20 to 600 bytes. Finally
+    /// deletes half of the items.
     ///
     /// # Errors
     /// Fails if the server rejects a command.
@@ -66,8 +68,8 @@ impl Churn {
         fill(client, items / 2, |n| expand(self.delete, 2 * n, 0))
     }
 
-    /// Returns the growth of resident memory divided by the growth of used memory, first without and then with
-    /// defragmentation. The second ratio is missing if the server cannot defragment.
+    /// Runs the workload and returns two ratios, measured before and after defragmentation. Each is the growth of
+    /// resident memory divided by the growth of used memory. The second is missing if the server cannot defragment.
     pub(super) fn measure(&self, role: Role, effort: Effort) -> Result<Vec<f64>> {
         let server = start(role, None, 1)?;
         let mut client = server.connect()?;
@@ -92,7 +94,8 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// Reads both values after MEMORY PURGE, which saves waiting 10 s for the allocator to release free pages.
+    /// Reads used memory and resident memory. Runs MEMORY PURGE first, because the allocator would otherwise take 10 s
+    /// to release free pages.
     ///
     /// # Errors
     /// Fails if the server fails.

@@ -23,7 +23,7 @@ pub enum Table {
     Memory,
     /// Resident memory after churn.
     Churn,
-    /// The longest wait of other clients during slow commands.
+    /// The longest time that a slow command makes other clients wait.
     Waits,
 }
 
@@ -39,7 +39,7 @@ impl Table {
         }
     }
 
-    /// Returns a Markdown list of the performance targets that Holdfast misses.
+    /// Lists the benchmarks in which Holdfast did not meet its performance target, as Markdown.
     pub fn missed_targets(self, samples: &Samples) -> String {
         let miss = |name, target| samples.miss(name, target, self.detail());
         match self {

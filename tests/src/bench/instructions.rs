@@ -1,11 +1,11 @@
-//! Counts the server's user-space instructions per command with callgrind. Unlike times, these counts barely depend
-//! on the machine or its load.
+//! Uses callgrind to count how many user-space instructions the server executes per command. Unlike timings, these
+//! counts barely depend on the machine or its load.
 //!
 //! Callgrind writes one profile per thread. Only worker threads are counted, because the cost of periodic jobs depends
 //! on elapsed time.
 //!
-//! Each worker gets only one connection. Callgrind makes a worker look stalled, and the server would move any other
-//! waiting connections to a different thread.
+//! Each worker gets only one connection. Under callgrind, a worker is so slow that the server considers it stalled. If
+//! the worker had more connections, the server would move them to another thread.
 
 use std::path::Path;
 use std::process::Command;
@@ -63,8 +63,8 @@ impl Profiler {
         Ok(Profiler { server, clients, dir })
     }
 
-    /// Returns the instructions per command for one of [`COMMANDS`]. If `keep` names a directory, copies the workers'
-    /// profiles there.
+    /// Measures how many CPU instructions one call of `command` takes. `command` must be in [`COMMANDS`]. If `keep` is
+    /// set, the workers' callgrind profiles are copied to that directory.
     ///
     /// # Errors
     /// Fails if the server rejects the command or callgrind writes no usable profile.
@@ -105,7 +105,8 @@ impl Profiler {
         Ok(total / sent)
     }
 
-    /// Sends at least `commands` commands in full batches, using the connections in turn. Returns the number sent.
+    /// Sends batches of `pipeline` commands on each connection in turn, until the total reaches `commands`. Returns the
+    /// total, which may be higher.
     fn send(&mut self, row: &Row, pipeline: u64, commands: u64) -> Result<u64> {
         let command = |n: u64| -> Vec<String> {
             let key = format!("{:012}", n % KEYS);

@@ -24,7 +24,7 @@ pub struct Shape<'a> {
     pub commands: u64,
     /// Pipeline depth.
     pub pipeline: u64,
-    /// Exclusive upper bound of the random numbers.
+    /// Number of distinct values for `__rand_int__`. The values are in `0..keys`.
     pub keys: u64,
     /// Number of connections.
     pub clients: u64,

@@ -171,7 +171,8 @@ pub(super) fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Resul
         return Ok(Err(format!("{reply:?}")));
     }
     let items = effort.scale(ITEMS);
-    // Pages that are free since startup would otherwise hide a part of the growth.
+    // Return free pages to the operating system first. Otherwise the new items would reuse pages that are already
+    // resident, and the measured growth would be too small.
     client.command("MEMORY PURGE")?;
     let before = server.resident_bytes()?;
     fill(&mut client, items / shape.per_command, shape.command)?;

@@ -93,7 +93,7 @@ const LINES: [(&str, Role, Way); 3] = [
     ),
 ];
 
-/// Measures all methods, taking turns.
+/// Measures all migration methods. Each round runs every method once.
 ///
 /// # Errors
 /// Fails if a cluster does not form or the slots do not migrate.
@@ -212,7 +212,7 @@ fn write(
 ) -> Result<()> {
     let mut client = client(cluster);
     let value = "w".repeat(VALUE_BYTES);
-    // Use a large stride, so that writes reach slots at every stage of the migration.
+    // Jump between distant slots, so that the writes cover migrated, migrating and not yet migrated slots.
     let mut turn = writer * 7919;
     while !stop.load(Ordering::Relaxed) {
         turn += 7919 * WRITERS as u64;

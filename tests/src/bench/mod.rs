@@ -52,7 +52,7 @@ pub enum Effort {
 }
 
 impl Effort {
-    /// Scales a number of commands or items.
+    /// Returns the number of commands or items to use at this effort. `full` is the number for a full run.
     pub fn scale(self, full: u64) -> u64 {
         match self {
             Effort::Full => full,

@@ -36,8 +36,8 @@ pub const THREADS: usize = 2;
 
 /// Number of digits in a key name.
 const DIGITS: usize = 12;
-/// Interval between memory samples. It is short enough to observe a one-second save, and long enough that sampling does
-/// not slow the save down.
+/// Interval between memory samples. A save that lasts one second gets about 20 samples. More frequent sampling would
+/// slow down the save.
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for one save.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(300);

@@ -38,7 +38,8 @@ pub enum Access {
 pub struct Latencies(Vec<Duration>);
 
 impl Latencies {
-    /// Returns a quantile in ms, using the nearest rank. 999 is p99.9, and 1000 is the maximum.
+    /// Returns a latency quantile in ms, computed with the nearest-rank method. For example, pass 999 for p99.9, or
+    /// 1000 for the maximum.
     pub fn quantile_ms(&self, per_mille: usize) -> f64 {
         let rank = (self.0.len() * per_mille).div_ceil(1000);
         self.0[rank.clamp(1, self.0.len()) - 1].as_secs_f64() * 1000.0
@@ -125,7 +126,8 @@ impl Probe {
         while sent == 0 || !is_done() {
             let next_tick = Instant::now() + TICK;
             let due = (start.elapsed() * RATE).as_secs() as usize;
-            // Send at most `CLIENTS` overdue requests at a time, so that replies are still read promptly.
+            // If the probe is behind schedule, send at most `CLIENTS` requests per iteration. A longer burst would
+            // delay reading the replies.
             for _ in 0..(due - sent).min(CLIENTS) {
                 let connection = &mut self.connections[sent % CLIENTS];
                 connection.pending.push_back(Instant::now());

@@ -20,9 +20,9 @@ use crate::wait::{wait_until, wait_within};
 const KEYS: u64 = 2_000_000;
 /// Size of each value, in bytes.
 pub const VALUE_BYTES: u64 = 100;
-/// Number of commands per load run.
+/// Number of commands that the load generator sends in one run.
 const COMMANDS: u64 = 2_000_000;
-/// Number of distinct keys that the load writes.
+/// Number of distinct keys written by the load generator.
 const WRITTEN_KEYS: u64 = 100_000;
 const MB: f64 = (1 << 20) as f64;
 /// Timeout for any step of the benchmark.
@@ -47,7 +47,7 @@ pub struct Figures {
     pub followed_us: Spread,
     /// Thousands of SETs per second without replicas.
     pub alone_rate: Spread,
-    /// Throughput in thousands of SETs per second while two replicas share the primary's CPU cores.
+    /// Thousands of SETs per second with two replicas. The replicas run on the same CPU cores as the primary.
     pub followed_rate: Spread,
     /// Time from the end of the load until both replicas acknowledged all writes, in ms.
     pub lag_ms: Spread,
@@ -164,7 +164,7 @@ fn follow(primary: &Server) -> Result<(Server, f64)> {
     let began = Instant::now();
     let reply = client.command(&format!("REPLICAOF 127.0.0.1 {port}"))?;
     ensure!(!reply.is_error(), "{reply:?}");
-    // The replica replies with an error while it is loading.
+    // Keep polling after an error reply, which the replica may send while it loads the snapshot.
     client.set_timeout(STEP_TIMEOUT);
     wait_within(STEP_TIMEOUT, "the link is up", || {
         let info = client.command("INFO replication")?;

@@ -37,7 +37,8 @@ pub struct Row {
     pub commands: u64,
     /// The initial data.
     pub ground: Ground,
-    /// The performance target: the maximum ratio of Holdfast's CPU time per command to that of Redis 8.8 or Valkey 9.1.
+    /// The performance target. Holdfast's CPU time per command, divided by that of Redis 8.8 or Valkey 9.1, must not
+    /// exceed this value.
     pub target: f64,
 }
 

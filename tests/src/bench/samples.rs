@@ -43,9 +43,10 @@ impl Product {
 pub enum Detail {
     /// Only the medians are shown.
     None,
-    /// The lowest and highest sample.
+    /// Shows the lowest and the highest sample in addition to the median.
     Ranges,
-    /// The lowest and highest sample, and Holdfast's ratio to each other server.
+    /// Shows the lowest and the highest sample. For every other server, also shows Holdfast's result divided by that
+    /// server's result.
     Ratios,
 }
 
@@ -100,8 +101,8 @@ impl Samples {
         text
     }
 
-    /// Checks Holdfast's result in the table row `name` against `target`. Returns a Markdown list item if the target is
-    /// exceeded.
+    /// Returns a Markdown list item that reports a missed target, if Holdfast's result in the row `name` is above
+    /// `target`.
     ///
     /// With [`Detail::Ratios`], the checked value is the ratio of Holdfast to the best other server. Otherwise it is
     /// Holdfast's median.
@@ -122,7 +123,8 @@ impl SampleRow {
             .filter_map(move |&(source, value)| (source == server).then_some(value))
     }
 
-    /// Divides each Holdfast sample by the matching `peer` sample, and returns the median (0 if either has no samples).
+    /// For each round, divides Holdfast's sample by the sample of `peer`. Returns the median of these ratios, or 0 if
+    /// either server has no samples.
     fn ratio(&self, peer: Product) -> f64 {
         let rounds = self.of(Product::Holdfast).zip(self.of(peer));
         Spread::of(rounds.map(|(ours, theirs)| ours / theirs)).median

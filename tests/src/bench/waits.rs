@@ -15,7 +15,7 @@ use crate::client::{Client, REPLY_TIMEOUT};
 use crate::server::{Options, Role, Server};
 use crate::wait::wait_until;
 
-/// Number of elements in a large value, and number of keys that expire.
+/// Size of the test data: the number of elements in a large value, or the number of keys in the expiry benchmark.
 const ITEMS: u64 = 1_000_000;
 const GROWTH_KEYS: u64 = 300_000;
 /// Number of items per request when storing data.
@@ -31,7 +31,7 @@ type Setup = fn(&mut Client, Effort) -> Result<Action>;
 pub struct Event {
     /// The display name, also matched by `--rows`.
     pub name: &'static str,
-    /// The highest latency that other clients may see during this event, in ms.
+    /// The benchmark's target: during this event, no other client should wait longer than this, in ms.
     pub target_ms: f64,
     setup: Setup,
 }

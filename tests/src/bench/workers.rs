@@ -1,7 +1,7 @@
 //! Compares throughput with one worker thread and with two, using all cores.
 //!
-//! The load generator competes with the server for cores. On a small machine, a second worker therefore helps only if a
-//! command takes much more CPU time in the server than in the generator.
+//! The load generator and the server share the same cores. On a machine with few cores, a second worker helps only for
+//! expensive commands. For cheap commands, the load generator needs too much of the CPU.
 
 use anyhow::Result;
 

@@ -117,7 +117,7 @@ impl Routed {
         self.owners.fill(None);
     }
 
-    /// Fetches the slot map from the next node.
+    /// Fetches the slot map. Tries the known nodes in round-robin order until one answers.
     fn learn(&mut self) -> Result<()> {
         let mut last = None;
         for _ in 0..self.nodes.len() {

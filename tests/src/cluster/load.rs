@@ -17,7 +17,8 @@ use crate::wait::wait_until;
 
 /// How long a writer waits for a reply. A dead or frozen primary never replies.
 const TIMEOUT: Duration = Duration::from_millis(1000);
-/// Reply timeout for probe writes, which detect when a slot is writable again. A probe that times out is retried.
+/// How long a probe waits for its reply before it is retried. A probe is a write that tests whether a slot accepts
+/// writes again.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay before retrying after a failed write.
 const BACK_OFF: Duration = Duration::from_millis(2);
@@ -285,8 +286,8 @@ fn probe(client: &mut Routed, slot: u16) -> std::result::Result<(), String> {
     }
 }
 
-/// The first, middle and last slot of each third of the slot range. Probing these slots is enough as long as each third
-/// has a single owner.
+/// The slots to which probes write. The slot range is divided into three equal parts, and these are the first, middle
+/// and last slot of each part. They cover every node group, provided that no part is split between groups.
 pub const PROBES: [u16; 9] = [0, 2730, 5460, 5461, 8192, 10922, 10923, 13653, 16383];
 
 /// Writes to every slot, retrying each until it accepts the write.

@@ -238,8 +238,8 @@ impl Cluster {
         self.disk.as_ref().context("the node has no disk of its own")
     }
 
-    /// Returns a function that opens connections from host number `host`, with the timeout `wait`. The nodes' hosts are
-    /// numbered first, followed by the two client hosts.
+    /// Returns a function that opens connections from the given host. `wait` is the timeout. `host` is an index into a
+    /// list that has the hosts of the nodes first, and then the two client hosts.
     pub fn connect_from(&self, host: usize, wait: Duration) -> Connect {
         match &self.network {
             Some(network) => {
@@ -254,13 +254,13 @@ impl Cluster {
         }
     }
 
-    /// Returns the index of the first of the two client hosts. During a partition, the first host is on the majority
-    /// side, and the second host is on the isolated node's side.
+    /// Returns the index of the first client host. The second client host has the next index. During a partition, the
+    /// first host can reach the majority, and the second can reach the isolated node.
     pub fn clients(&self) -> usize {
         self.count()
     }
 
-    /// Connects to a node from its own host.
+    /// Connects to a node. The client runs on the same host as the node.
     ///
     /// # Errors
     /// Fails if the node is down or does not accept the connection.
@@ -403,8 +403,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits for all nodes to exit. When restarted later, the nodes run the server implementation selected by `role`.
-    /// The caller must already have told the nodes to shut down.
+    /// Waits for all nodes to exit, and selects `role` as the server implementation for their next start. The caller
+    /// must already have told the nodes to shut down.
     ///
     /// # Errors
     /// Fails if a node does not exit.
@@ -509,7 +509,8 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the slot for `key`: its CRC-16/XMODEM modulo 16384. `key` must be a hash tag, or a key that has no hash tag.
+/// Returns the slot of `key`, which is its CRC-16/XMODEM modulo 16384. This function does not extract hash tags. For
+/// the key `{user}:1`, pass `user`.
 pub fn slot_of(key: &[u8]) -> u16 {
     let mut crc = 0u16;
     for byte in key {

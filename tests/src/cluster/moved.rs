@@ -21,7 +21,8 @@ const KEYS: usize = 60;
 /// The results of a series of restarts with swapped addresses.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// For each round, the time from starting the last node until every slot accepted a write.
+    /// The length of the outage in each round. It is measured from the start of the last node until every slot has
+    /// accepted a write.
     pub outages: Vec<Duration>,
     /// Number of keys written.
     pub keys: usize,
@@ -99,8 +100,8 @@ impl Round {
         wait_until_writable(cluster, &super::load::PROBES, Instant::now())
     }
 
-    /// Waits until the restarted nodes have found each other, and have marked the nodes that are still down as failed.
-    /// Always waits for at least the duration `late`.
+    /// Waits until the restarted nodes have found each other and have marked all remaining nodes as failed. `late` is
+    /// the minimum time to wait.
     fn wait_until_missed(&self, cluster: &Cluster, late: Duration) -> Result<()> {
         let begin = Instant::now();
         let (back, missing) = self.order.split_at(self.order.len() - self.late);

@@ -19,12 +19,12 @@ const SMALL_DISK_KB: u32 = 4096;
 /// Size in bytes of a function library. The test loads the library repeatedly to fill the Raft log.
 const LIBRARY_BYTES: usize = 100_000;
 
-/// The result of a scenario: the number of writes that WAIT 1 confirmed, and the keys that were lost despite that
-/// confirmation.
+/// The result of a scenario, as `(confirmed, lost)`. `confirmed` counts the writes for which `WAIT 1` succeeded. `lost`
+/// lists the keys of those writes that were missing afterwards.
 pub type Kept = (usize, Vec<String>);
 
-/// Scenario: on one node after another, the wall clock jumps an hour ahead and then an hour back. No node may change
-/// role, and a key with a one-day TTL must not expire early.
+/// Scenario: each node in turn has its wall clock set an hour ahead and then an hour back. All nodes must keep their
+/// roles, and a key with a one-day TTL must not expire early.
 ///
 /// # Errors
 /// Fails if a role changes, writes stall, or a key has the wrong TTL.
@@ -66,8 +66,8 @@ pub fn clocks_jump(setup: Setup) -> Result<Kept> {
     check(&cluster, writers)
 }
 
-/// Scenario: the disk of the first node, a primary, has no room for new Raft entries. The node must report the disk
-/// error. It must not claim that the entries are committed. A replica must take over.
+/// Scenario: node 0 is a primary, and its disk is too full for new Raft entries. The node must report the disk error,
+/// and must not report those entries as committed. A replica must take over.
 ///
 /// Once space is freed, the node must recover automatically. If it was killed in the meantime, it must recover on
 /// restart.
@@ -131,7 +131,7 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
     check(&cluster, writers)
 }
 
-/// Commits a function library that takes a lot of space in the Raft log.
+/// Loads a large function library, in order to use up space in the Raft log.
 fn load_library(cluster: &Cluster, version: u64) -> Result<()> {
     let code = format!(
         "#!lua name=long\n--{}\nredis.register_function{{function_name='version', \

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use super::load::{PROBES, check, pinned_writer, wait_until_writable, writers};
 use super::{Cluster, Setup, tags};
 
-/// A slot owned by the affected primary.
+/// The scenarios inject their faults into the primary that owns this slot.
 const SLOT: u16 = 8000;
 /// A slot that the isolated primary owns. The client on that side of the partition writes to this slot.
 const MINORITY_CLIENT_SLOT: u16 = 8001;
@@ -22,16 +22,18 @@ const QUEUED_WRITES: u64 = 100;
 /// The results of a scenario.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Time from the fault until every slot accepted a write. `None` if the scenario expects no outage.
+    /// Length of the outage: from the start of the fault until all slots were writable again. `None` if the scenario
+    /// expects no outage.
     pub outage: Option<Duration>,
     /// Number of writes acknowledged with WAIT 1.
     pub acked: usize,
     /// Keys of acknowledged writes that were lost.
     pub lost: Vec<String>,
-    /// Number of writes that were sent after the failover and still acknowledged by the old primary. Must be 0, because
-    /// the new primary never receives these writes.
+    /// Number of writes that the old primary acknowledged although they were sent after the failover. This must be 0,
+    /// because the new primary never receives such writes.
     pub late: usize,
-    /// Time from the start of the fault until a client sent the last write that the old primary acknowledged.
+    /// How long the old primary kept accepting writes after the fault began. It is measured up to the send time of the
+    /// last acknowledged write.
     pub last_ack: Option<Duration>,
 }
 
@@ -53,8 +55,8 @@ fn owner(cluster: &Cluster, slot: u16) -> Result<usize> {
     node.context("it is one of ours")
 }
 
-/// Isolates a primary from all other nodes and their clients, then heals the partition. One client stays on the
-/// primary's side and keeps writing until the primary rejects writes.
+/// Isolates a primary from all other nodes and their clients, and later restores the network. One client can still
+/// reach the isolated primary, and writes to it until the writes are rejected.
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
@@ -98,8 +100,9 @@ pub fn cut_off(setup: Setup, cut: Cut) -> Result<Outcome> {
     })
 }
 
-/// Freezes a primary until another node serves its slots. Meanwhile, writes queue up in the frozen primary's socket, to
-/// be read when it resumes. If the nodes have fake wall clocks, the primary's clock is also set back an hour.
+/// Freezes a primary until another node takes over its slots. Meanwhile, a client sends writes to the frozen primary,
+/// which reads them when it resumes. If the nodes have fake wall clocks, this function also sets the primary's clock
+/// back by an hour.
 ///
 /// # Errors
 /// Fails if the other nodes do not resume service or the cluster does not fully recover.
@@ -141,7 +144,7 @@ pub fn freeze_primary(setup: Setup) -> Result<Outcome> {
     })
 }
 
-/// Delays every packet between nodes. No node may change role.
+/// Delays every packet between the nodes, and checks that this causes no failover.
 ///
 /// # Errors
 /// Fails if a role changes or writes stall.

@@ -15,11 +15,12 @@ pub struct Setup {
     pub replicas: usize,
     /// Directives of every node.
     pub directives: Vec<(String, String)>,
-    /// Run each node on its own host, and add two client hosts, one for each side of a partition.
+    /// If `true`, each node runs on its own host. Two more hosts are added for clients, so that both sides of a network
+    /// partition can have a client.
     pub hosts: bool,
     /// How far each node's wall clock is ahead of the real clock, in seconds. If empty, the nodes use the real clock.
     pub clocks: Vec<i64>,
-    /// Size in kilobytes of a dedicated file system for the first node's directory.
+    /// If set, the first node's data directory is on a separate file system of this size, in kilobytes.
     pub small_disk: Option<u32>,
     /// The data folder of each node. If empty, the nodes get temporary folders.
     pub dirs: Vec<PathBuf>,

@@ -9,7 +9,8 @@ use super::oracle::Oracle;
 use super::pool::{Args, cmd};
 use super::replies::compare;
 
-/// Queries that check a random reply from Holdfast, such as that of SPOP, against the data in Redis.
+/// A check for a command with a random reply, such as SPOP. It queries Redis to find out whether Holdfast's reply was a
+/// valid choice.
 #[derive(Debug)]
 pub struct Check {
     /// The commands to send to Redis instead of the original command.
@@ -22,8 +23,8 @@ enum CheckKind {
     /// Verifies SPOP. Redis would pop different random members, so it runs SCARD instead. It then runs SREM to remove
     /// the members that Holdfast popped.
     Popped { members: usize, wanted: Option<i64> },
-    /// For commands such as SRANDMEMBER: Redis runs the original command, and is then asked whether the elements that
-    /// Holdfast picked exist.
+    /// Verifies commands such as SRANDMEMBER. Redis first runs the original command. The test then checks that Redis
+    /// has every element in Holdfast's reply.
     Picked {
         picked: Vec<Reply>,
         values: Option<Vec<Reply>>,

@@ -120,10 +120,10 @@ impl<'a> Driver<'a> {
     }
 
     /// Submits a group of related commands, such as a transaction. The commands may be buffered until the batch is
-    /// full.
+    /// full. Returns `Ok(Err(difference))` if the two servers behave differently.
     ///
     /// # Errors
-    /// Fails if a connection breaks. A difference is reported in the inner result.
+    /// Fails if a connection breaks.
     pub fn take(&mut self, unit: &Unit) -> Result<Result<(), Difference>> {
         if let Some(reason) = unit.reason_to_skip(self.config.against) {
             self.tally.usage.add(reason);
@@ -164,10 +164,10 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Sends the buffered commands and compares the replies.
+    /// Sends the buffered commands to both servers. Returns `Ok(Err(difference))` if their replies differ.
     ///
     /// # Errors
-    /// Fails if a connection breaks. As in [`Driver::take`], a difference is reported in the inner result.
+    /// Fails if a connection breaks.
     pub fn flush(&mut self) -> Result<Result<(), Difference>> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
@@ -176,8 +176,8 @@ impl<'a> Driver<'a> {
         };
         let connection = *connection;
         let commands: Vec<Args> = batch.into_iter().map(|(_, args)| args).collect();
-        // Run the batch on both servers concurrently if possible. With a random command such as SPOP, Holdfast must run
-        // first, so that its choice can be repeated on Redis.
+        // Run the batch on both servers at once, unless a command has a random result, as SPOP does. In that case
+        // Holdfast runs first, so that the test can apply the same random choice to Redis.
         let together = !commands.iter().any(|args| has_random_reply(args));
         self.subject.send(connection, &commands)?;
         if together {
@@ -437,7 +437,7 @@ fn may_have_diverged(args: &Args, subject: &Reply, oracle: &Reply) -> bool {
     !(is_query || (subject.is_error() && oracle.is_error()))
 }
 
-/// Describes where two collections first differ, to save comparing long lines by eye.
+/// Describes the first difference between two collection replies, because it is hard to spot in long output.
 fn first_difference(subject: &Reply, oracle: &Reply) -> Option<String> {
     let (left, right) = (subject.elements()?, oracle.elements()?);
     if left.len() != right.len() {

@@ -25,7 +25,8 @@ pub(super) fn subscribe(client: &mut Client, against: Oracle) -> Result<()> {
     Ok(())
 }
 
-/// Returns a PUBLISH command that serves as a marker. Its message ends the events of one group of commands.
+/// Returns a PUBLISH command to send after a group of commands. When the subscriber receives this message, it has
+/// received all keyspace events of that group.
 pub(super) fn marker() -> Args {
     cmd("PUBLISH").arg(MARKER_CHANNEL).arg("").0
 }

@@ -23,9 +23,9 @@ pub fn replay(units: &[Unit], config: &Config, servers: &Servers) -> Result<Opti
     Ok(driver.compare_state()?.err())
 }
 
-/// Shortens a failing command sequence by removing groups of commands (units) that are not needed to reproduce the
-/// difference. Stops after the time limit `config.minimise`. The last of `units` must be the one that showed the
-/// difference.
+/// Shortens a command sequence that makes the two servers behave differently. The sequence consists of `units`, which
+/// are groups of commands. The difference must have appeared in the last unit. This function removes the units that are
+/// not needed to reproduce it, and stops after the time limit `config.minimise`.
 ///
 /// # Errors
 /// Fails if a connection breaks.

@@ -45,8 +45,8 @@ pub struct Config {
     pub state_every: u64,
     /// Time limit for shortening a command sequence that causes a difference.
     pub minimise: Duration,
-    /// If true, the run continues after a difference and groups the differences by kind. The command sequences that
-    /// caused them are not minimised.
+    /// If true, the run does not stop at the first difference. It groups the differences by kind, and does not shorten
+    /// the command sequences that caused them.
     pub keep_going: bool,
     /// Number of workers in the server under test.
     pub threads: usize,
@@ -54,8 +54,8 @@ pub struct Config {
     pub against: Oracle,
     /// Also compare keyspace events.
     pub events: bool,
-    /// A directive that deliberately causes differences, to check that the test detects them. If set, the test compares
-    /// two reference servers, and only one of them gets this directive.
+    /// A directive for a self-test of the comparison. The self-test runs two reference servers and gives the directive
+    /// to only one of them. The comparison must then find differences.
     pub planted: Option<(String, String)>,
 }
 

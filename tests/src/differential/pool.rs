@@ -49,8 +49,8 @@ const MIXING: [Kind; 7] = [
     Kind::Log,
 ];
 
-/// Numbers, malformed numbers and other edge cases. No value here makes a server allocate hundreds of megabytes or sets
-/// a TTL that expires during a run.
+/// Numbers, malformed numbers and other edge cases. The list avoids values that would make a server allocate hundreds
+/// of megabytes. It also avoids values that, used as a TTL, would expire during the test.
 const EDGE_CASES: &[&str] = &[
     "",
     "-1",
@@ -276,7 +276,7 @@ impl Pool {
         (0..count).map(|_| self.member()).collect()
     }
 
-    /// Returns enough integers or strings to push a collection past the threshold of its packed encoding.
+    /// Returns 100 to 513 integers or strings. Adding them can make a collection too large for its packed encoding.
     pub fn many(&mut self) -> Args {
         let count = self.one_of(&[100, 129, 200, 513]);
         let start = self.between(-50, 400);
@@ -405,8 +405,8 @@ impl Pool {
         }
     }
 
-    /// Returns a TTL in seconds that is too long to expire during a run. The usual values are multiples of 100,000. One
-    /// call in eight uses `far_seconds_bad` instead.
+    /// Returns a TTL argument in seconds. It is usually a multiple of 100,000, so that the key does not expire during
+    /// the test. With probability 1/8, returns the result of `far_seconds_bad` instead.
     pub fn far_seconds(&mut self) -> Vec<u8> {
         if self.chance(1, 8) {
             return self.far_seconds_bad();

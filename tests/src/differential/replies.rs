@@ -24,7 +24,7 @@ enum Rule {
     Near(i64),
     /// The replies only need to have the same RESP type.
     SameType,
-    /// Stream replies must be equal, ignoring consumers and time-dependent values.
+    /// For stream commands: the replies must be equal, except for consumers and values that depend on the time.
     Stream,
     /// Compared like `Stream`, but ignoring the order of entries. The order of claimed entries depends on their
     /// delivery times, which differ between the servers.
@@ -88,7 +88,8 @@ fn rule(against: Oracle, args: &[Vec<u8>]) -> Rule {
         (b"OBJECT" | b"PUBSUB" | b"COMMAND" | b"MEMORY" | b"CONFIG" | b"CLIENT" | b"ACL", b"HELP") => {
             Rule::SameType
         }
-        // Like Redis 7.2, Holdfast creates a consumer even if its read returns nothing. Redis 7.0 does not.
+        // Holdfast and Redis 7.2 create the consumer even if XREADGROUP returns no entries. Redis 7.0 does not, so its
+        // consumers may differ.
         (b"XINFO", b"CONSUMERS") | (b"XGROUP", b"CREATECONSUMER") if against == Oracle::Redis7 => {
             Rule::SameType
         }
@@ -118,8 +119,9 @@ pub(super) fn sorted(reply: &Reply, size: usize) -> Option<Vec<String>> {
     Some(groups)
 }
 
-/// Removes the parts of a stream reply that cannot be compared. These are times, values derived from times, and fields
-/// that the reference server omits or computes differently from Redis 8.8.
+/// Removes the parts of a stream reply that cannot be compared:
+/// - Times, and values derived from them.
+/// - Fields for which the reference server `against` differs from Redis 8.8.
 fn strip_times(against: Oracle, reply: &Reply) -> Reply {
     const REDIS8_FIELDS: [&str; 7] = [
         "idmp-duration",

@@ -83,8 +83,8 @@ pub(super) enum Scanned {
     Endless,
 }
 
-/// Runs a scan to completion. Joins each field with its value and each member with its score, so that they are compared
-/// as pairs.
+/// Repeats a SCAN-like command until the cursor returns to 0. For HSCAN and ZSCAN, each field or member is joined with
+/// its value or score, so that the two are compared as one item.
 pub(super) fn scan_all(client: &mut Client, against: Oracle, before: &Args, after: &Args) -> Result<Scanned> {
     let paired = matches!(before[0].to_ascii_uppercase().as_slice(), b"HSCAN" | b"ZSCAN")
         && !after

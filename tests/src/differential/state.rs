@@ -188,8 +188,8 @@ fn too_big_for_listpack(key: &[u8], kind: &Reply, subject: &mut Side<'_>) -> Res
         .map(<[u8]>::len)
         .collect();
     let longest = lengths.iter().copied().max().unwrap_or_default();
-    // Leave elements of up to 20 bytes out of the total. They may be integers, which take less space in a listpack than
-    // their text.
+    // Count only elements longer than 20 bytes. A shorter element may be an integer, which a listpack stores in fewer
+    // bytes than its text has.
     let total: usize = lengths.iter().filter(|length| **length > 20).sum();
     let fits = lengths.len() <= entries && longest <= value_bytes && total <= bytes;
     Ok((!fits).then(|| {
@@ -251,8 +251,9 @@ fn keys_with_different_digests<'k>(
         .collect())
 }
 
-/// Reports a key whose digest differs between the two servers. For some types, the reference server computes digests
-/// differently from Holdfast. Keys of those types are reported only if their values differ too.
+/// Decides whether to report a key that has different digests on the two servers. For some types, the two servers
+/// compute digests differently, so a mismatch proves nothing. A key of such a type is reported only if its values
+/// differ too.
 fn compare_values(
     against: Oracle,
     database: u64,

@@ -11,8 +11,8 @@ use super::pool::{Args, Command, Kind, Pool, cmd};
 
 /// Number of connections that a stream uses. The last one uses RESP3.
 pub const CONNECTIONS: usize = 3;
-/// Approximate number of commands, transactions or scans sent on one connection before switching to another. A higher
-/// value allows larger batches.
+/// The stream switches to another connection after about this number of units. A unit is a command, a transaction or a
+/// scan. A higher value allows larger batches.
 const UNITS_PER_TURN: u64 = 24;
 
 /// A group of commands, such as a transaction or a scan, that the minimiser keeps or removes as a whole.
@@ -24,7 +24,7 @@ pub enum Unit {
     Scan {
         /// The connection.
         connection: usize,
-        /// The command name, and the key if it takes one.
+        /// The arguments before the cursor: the command name and, for commands such as HSCAN, the key.
         before: Args,
         /// The options that follow the cursor argument.
         after: Args,
@@ -283,8 +283,8 @@ fn damage(args: &mut Args, pool: &mut Pool) {
     if !pool.chance(1, 12) {
         return;
     }
-    // Some arguments must not be corrupted. For example, a blocking command needs its timeout, and all scores in a
-    // `lex:` key must stay equal.
+    // Some commands allow only limited damage. For example, a blocking command must keep its timeout. A sorted set with
+    // the key prefix `lex:` must keep the same score for all members.
     let name = args[0].to_ascii_uppercase();
     let careful = (name.starts_with(b"B") && !name.starts_with(b"BIT"))
         || name == b"COMMAND"

@@ -30,8 +30,8 @@ struct ListChecker<'h> {
     final_reads: HashMap<ObjectId, (usize, &'h [u64])>,
     /// The index of each value in its list, according to the final read of that list.
     positions: HashMap<(ObjectId, u64), usize>,
-    /// Ordering constraints, as pairs of (earlier call, later call). An append comes before the next append to the same
-    /// list. It also comes before every read whose result ends with the appended value.
+    /// Pairs of (earlier call, later call). An append of `x` must precede two kinds of call: the next append to the
+    /// same list, and every read that returns `x` as the last element.
     dependencies: Vec<(usize, usize)>,
     /// Edges from a read to the first append that it did not see.
     anti_dependencies: Vec<(usize, usize)>,
@@ -80,8 +80,8 @@ impl<'h> ListChecker<'h> {
         }
     }
 
-    /// Checks that the values appended by a call appear in the final lists, in order. If the call's outcome is unknown,
-    /// it is also valid for all its values to be missing.
+    /// Checks that the final lists contain all values that a call appended, in the same order. A call with an unknown
+    /// outcome may never have run, so the lists may instead contain none of its values.
     fn check_appends(&mut self, index: usize) {
         let call = &self.history[index];
         let mut kept = HashMap::new();

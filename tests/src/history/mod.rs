@@ -33,14 +33,14 @@ pub struct ObjectId {
     pub number: u64,
 }
 
-/// One call of a client.
+/// A request that a client sent, with its start time, end time and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedCall {
     /// Timestamp taken just before the request was sent, in µs. All clients use the same clock.
     pub start_us: u64,
     /// Timestamp taken just after the reply arrived or the client gave up, in µs.
     pub end_us: u64,
-    /// The operation, including the values that the server returned. These values are valid only if a reply arrived.
+    /// The operation and its results. Ignore the results if the server did not reply.
     pub operation: ClientOperation,
     /// Whether the call took effect, as far as the client knows.
     pub outcome: CallOutcome,
@@ -85,7 +85,7 @@ pub enum ListStep {
     Read(ObjectId, Vec<u64>),
 }
 
-/// A result that no correct server gives.
+/// A consistency violation in the history: a result that a correct server could not have returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
     /// The rule that is broken.
@@ -101,7 +101,8 @@ pub enum AnomalyKind {
     Lost,
     /// A call took effect more than once.
     Repeated,
-    /// Calls took effect in an order that contradicts either their real-time order or the result of an earlier read.
+    /// Calls took effect in the wrong order. The correct order is known from their start and end times, or from an
+    /// earlier read.
     Reordered,
     /// A read missed a write that was complete before the read started.
     Stale,
@@ -180,7 +181,7 @@ impl AnomalyKind {
 /// A call with its index in the history.
 type IndexedCall<'h> = (usize, &'h RecordedCall);
 
-/// Groups the selected calls by their objects. Failed calls are left out.
+/// Returns one list of calls for each object. Skips the calls that failed or that do not match `select`.
 fn by_object(
     history: &[RecordedCall],
     select: fn(&ClientOperation) -> bool,

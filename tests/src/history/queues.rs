@@ -5,7 +5,8 @@
 //! - Values are popped out of order.
 //! - A pop returns nothing although the queue was never empty during the call.
 //!
-//! A pop with an unknown outcome may have removed a value, so each such pop can explain one missing value.
+//! If a pop's outcome is unknown, the pop may have removed a value. The check therefore tolerates one missing value for
+//! each such pop.
 
 use std::collections::BTreeMap;
 
@@ -58,8 +59,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
         }
         found.extend((filled_until_us > empty.end_us).then(|| Stale.at(*index)));
     }
-    // Find values that vanished from the queue. A value has vanished if it was pushed and never popped, although a
-    // later pop found the queue empty or returned a newer value.
+    // Find lost values. A value is lost if no pop returned it and some pop skipped it. A pop skipped the value if it
+    // ran after the push and either found the queue empty or returned a newer value.
     let gone = remaining.values().filter_map(|(index, push)| {
         let by_empty = empty_pops
             .iter()
@@ -75,8 +76,8 @@ fn check_queue(calls: &[IndexedCall<'_>]) -> Vec<Anomaly> {
     found
 }
 
-/// Reports missing values as lost, unless a pop with an unknown outcome could have taken them. Each such pop accounts
-/// for at most one value, and must have started before that value went missing.
+/// Returns a `Lost` anomaly for each missing value that cannot be explained. A pop whose outcome is unknown explains
+/// one missing value, if the pop started before the value went missing.
 fn unexplained(mut gone: Vec<(u64, usize)>, mut pop_starts_us: Vec<u64>) -> Vec<Anomaly> {
     gone.sort_unstable();
     pop_starts_us.sort_unstable();

@@ -1,5 +1,6 @@
-//! Tests of the history checkers. Handwritten histories with a known anomaly must be rejected, and similar valid ones
-//! accepted. Other tests generate random histories, using either a correct store or a store that loses writes.
+//! Tests the history checkers. The checkers must reject handwritten histories that contain a known anomaly, and must
+//! accept similar histories that do not. Other tests generate random histories from a simulated store, which either
+//! works correctly or loses writes.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -17,7 +17,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 /// A marker for the end of a command's replies. The test sends PING with this argument right after the command.
 const END_MARK: &str = "end-of-replies";
 
-/// The size of a command and of the values that it accesses.
+/// The sizes for one measurement: how long the command is, and how large the stored values are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
     /// How many times the bracketed part of the command template is repeated.
@@ -27,13 +27,14 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans ranging from one large value to many small ones.
+    /// The standard plans. The first uses one large value, and the last uses many small values.
     pub const ALL: &[Plan] = &[
         Plan::of(1, 10_000_000),
         Plan::of(1_000, 100_000),
         Plan::of(100_000, 100),
     ];
-    /// Two plans with equal value sizes. The second has 100 times as many repetitions.
+    /// Two plans that show how the cost grows with the length of a command. They use the same value size, but the
+    /// second plan has 100 times as many repetitions.
     pub const GROWTH: &[Plan] = &[Plan::of(1_000, 100), Plan::of(100_000, 100)];
 
     const fn of(repetitions: usize, value_bytes: usize) -> Plan {
@@ -49,7 +50,8 @@ impl Plan {
 pub struct Cost {
     /// True if the command returned an error or timed out.
     pub failed: bool,
-    /// Longest time in ms that another client waited to read a key used by the command.
+    /// While the command runs, another client keeps reading one of its keys. This is that client's highest latency, in
+    /// ms.
     pub held_ms: f64,
     /// Time in ms from sending the last byte of the command until the whole reply has arrived.
     pub took_ms: f64,
@@ -134,8 +136,8 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
     loop {
         let last = done.load(Ordering::Relaxed);
         let began = Instant::now();
-        // This call measures the wait for the key's lock. It uses STRLEN, because with GET the time to transfer the
-        // value would hide that wait.
+        // Measure how long it takes to get the key's lock. GET would not work for this, because sending the large value
+        // would dominate the time.
         let answered = client.call(&[&b"STRLEN"[..], key]);
         longest = longest.max(began.elapsed());
         if last || answered.is_err() {
@@ -211,7 +213,8 @@ fn fill(client: &mut Client, line: &str, bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// Creates the test data that scales with `repetitions`: either one key or one element per repetition.
+/// Creates the test data whose size depends on `repetitions`. Each repetition adds one key, or one element to a
+/// collection.
 fn fill_per_repetition(client: &mut Client, line: &str, repetitions: usize) -> Result<()> {
     for words in [
         ["SADD", "each:set:{i}", "other{i}"],

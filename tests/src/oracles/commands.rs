@@ -12,7 +12,7 @@ use crate::server::Server;
 
 /// The file that stores a server's command descriptions. It has one line per command, with tab-separated fields.
 pub const FILE: &str = "commands.tsv";
-/// The names of the entries of [`CommandDescription::info`].
+/// A name for each value in [`CommandDescription::info`], in the same order.
 pub const INFO_FIELDS: [&str; 6] = ["arity", "flags", "key range", "categories", "tips", "key specs"];
 
 /// Commands by lower-case name. A subcommand is named `container|subcommand`.
@@ -63,7 +63,7 @@ pub fn recorded(server: RecordedServer) -> Result<CommandDescriptions> {
     server.read(FILE)?.lines().map(parse).collect()
 }
 
-/// Formats commands as the body of a recording.
+/// Formats command descriptions for [`FILE`], one line per command.
 pub fn to_text(commands: &CommandDescriptions) -> String {
     let mut text = String::new();
     for (name, command) in commands {
@@ -149,7 +149,8 @@ fn field<'a>(map: &'a Reply, name: &str) -> Option<&'a Reply> {
         .map(|(_, value)| value)
 }
 
-/// Joins the values in a reply with spaces. Omits map keys and the notes of key specs.
+/// Returns all values of a reply as one space-separated string. Omits the keys of maps, and the `notes` field of each
+/// key spec.
 fn flatten(reply: &Reply) -> String {
     let words: Vec<String> = if let Reply::Map(pairs) = reply {
         let kept = pairs.iter().filter(|(key, _)| key.text() != Some("notes"));

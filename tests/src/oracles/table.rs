@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::commands::CommandDescriptions;
 use super::{REDIS_8, VALKEY_9};
 
-/// The rows of a table. The map key is the row's label plus one flag per server (`true` means unsupported). The map
-/// value lists the commands or options in that row.
+/// The rows of a table, as a map from `(label, missing)` to the commands or options in that row. `missing[i]` is `true`
+/// if server `i` does not support them.
 type SupportRows = BTreeMap<(String, [bool; 3]), Vec<String>>;
 
 /// Renders the tables as Markdown. `servers` holds the commands of Redis, Valkey and Holdfast, in that order.

@@ -22,7 +22,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts listening. Connections are closed immediately until a target is set.
+    /// Starts listening. While the relay has no target, it closes every connection that it accepts.
     ///
     /// # Errors
     /// Fails if no port is available.

@@ -54,8 +54,8 @@ pub fn run(rounds: usize, seed: u64) -> Result<Report> {
         let other = 1 - owner;
         let victim = [Victim::Source, Victim::Target, Victim::Nobody][(round + rng.random_range(0..2)) % 3];
         let name = nodes.migrate(owner, other, 0, SLOTS / 2)?;
-        // Pick a random moment for the kill. It can fall anywhere from the migration's first connection to just after
-        // its end.
+        // Wait a random time before killing the node. By then, the migration may be connecting, running or just
+        // finished.
         let wait = Duration::from_millis(rng.random_range(0..1500));
         let mut client = nodes.nodes[owner].connect()?;
         poll_until(wait, || Ok(migration(&mut client, &name)?.filter(has_ended)))?;

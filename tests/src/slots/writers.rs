@@ -1,6 +1,6 @@
-//! Writers that verify their keys. Each key is a counter that every write increments. A lost write shows up as a
-//! repeated value, and a duplicated write as a skipped value. A key that is visible on two nodes, or on no node, causes
-//! both repeated and skipped values.
+//! Clients that increment counters and verify the results. If a write is lost, the client sees the same value twice. If
+//! a write is applied twice, the counter skips a value. Both symptoms appear if a key is visible on two nodes or on
+//! none.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -42,12 +42,13 @@ pub struct Writers {
 struct Pair {
     keys: [String; 2],
     slot: u16,
-    /// The confirmed value of the counter. `open` counts the increments whose outcome is unknown.
+    /// The last confirmed value of the counter. The real value may be higher by up to `open`, the number of increments
+    /// with an unknown outcome.
     known: i64,
     open: i64,
 }
 
-/// Starts writers; each has `pairs` pairs of keys.
+/// Starts the writer threads. The argument `pairs` is the number of key pairs per thread.
 pub fn start(seeds: &[SocketAddr], threads: usize, pairs: usize) -> Writers {
     let stop = Arc::new(AtomicBool::new(false));
     let writes = Arc::new(AtomicU64::new(0));

@@ -16,16 +16,17 @@ const MAX_KEPT_JOBS: u64 = 500;
 /// The expected state of the job queue.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Courier {
-    /// Sequence number of the last job that must exist.
+    /// The server must not have lost any job up to this sequence number.
     added: u64,
-    /// Sequence number of the last job that is known to have reached the second list.
+    /// Sequence number of the last job whose move to the `DONE` list is confirmed.
     moved: u64,
     /// Number of the last job that was sent.
     sent: u64,
 }
 
 impl Courier {
-    /// Adds and moves jobs until the server dies or `stop` is set. Returns the acknowledged state.
+    /// Adds and moves jobs until the server dies or `stop` is set. Returns a new `Courier` that records which
+    /// operations the server acknowledged.
     pub fn run(&self, address: SocketAddr, stop: &AtomicBool) -> Courier {
         std::thread::scope(|scope| {
             let mover = scope.spawn(|| {
@@ -43,8 +44,8 @@ impl Courier {
         })
     }
 
-    /// Records which jobs must survive the next restart. If `all` is true, every acknowledged job in `progress` must
-    /// survive. Otherwise only the jobs that survived the previous restart are required.
+    /// Sets which jobs the test expects to find after the next restart. If `all` is true, it expects every job that
+    /// `progress` records as acknowledged. If not, it expects only the jobs found after the previous restart.
     pub fn expect(&mut self, progress: Courier, all: bool) {
         if all {
             *self = progress;
@@ -53,7 +54,8 @@ impl Courier {
         }
     }
 
-    /// Checks the server's lists and adopts them as the new state. Returns the total number of moved jobs.
+    /// Compares the two lists on the server with the expected state, then updates the expected state to match the
+    /// lists. Returns the total number of moved jobs.
     ///
     /// # Errors
     /// Fails if a job is missing, duplicated or in the wrong list.

@@ -115,7 +115,7 @@ enum Ending {
     Shutdown,
 }
 
-/// Lower and upper bounds on the number of a writer's steps (atomic writes) that survive a restart.
+/// The range for how many of one writer's steps may be found after a restart. A step is one atomic write.
 #[derive(Debug, Clone, Copy, Default)]
 struct Bounds {
     least: u64,
@@ -123,7 +123,7 @@ struct Bounds {
     most: u64,
 }
 
-/// The state known to be durable during a round.
+/// Tracks which writes of the current round are known to be durable.
 #[derive(Debug)]
 struct Safe {
     /// For each writer, the number of its steps (atomic writes) that are on disk.
@@ -271,8 +271,8 @@ impl Campaign {
         Ok(())
     }
 
-    /// Starts the server and verifies its data. Before that, the server may be started and quickly killed, to simulate
-    /// a crash during loading.
+    /// Starts the server and verifies its data. To simulate crashes during loading, up to two earlier starts are killed
+    /// after a few milliseconds.
     fn start(&mut self) -> Result<Server> {
         for _ in 0..self.rng.random_range(0..3) {
             let server = Server::launch(self.config.role, &self.options())?;

@@ -24,9 +24,9 @@ pub type Words = Vec<Vec<u8>>;
 pub enum Form {
     /// One command.
     Plain,
-    /// Between MULTI and EXEC.
+    /// The commands are sent between MULTI and EXEC.
     Transaction,
-    /// In a script.
+    /// The commands run inside a script.
     Script,
 }
 

@@ -8,8 +8,8 @@ use super::model::{ACCOUNTS, Keys, Model, Value, database, step};
 use crate::client::Client;
 use crate::reply::Reply;
 
-/// Replays the writer's steps on `model` until the model matches that writer's keys on the server. A match counts only
-/// if the model has taken between `least` and `most` steps in total.
+/// Replays the writer's steps on `model` until the model matches the writer's keys on the server. At that point,
+/// `model.steps` must be between `least` and `most`.
 ///
 /// # Errors
 /// Fails if no state in that range matches. The error lists the differences.

@@ -12,7 +12,7 @@ use super::model::{Form, Step, Words, database, step};
 use crate::client::Client;
 use crate::reply::{Reply, encode_command};
 
-/// Maximum number of steps sent before the first reply is read.
+/// Maximum pipeline depth: a writer sends up to this many steps before it reads a reply.
 const MAX_STEPS_IN_FLIGHT: u64 = 16;
 /// A script that runs the commands in ARGV. Each command is preceded by its argument count.
 const SCRIPT: &[u8] = b"local i = 1 while ARGV[i] do local n = tonumber(ARGV[i]) \

@@ -14,7 +14,7 @@ pub(super) const UNTIL: &str = "(until)";
 pub(super) const ANY_ORDER: &str = "(any order)";
 const REASON: &str = "[holdfast]";
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/transcripts");
-/// Maximum number of characters taken from a request to form its step ID.
+/// A step's ID includes at most this many characters of its request.
 const ID_CHARS: usize = 80;
 
 /// A parsed transcript.
@@ -25,15 +25,16 @@ pub struct Transcript {
 
 pub(super) struct Step {
     pub(super) line: usize,
-    /// An ID that is unique within the transcript. It is the start of the request text, followed by a number if an
-    /// earlier request starts with the same text.
+    /// The step's ID, which is unique within the transcript. It consists of the request's first characters. A number is
+    /// appended if an earlier step already has that ID.
     pub(super) id: String,
     pub(super) connection: u32,
     pub(super) action: Action,
     /// The request line, verbatim.
     request: String,
     pub(super) expected: Vec<String>,
-    /// The line that explains why the reply differs from both reference servers.
+    /// The number of the `[holdfast]` line, if there is one. That line explains why Holdfast replies differently from
+    /// both reference servers.
     pub(super) reason_line: Option<usize>,
 }
 
@@ -124,7 +125,7 @@ impl Transcript {
         &self.name
     }
 
-    /// Returns `true` if the transcript needs a single cluster node without slots.
+    /// Returns `true` if the transcript must run in cluster mode. It then expects one node that owns no slots.
     pub fn needs_cluster(&self) -> bool {
         self.name.starts_with("cluster/")
     }
@@ -163,7 +164,7 @@ impl Step {
         Some(words::quote_if_needed(args.first()?).to_ascii_lowercase())
     }
 
-    /// Returns `true` if the first expected line is `form`.
+    /// Returns `true` if the first line of the expected reply equals `form`, a marker such as `(any order)`.
     pub(super) fn starts_with(&self, form: &str) -> bool {
         self.expected.first().is_some_and(|line| line == form)
     }

@@ -2,8 +2,8 @@
 
 use super::file::{ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS};
 
-/// Returns `true` if the line starts a reply. Returns `false` for nested elements and for modifiers such as `(any
-/// order)`.
+/// Returns `true` if this is the first line of a reply. Returns `false` for a nested element, and for a modifier line
+/// such as `(any order)`.
 pub(super) fn is_reply_head(line: &str) -> bool {
     !line.starts_with(' ') && ![ANY_ORDER, CLOSED, NO_REPLY, UNTIL, WAITS].contains(&line)
 }
@@ -13,7 +13,8 @@ pub(super) fn matches(expected: &[String], actual: &[String]) -> bool {
     first_difference(expected, actual).is_none()
 }
 
-/// Describes the first actual line that does not match. A modifier such as `(any order)` applies to the next reply.
+/// Compares `actual` with `expected`, and describes the first line that differs. In `expected`, a modifier line such as
+/// `(any order)` applies to the reply that follows it.
 pub(super) fn first_difference(expected: &[String], actual: &[String]) -> Option<String> {
     let mut actual = groups(actual, false).into_iter();
     let mut any_order = false;
@@ -39,8 +40,8 @@ pub(super) fn first_difference(expected: &[String], actual: &[String]) -> Option
 fn reply_difference(wanted: &[String], got: &[String], any_order: bool) -> Option<String> {
     let (head, found) = (wanted[0].trim_start(), got[0].trim_start());
     if !line_matches(head, got) {
-        // If the transcript expects a wildcard, the actual value probably changes between runs. Leave the value out of
-        // the description, so that recordings stay stable.
+        // A wildcard usually stands for a value that changes between runs. Omit that value from the message, so that a
+        // recorded mismatch has the same text in every run.
         let volatile = is_wildcard(head) && !found.starts_with('-');
         return Some(if volatile {
             format!("not {head}")
@@ -91,7 +92,7 @@ fn groups(mut lines: &[String], pairs: bool) -> Vec<Vec<String>> {
     groups
 }
 
-/// Counts the first line plus the following lines that are indented more deeply.
+/// Returns the number of lines in the first group. A group is one line plus the more deeply indented lines below it.
 fn group_length(lines: &[String]) -> usize {
     let Some((first, rest)) = lines.split_first() else {
         return 0;

@@ -27,7 +27,8 @@ const FILE: &str = "transcripts.txt";
 const STOPS: &str = "(stops)";
 /// Marks a step whose reply changed between runs.
 const VARIES: &str = "(varies)";
-/// Reply timeout for the first run of a transcript. If no reply arrives in time, the server is recorded as blocked.
+/// How long to wait for a reply in the first run of a transcript. After this time, the recording says that the command
+/// blocked.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The result of running one transcript against one server. Only the unexpected replies are stored.
@@ -36,13 +37,13 @@ pub struct TranscriptRecording {
     fingerprint: String,
     /// The commands that the server does not know.
     lacks: BTreeSet<String>,
-    /// The first differing line of each reply, by step ID.
+    /// The unexpected replies, by step ID. Each value is the first line that differs from the transcript.
     replies: BTreeMap<String, String>,
 }
 
 impl TranscriptRecording {
-    /// Runs a transcript and records the differences. `earlier` is the recording of a previous run. If a step blocked
-    /// or failed in that run, this run stops before the step.
+    /// Runs a transcript and records the replies that differ from the expected ones. If the recording `earlier` shows
+    /// that a step blocked or failed in a previous run, this run stops before that step.
     pub fn observe(transcript: &Transcript, endpoint: &mut dyn Endpoint, earlier: Option<&Self>) -> Self {
         let mut recording = Self {
             fingerprint: transcript.fingerprint(),

@@ -1,4 +1,4 @@
-//! Logins, sessions, TLS, and requests from other sites and machines.
+//! Tests access to the admin port: logins, sessions, TLS, cross-site requests, and requests from other machines.
 
 use std::process::Command;
 

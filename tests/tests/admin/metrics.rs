@@ -17,7 +17,8 @@ use crate::{AdminFixture, assert_contains, request};
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
 
-/// Parts of the names that only redis_exporter has. They describe the exporter, a main thread, or text fields.
+/// A metric whose name contains one of these strings exists only in redis_exporter. Such metrics describe the exporter
+/// itself or a main thread, or come from INFO fields that hold text.
 const EXPORTER_ONLY: [&str; 6] = [
     "redis_exporter_",
     "_scrape_",
@@ -141,7 +142,7 @@ fn every_series_of_redis_exporter_is_served() -> Result<()> {
 #[test]
 fn the_dashboard_and_the_alerts_are_valid_and_use_existing_metrics() -> Result<()> {
     let servers = start_each_role()?;
-    // The status of the last backup is a metric only after the first backup.
+    // Run a backup first. The metric for the last backup's status does not exist until then.
     let destination = servers[0].server.dir().join("backups");
     fs::create_dir(&destination)?;
     servers[0].run(&format!(
@@ -263,7 +264,8 @@ fn a_stopped_in_sync_replica_causes_held_replies() -> Result<()> {
     wait_until("the replica joins", || {
         Ok(!client.call(&["CLUSTER", "REPLICATE", &id])?.is_error())
     })?;
-    // Retry if the replica leaves the in-sync set before a scrape sees the held reply.
+    // Freeze the replica, so that a reply has to wait and appears in `holdfast_held_replies`. The reply is sent as soon
+    // as the replica leaves the in-sync set. Retry if that happens before the metric is read.
     wait_until("a reply is held", || {
         wait_until("the replica is in sync", || {
             let samples = scrape(&primary)?;
@@ -284,7 +286,8 @@ fn a_stopped_in_sync_replica_causes_held_replies() -> Result<()> {
 fn frequent_scrapes_share_a_page() -> Result<()> {
     let admin = AdminFixture::start(Options::new())?;
     let start = Instant::now();
-    // Each collected page is unique, because it contains the time.
+    // A page includes the time at which it was built. The number of distinct pages therefore shows how often the server
+    // collected its metrics.
     let pages = (0..200)
         .map(|_| Ok(admin.get("/metrics", &[])?.body))
         .collect::<Result<BTreeSet<_>>>()?;

@@ -1,4 +1,4 @@
-//! `/livez` and `/readyz` while the server cannot serve clients.
+//! Tests the responses of `/livez` and `/readyz` when the server cannot serve clients.
 
 use std::io::Read;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::{AdminFixture, assert_contains, connect};
 
-/// Waits until `/readyz` reports `reason`, and checks that the server is still live.
+/// Waits until `/readyz` fails with a message that contains `reason`. Then asserts that `/livez` still succeeds.
 pub fn wait_until_unready(admin: &AdminFixture, reason: &str) -> Result<()> {
     wait_until(reason, || {
         Ok(admin

@@ -102,7 +102,8 @@ fn not_inherited<'a>(root: &'a str, manifests: &str) -> Vec<&'a str> {
     names
 }
 
-/// Returns the keys of `[table]` and `[<prefix>.table]`, including keys written as `[table.<key>]`.
+/// Returns the dependencies that `manifest` declares in the section `table`. For `dependencies`, this covers the
+/// headers `[dependencies]`, `[<prefix>.dependencies]` and `[dependencies.<name>]`.
 fn declared<'a>(manifest: &'a str, table: &str) -> Vec<&'a str> {
     let (mut names, mut inside) = (Vec::new(), false);
     for line in manifest.lines() {

@@ -6,7 +6,7 @@ use crate::lexer::{SourceToken, text_at, tokenize};
 use crate::modules::ProductCrate;
 use crate::workspace;
 
-/// Directives that only the configuration code reads, either in the file parser or in CONFIG SET.
+/// Directives that are read only by the configuration file parser or by CONFIG SET.
 const READ_BY_CONFIG: [&str; 3] = ["EnableProtectedConfigs", "Include", "Loadmodule"];
 
 #[test]

@@ -11,7 +11,7 @@ mod size;
 mod type_names;
 mod workspace;
 
-/// Each crate and the crates directly below it. A crate may depend on any crate below it, directly or transitively.
+/// Maps each crate to the crates directly below it. A crate may depend on those crates and on any crate below them.
 const LAYERS: &[(&str, &[&str])] = &[
     ("algorithms", &[]),
     ("resp", &["algorithms"]),

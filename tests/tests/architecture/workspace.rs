@@ -1,5 +1,5 @@
-//! Helpers for reading the repository's files and for checking that a count of findings never increases (a ratchet).
-//! All paths are relative to the repository root.
+//! Helpers that read the repository's files, and that check that the number of rule violations never increases. All
+//! paths are relative to the repository root.
 
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Cluster backups during migrations and failovers, and restores into another shape.
+//! Tests backing up a cluster during migrations and failovers. Also tests restoring a backup into a different topology.
 
 use anyhow::Result;
 use holdfast_tests::nodes::{self, Node};
@@ -7,14 +7,14 @@ use holdfast_tests::wait::wait_until;
 
 use crate::support::*;
 
-/// Starts `count` nodes. The first ones get the slot ranges.
+/// Starts a cluster of `count` nodes. Node `i` gets the slots in `ranges[i]`. Any further nodes get no slots.
 fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Vec<Node>> {
     let nodes = nodes::start(
         count,
         &[
             ("backup-destination", destination),
             ("repl-diskless-sync-delay", "0"),
-            // A loaded machine must not cause a failover.
+            // Use a long timeout, so that high CPU load on the test machine does not trigger a failover.
             ("cluster-failover-time", "5000"),
             ("cluster-databases", "2"),
             ("enable-protected-configs", "yes"),
@@ -73,7 +73,8 @@ fn slots_that_move_are_backed_up_once() -> Result<()> {
     let second_id = nodes[1].text(&["CLUSTER", "MYID"])?;
     let expected = fill(first)?;
 
-    // A slow save delays the second node's snapshot until it has received slots that are in the first node's file.
+    // Scenario: some slots end up in the backup files of both nodes. A slow BGSAVE delays the second node's backup.
+    // Meanwhile, the first node writes its file and then migrates slots to the second node.
     run(second, &[SLOW, "BGSAVE"])?;
     run(first, &["BACKUP START"])?;
     wait_until("the first file is written", || {

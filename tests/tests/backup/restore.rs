@@ -1,4 +1,4 @@
-//! Restores into one server.
+//! Tests restoring a backup into a standalone server.
 
 use std::fs;
 use std::process::Command;

@@ -125,7 +125,7 @@ fn a_store_that_goes_away_fails_only_the_running_backup() -> Result<()> {
     )?;
     assert_eq!(digest(&target)?, digest(&source)?);
 
-    // A store that hangs must not delay the final save.
+    // Check that a hanging backup store does not delay saving the data at shutdown.
     start_upload(&source)?;
     signal(minio.0.id(), Signal::SIGSTOP)?;
     run(&source, &[FAST])?;

@@ -1,4 +1,4 @@
-//! Servers, a destination directory and the restore tool.
+//! Helpers for the backup tests. They start servers, create a destination directory and run `holdfast restore`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -81,7 +81,8 @@ pub fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in {text:?}");
 }
 
-/// Runs the tool against `target`, unless `options` has another port. The error is the tool's standard error.
+/// Runs `holdfast restore` against `target`. A `--port` in `options` overrides the target's port. On failure, the error
+/// holds the tool's stderr.
 pub fn restore(destination: &str, target: &Server, options: &[&str]) -> Result<()> {
     let mut tool = Command::new(target.binary().path());
     tool.args(["restore", destination]).args(options);
@@ -116,7 +117,8 @@ pub fn certificate(dir: &str) -> Result<(String, String)> {
     Ok((cert, key))
 }
 
-/// Runs the commands under some headings of the guide. `store` is the guide's example and its replacement.
+/// Runs the commands from the given sections of docs/backups.md. The guide's example destination, `store.0`, is
+/// replaced with `store.1`.
 pub fn follow_guide(headings: &[&str], source: &Server, store: (&str, &str)) -> Result<()> {
     let target = start(&[])?;
     let program = target.binary().path().display();

@@ -1,5 +1,5 @@
-//! Writes test data and compares it between servers. The data exercises commands that were added after Redis 7.0, or
-//! whose replicated form has changed since then.
+//! Writes test data and compares it between servers. The data is written with two kinds of commands: those added after
+//! Redis 7.0, and those that are now replicated differently than in Redis 7.0.
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::client::Client;
@@ -72,8 +72,9 @@ pub fn write(server: &Server, peer: Role, round: u32) -> Result<()> {
     run(server, &[COMMON, own].concat().replace('@', &round.to_string()))
 }
 
-/// Checks stream state that XINFO omits: the IDs that `XADD IDMP` remembers, and the order in which released entries
-/// are claimed. Uses the keys that `write` creates when `round` is 0.
+/// Checks two properties of streams that XINFO does not show. One is the set of IDs that `XADD IDMP` uses to detect
+/// duplicates. The other is the order in which entries are claimed after a consumer has released them. The keys must
+/// have been created by `write` with `round` 0.
 pub fn check_hidden_state(server: &Server, peer: Role) -> Result<()> {
     if peer != Role::Redis8 {
         return Ok(());
@@ -95,8 +96,8 @@ pub fn check_hidden_state(server: &Server, peer: Role) -> Result<()> {
 pub enum Transfer {
     /// The data was loaded from an RDB file, which preserves all state.
     Snapshot,
-    /// The data was rebuilt by replaying commands. This loses a stream's consumer timestamps and its count of duplicate
-    /// XADDs.
+    /// The data was rebuilt by replaying commands. A replay does not restore two details of a stream: the timestamps of
+    /// its consumers, and the number of duplicate XADDs.
     Commands,
 }
 

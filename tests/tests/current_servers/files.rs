@@ -11,7 +11,8 @@ use holdfast_tests::wait::wait_until;
 use crate::dataset::{self, Transfer, check_hidden_state, ensure_equal};
 use crate::{run, start};
 
-/// Pairs each `appendonly` value with how the data is loaded: `no` reads the RDB file, and `yes` replays the AOF.
+/// The `appendonly` values to test, each with its way of loading data. `no` reads the RDB file, and `yes` replays the
+/// AOF.
 const SOURCES: [(&str, Transfer); 2] = [("no", Transfer::Snapshot), ("yes", Transfer::Commands)];
 
 /// Starts a server, and makes it write an RDB file, an AOF base and an incremental AOF.

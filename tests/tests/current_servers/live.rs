@@ -10,7 +10,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use crate::dataset::{self, Transfer, check_hidden_state, ensure_equal};
 use crate::{run, start};
 
-/// Commands that create large hashes. A snapshot writes hashes of this size field by field.
+/// Commands that create large hashes. A snapshot saves such a hash incrementally, a few fields at a time.
 const LARGE_HASHES: &str = r#"
     EVAL "for i = 1, 5000 do redis.call('HSET', KEYS[1], i, i) end" 1 large
     COPY large large-without-expiry
@@ -26,8 +26,8 @@ const LOAD: &str = "
     XREADGROUP GROUP g c STREAMS empty0 >
 ";
 
-/// Switches the primary role from one server to another under write load. The server `to` first replicates the server
-/// `from`, and is promoted after their data has been compared.
+/// Moves the primary role to another server while a client writes. Makes `to` a replica of `from`, compares their data,
+/// and then promotes `to`.
 fn switch_over(from: &Server, to: &Server, peer: Role, round: u32) -> Result<()> {
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -85,7 +85,8 @@ fn migrate_works_in_both_directions() -> Result<()> {
             dataset::write(&from, peer, 0)?;
             let mut client = from.connect()?;
             for key in dataset::sorted(&client.command("KEYS *")?)? {
-                // Run PERSIST first, because MIGRATE sends a relative TTL, which would shift the expiry time.
+                // Remove the TTL first. MIGRATE sends a relative TTL, so the copy would get a slightly different expiry
+                // time.
                 let port = to.address().port();
                 run(
                     &from,

@@ -1,4 +1,5 @@
-//! Uses each Compose profile from the host and from a container. Primaries are stopped and disconnected meanwhile.
+//! Tests each Compose profile with clients on the host and in a container. While the clients write, the tests stop
+//! primaries and disconnect them from the network.
 //!
 //! The host's writer runs in the host's network namespace. The tests check that it is given only published ports,
 //! because Docker Desktop offers nothing else.
@@ -69,7 +70,8 @@ fn exercise_cluster(project: &Project) -> Result<()> {
     ];
     fail_primaries(project, &NODES, &writers, wait_for_cluster)?;
 
-    // Recreate all nodes on the same volumes. Another container takes one of their addresses.
+    // Recreate the containers of all nodes, but keep their volumes. Start an unrelated container first, so that it
+    // takes an IP address that a node had before.
     project.compose(&["rm", "--stop", "--force"])?;
     let _takes_an_address = project.idle_container("filler")?;
     project.up()?;
@@ -93,7 +95,8 @@ fn exercise_sentinel(project: &Project) -> Result<()> {
     writers.iter().try_for_each(ContainerWriter::verify)
 }
 
-/// Stops a primary, then disconnects one. Each time, a replica must take over and all writers must make progress.
+/// Causes two failovers: first by stopping a primary, then by disconnecting a primary from the network. Each time,
+/// checks that a replica takes over and that all writers make progress.
 fn fail_primaries(
     project: &Project,
     servers: &[&'static str],

@@ -24,7 +24,7 @@ fn fixes_the_owner_of_a_bind_mount_and_drops_root() -> Result<()> {
     let mount = format!("--volume={}:/data", data.path().display());
     let first = start("first", &[&mount], "redis-server --port 7000")?;
     assert_eq!(shell(&first, "stat -c %u /proc/1 /data")?, "999\n999");
-    // Protected mode would reject this address.
+    // Connect through the container's own IP address instead of loopback. This would fail if protected mode were on.
     assert_eq!(
         shell(&first, "redis-cli -h $(hostname -i) -p 7000 set kept yes")?,
         "OK"
@@ -40,7 +40,8 @@ fn fixes_the_owner_of_a_bind_mount_and_drops_root() -> Result<()> {
         &second,
         "REDIS_ARGS='--port 1' docker-entrypoint.sh check-rdb dump.rdb",
     )?;
-    // The health check follows a new port, and passes while saving fails.
+    // Check that the health check finds the server after its port has changed. The health check must also succeed when
+    // the server cannot save to disk.
     let script = "redis-cli config set port 7001; chmod 500 /data; redis-cli -p 7001 bgsave
         timeout 120 sh -c 'until redis-cli -p 7001 ping | grep -q MISCONF; do sleep 0.1; done'
         holdfast healthcheck --timeout-ms 60000; chmod 777 /data";

@@ -12,7 +12,8 @@ use holdfast_tests::docker::{Container, Images, repository, run};
 use holdfast_tests::machine_lock;
 use holdfast_tests::server::{Binary, Role};
 
-/// Returns a command that runs in the repository, with the tools from tests/docker/install-tools in its PATH.
+/// Builds a command that runs `program` in the repository root. Its PATH includes the tools that
+/// `tests/docker/install-tools` installs.
 fn with_tools(program: &str) -> Result<Command> {
     let _installing = machine_lock::acquire("deploy-tools")?;
     let path = run(&mut Command::new(repository().join("tests/docker/install-tools")))?;

@@ -13,7 +13,8 @@ use holdfast_tests::ports::free_port;
 pub struct Project {
     name: String,
     profile: &'static str,
-    /// The published ports. The key `node-1-admin` stands for the variable `NODE_1_ADMIN_PORT`.
+    /// The ports published on the host, by name. Compose receives each port in an environment variable: `node-1-admin`
+    /// becomes `NODE_1_ADMIN_PORT`.
     pub ports: BTreeMap<String, u16>,
 }
 
@@ -101,7 +102,7 @@ impl Project {
         docker(&["start", &container]).map(drop)
     }
 
-    /// Runs `action` while the service has no network. The service returns with a new address.
+    /// Disconnects the service from the network, runs `action`, and reconnects the service with a new IP address.
     pub fn while_disconnected(&self, service: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
         let (container, network) = (self.container(service)?, self.network());
         docker(&["network", "disconnect", &network, &container])?;

@@ -22,7 +22,8 @@ const READ: &str =
 pub struct ContainerWriter(Container);
 
 impl ContainerWriter {
-    /// `target` is a shell command that prints the options of redis-cli for write number `$n`.
+    /// Starts the writer in a container. `target` is a shell command that prints the redis-cli options for each write.
+    /// That command can read the number of the current write from `$n`.
     pub fn start(name: &str, network: &str, target: &str, replicas: u8) -> Result<Self> {
         let variables = [
             format!("NAME={name}"),

@@ -1,4 +1,4 @@
-//! Tests the reported version, and the directives and options that change how commands behave.
+//! Tests directives and options that change the behavior of commands. Also tests which version the server reports.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;

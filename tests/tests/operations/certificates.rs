@@ -1,4 +1,5 @@
-//! Tests certificates and keys that the `openssl` tool creates, and their replacement on a running cluster bus.
+//! Tests TLS with certificates and private keys from the `openssl` tool. Also tests replacing these files while the
+//! cluster bus is running.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,15 +19,17 @@ use tempfile::TempDir;
 
 use crate::{assert_refused, wait_for_log};
 
-/// Shell functions that write `NAME.crt` and `NAME.key`: `self_signed NAME [OPTIONS]` and `issue NAME CA [OPTIONS]`.
-/// Before OpenSSL 3.2, `issue` creates a version 1 certificate unless the options add extensions.
+/// Two shell functions that each create the files `NAME.crt` and `NAME.key`:
+/// - `self_signed NAME [OPTIONS]` creates a self-signed certificate.
+/// - `issue NAME CA [OPTIONS]` creates a certificate signed by `CA`. Before OpenSSL 3.2, it has X.509 version 1 unless
+///   the options add extensions.
 const FUNCTIONS: &str = r#"
 request() { $CLOCK openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$name -keyout $name.key "$@"; }
 self_signed() { name=$1; shift; request -x509 -out $name.crt "$@"; }
 issue() { name=$1 ca=$2; shift 2; request | $CLOCK openssl x509 -req -CA $ca.crt -CAkey $ca.key -out $name.crt "$@"; }
 "#;
 
-/// A directory with certificates. Servers trust those in `trusted.crt`.
+/// A directory with certificates. The test servers trust the certificates in the file `trusted.crt`.
 struct OpensslFiles(TempDir);
 
 impl OpensslFiles {
@@ -75,7 +78,8 @@ impl OpensslFiles {
         ))
     }
 
-    /// Sends PING with any combination of certificate and key, which `redis-cli` refuses to do.
+    /// Sends PING over TLS with the given certificate and private key. Unlike `redis-cli`, this function allows a key
+    /// that does not match the certificate.
     fn ping(
         &self,
         name: &str,
@@ -219,7 +223,8 @@ fn the_bus_uses_reloaded_certificates() -> Result<()> {
     let first = files.node("leaf")?;
     files.shell("self_signed new; cp new.crt trusted.crt; issue leaf new")?;
     first.text(&["CONFIG", "SET", "tls-cert-file", &files.path("leaf", "crt")])?;
-    // The second node knows only the new CA. Joining needs a connection in each direction.
+    // The second node trusts only the new CA. To join, each node connects to the other, so the first node must use its
+    // new certificate both as a client and as a server.
     let second = files.node("new")?;
     nodes::meet(&first, &second)?;
     assert_eq!(second.text(&["ACL", "SETUSER", "ann"])?, "OK");

@@ -1,4 +1,5 @@
-//! Tests what an operator sees after a crash, with an unwritable directory, and with a full disk below the log.
+//! Tests what an operator sees in three situations: the server crashes, a directory is not writable, or the disk that
+//! holds the log file is full.
 
 use std::fs;
 
@@ -39,7 +40,8 @@ fn messages_lost_to_a_full_disk_are_counted() -> Result<()> {
     wait_until("the server is ready", || Ok(log().contains("Ready to accept")))?;
     let mut client = server.connect()?;
     disk.fill()?;
-    // Only a part of this message fits in the last page of the file.
+    // The disk is full, but the log file's last page still has some free space. This long message is therefore written
+    // only in part.
     client.text(&["DEBUG", "LOG", &"x".repeat(70_000)])?;
     text(&mut client, "DEBUG LOG during")?;
     assert_eq!(client.text(&["SET", "k", "v"])?, "OK");

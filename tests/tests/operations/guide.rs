@@ -72,7 +72,8 @@ fn with_free_ports(text: &str) -> Result<String> {
     String::from_utf8(replaced.copied().collect()).context("replacing the ports")
 }
 
-/// A temporary directory. Dropping it kills the daemons that have a file named `pid` in it or in a subdirectory.
+/// A temporary directory for daemons. On drop, it looks for files named `pid` in the directory and its subdirectories,
+/// and kills the processes that those files name.
 struct DaemonDir(TempDir);
 
 impl Drop for DaemonDir {
@@ -82,7 +83,8 @@ impl Drop for DaemonDir {
         };
         let entries = fs::read_dir(&root).into_iter().flatten().flatten();
         for dir in entries.map(|entry| entry.path()).chain([root]) {
-            // Check the working directory, because a stale file may name an unrelated process.
+            // The pid file may be stale, and its pid may now belong to an unrelated process. So check that the process
+            // runs in `dir`.
             if let Ok(pid) = fs::read_to_string(dir.join("pid"))
                 .unwrap_or_default()
                 .trim()

@@ -1,4 +1,5 @@
-//! Runs the operations guide, and tests how the server handles certificates, crashes and unusable disks.
+//! Runs the examples in the operations guide. Also tests how the server handles certificates, crashes and unusable
+//! disks.
 
 mod certificates;
 mod failures;

@@ -1,4 +1,4 @@
-//! The metrics that INFO does not contain: histograms, lock waits, held replies and the slow log.
+//! Metrics that are not in INFO. They cover latency histograms, waiting for locks, delayed replies and the slow log.
 
 use holdfast_config::Param;
 use holdfast_engine::Engine;
@@ -103,7 +103,7 @@ fn add_latency_spikes(page: &mut MetricsPage, engine: &Engine) {
     }
 }
 
-/// Adds a command's durations, both as a histogram and as redis_exporter's summary.
+/// Adds a command's execution times in two forms: a histogram, and a summary in the format of redis_exporter.
 fn add_durations(page: &mut MetricsPage, engine: &Engine, entry: &CommandEntry) {
     let total = engine.stats.command_total(entry.id);
     if total.calls == 0 || !engine.config.latency_tracking() {
@@ -131,7 +131,7 @@ fn add_durations(page: &mut MetricsPage, engine: &Engine, entry: &CommandEntry) 
         "summary",
         "Percentiles of the command's execution time.",
     );
-    // The directive may repeat a value, but a series must appear only once.
+    // The configuration may list a percentile twice. Remove duplicates, because each Prometheus series must be unique.
     let mut percents = engine.config.latency_percentiles();
     percents.sort_by(f64::total_cmp);
     percents.dedup();

@@ -1,4 +1,4 @@
-//! Derives metrics from the typed INFO rows. A new numeric INFO field becomes a metric without a change here.
+//! Converts INFO fields to metrics. When a numeric field is added to INFO, it automatically becomes a metric too.
 
 use super::names;
 use super::page::MetricsPage;
@@ -16,7 +16,7 @@ const INSTANCE_FIELDS: [&str; 9] = [
     "run_id",
     "tcp_port",
 ];
-/// The fields of a replica that are labelled with its primary's address.
+/// INFO fields that a replica reports about its link. Their metrics have the primary's address as labels.
 const LINK_FIELDS: [&str; 4] = [
     "master_last_io_seconds_ago",
     "master_link_status",
@@ -98,7 +98,8 @@ fn add_row(page: &mut MetricsPage, name: &str, labels: &[(&str, String)], row: &
     family.add(labels, value / divisor.unwrap_or(1.0));
 }
 
-/// Returns the value as a number. A status is 1 if it is good and 0 if it is bad. Other text has no number.
+/// Converts an INFO value to a number. A status such as `ok` becomes 1, and one such as `down` becomes 0. Returns
+/// `None` for any other text.
 fn number_of(row: &InfoRow) -> Option<f64> {
     let is_status = row.name.ends_with("_status") || row.name.ends_with("_state");
     match &row.value {

@@ -12,7 +12,8 @@ pub fn of_field(row: &InfoRow) -> Option<String> {
     if field.starts_with("cluster_") || UNCHANGED.contains(&field) {
         return Some(format!("redis_{field}"));
     }
-    // Prometheus computes rates and ages itself. The "main thread" would be the thread that collects the metrics.
+    // Skip rates and times in days, because Prometheus can derive them from other metrics. Skip the `_main_thread`
+    // fields, because here they would measure the thread that collects the metrics.
     let is_useless = row.is_placeholder()
         || row.unit == Some(InfoUnit::Days)
         || field.starts_with("instantaneous_")
@@ -71,7 +72,7 @@ fn conventional_name(row: &InfoRow) -> String {
     words.join("_")
 }
 
-/// The fields that redis_exporter only prefixes with `redis_`.
+/// INFO fields whose metric name in redis_exporter is `redis_` followed by the unchanged field name.
 const UNCHANGED: &[&str] = &[
     "active_defrag_running",
     "allocator_frag_bytes",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-/// The metric families by name. The format requires the samples of a family to be adjacent.
+/// A page of metrics, grouped by family name. Prometheus requires all samples of a family to appear together.
 #[derive(Default)]
 pub struct MetricsPage(BTreeMap<String, MetricFamily>);
 
@@ -14,7 +14,8 @@ pub struct MetricFamily {
 }
 
 impl MetricsPage {
-    /// Returns a family, and declares it on first use. `kind` is a Prometheus metric type.
+    /// Returns the metric family called `name`, adding it to the page if it is new. `kind` is a Prometheus metric type,
+    /// such as `gauge`.
     pub fn family(&mut self, name: &str, kind: &str, help: &str) -> &mut MetricFamily {
         self.0.entry(name.to_owned()).or_insert_with(|| MetricFamily {
             name: name.to_owned(),

@@ -66,8 +66,8 @@ fn rounded_digits(value: Finite) -> (String, i64) {
     } else {
         exact.multiply_by_power_of_five(value.exponent.unsigned_abs());
     }
-    // The split is safe, because `exact` has at least 19 digits. For a normal number, the mantissa alone is at least
-    // 2^63. For a subnormal number, the mantissa was multiplied by a large power of five above.
+    // `split_at` cannot panic, because `exact` has at least 19 digits. The mantissa of a normal number is at least
+    // 2^63, which has 19 digits. If the number is subnormal, the code above has multiplied it by a large power of five.
     let digits = exact.into_digits();
     let (kept, dropped) = digits.split_at(SIGNIFICANT_DIGITS);
     let kept = kept

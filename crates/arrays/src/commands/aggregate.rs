@@ -44,7 +44,7 @@ pub(super) const AROP: Command = Command {
 };
 
 enum Reduction<'a> {
-    /// Combines the elements as numbers. The function returns `None` if the result is NaN.
+    /// Combines the elements as numbers, using the given function. That function returns `None` instead of NaN.
     Arithmetic(fn(LongDouble, LongDouble) -> Option<LongDouble>),
     /// Combines the integer parts of numbers.
     Bitwise(fn(i64, i64) -> i64),

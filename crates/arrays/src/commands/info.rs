@@ -107,7 +107,8 @@ fn arinfo(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     Ok(Outcome::Done)
 }
 
-/// Returns the number of dense chunks and their average element count. Uses sparse chunks instead if `dense` is false.
+/// Returns the number of chunks of one kind, and the average number of elements in them. `dense` selects the kind:
+/// dense or sparse.
 fn chunk_statistics(array: &SparseArray, dense: bool) -> (u64, f64) {
     let (mut chunks, mut elements) = (0u64, 0);
     for chunk in array.chunks().filter(|chunk| chunk.is_dense() == dense) {

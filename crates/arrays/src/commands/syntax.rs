@@ -87,8 +87,9 @@ pub(super) fn write_elements<'a>(
     reply.finish_array(list, len);
 }
 
-/// Parses a number as Redis does: `-2` is rejected, but `+1` and `-02` are parsed by the rules of C's `strtoull`. A
-/// Redis primary replicates these unusual forms verbatim, so they must have the same meaning here.
+/// Parses an unsigned number with Redis's quirks. A plain negative number such as `-2` is rejected. Unusual forms
+/// follow C's `strtoull`: `+1` is 1, and `-02` wraps around to 2^64 - 2. A Redis primary replicates such arguments
+/// verbatim, so they must have the same meaning here.
 fn parse_unsigned(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_i64(text) {
         return number.try_into().ok();

@@ -110,7 +110,7 @@ impl RestoreConnection {
         Ok(builder.with_client_cert_resolver(Arc::new(identity)))
     }
 
-    /// Returns the TLS configuration that a replica with these files would use.
+    /// Builds a TLS configuration from the certificate and key files, in the same way as a replica does.
     fn replica_tls_config(&self) -> Result<Arc<ClientConfig>> {
         let (config, tls) = (Config::default(), Tls::default());
         config.store(Param::TlsReplication, &[b"yes"]).map_err(failed)?;

@@ -12,9 +12,10 @@ use holdfast_storage::value::{Kind, ValueRef};
 use crate::error::{Result, failed};
 use crate::link::{ServerLink, bytes, elements};
 
-/// Size above which a collection is sent in pieces even if the target would accept it whole.
+/// Maximum size of a collection that is sent in a single RESTORE. A larger collection is split into several commands,
+/// even if the target's own limit is higher.
 const MAX_COLLECTION_BYTES: usize = 64 << 20;
-/// Allowance for the protocol's framing and a command's options.
+/// Bytes reserved in each command for RESP headers and options, in addition to the key and value.
 const COMMAND_OVERHEAD_BYTES: usize = 4096;
 const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -52,7 +53,8 @@ impl RestoreNode {
             .map(str::to_owned))
     }
 
-    /// Returns a directive's value, or `None` if CONFIG GET is not allowed. No commands may be queued.
+    /// Returns a directive's value, or `None` if CONFIG GET is not allowed. Call this only while the link has no queued
+    /// commands.
     fn setting(&mut self, name: &str) -> Option<String> {
         let reply = self.link.call(&[b"CONFIG", b"GET", name.as_bytes()]).ok()?;
         Some(String::from_utf8_lossy(bytes(elements(&reply).get(1)?)).into_owned())
@@ -75,7 +77,7 @@ impl RestoreNode {
             drop(dump);
             return self.put_in_pieces(record, value.as_ref());
         }
-        // RESTORE takes 0 to mean that the key never expires.
+        // Send at least 1 for a key that expires, because RESTORE treats 0 as "no expiry".
         let expiry = record.expire_at_ms.map_or(0, |at| at.max(1)).to_string();
         let usage = record.freq.map(|count| ("FREQ", count.to_string()));
         let usage = usage.or_else(|| record.idle_s.map(|idle| ("IDLETIME", idle.to_string())));
@@ -93,8 +95,8 @@ impl RestoreNode {
         self.queue_if_it_fits(&command)
     }
 
-    /// Queues a collection as the commands that an AOF rewrite would use. They stay in one pipeline after a DEL, which
-    /// makes them safe to repeat.
+    /// Queues a DEL, followed by the commands that rebuild the collection, as in an AOF rewrite. All of them go into
+    /// one pipeline. The pipeline is safe to resend, because the DEL removes any partial result.
     fn put_in_pieces(&mut self, record: &RdbRecord, value: ValueRef<'_>) -> Result<()> {
         let meta = KeyMeta {
             db: record.db,
@@ -125,7 +127,7 @@ impl RestoreNode {
         Ok(())
     }
 
-    /// Sends the remaining commands, and fails if the node has evicted keys to make room for them.
+    /// Sends the commands that are still queued. Then fails if the node has evicted any keys during the restore.
     pub fn check_no_evictions(&mut self) -> Result<()> {
         if self.info("stats", "evicted_keys:")? != self.evicted_keys {
             return Err(
@@ -135,7 +137,8 @@ impl RestoreNode {
         Ok(())
     }
 
-    /// Waits until the restored keys are on disk, as far as the node's configuration promises that.
+    /// Waits until the restored keys are on disk. Does not wait if the node is configured without durability, for
+    /// example with `appendfsync no`, or with neither an AOF nor save points.
     pub fn save(&mut self) -> Result<()> {
         if self.info("persistence", "aof_enabled:")?.as_deref() == Some("1") {
             if self

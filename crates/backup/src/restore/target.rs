@@ -1,4 +1,5 @@
-//! The server or cluster that receives a restore. Routes keys, and sets and removes the marker.
+//! The server or cluster into which a backup is restored. This module sends each key to the right node. It also manages
+//! the *marker*, which flags the restore as incomplete until all data has arrived.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use crate::error::{Result, failed};
 use crate::link::{ServerLink, bytes, elements};
 use crate::marker;
 
-/// Interval between pings. A node may get no keys for a long time, and must not close the idle connection.
+/// Interval between PINGs to each node. The restore may send no keys to a node for a long time. The PINGs keep that
+/// node from closing the connection as idle.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct RestoreTarget {
@@ -27,7 +29,8 @@ pub struct RestoreTarget {
 }
 
 impl RestoreTarget {
-    /// Connects to all primaries. Fails unless they are empty or hold an incomplete restore of `backup`.
+    /// Connects to all primaries. Each must be empty, or hold data from an unfinished restore of the same `backup`.
+    /// Fails otherwise.
     pub fn open(connection: &RestoreConnection, backup: &str) -> Result<Self> {
         let mut seed = RestoreNode::new(connection.open(&connection.host, connection.port)?)?;
         let is_cluster = seed.info("cluster", "cluster_enabled:")?.as_deref() == Some("1");
@@ -78,7 +81,7 @@ impl RestoreTarget {
         Ok(())
     }
 
-    /// Checks that the target has enough databases, and marks it as incomplete.
+    /// Checks that the target has enough databases. Then sets the marker that flags the restore as incomplete.
     pub fn begin(&mut self, backup: &str, last_db: u32) -> Result<()> {
         for node in &mut self.nodes {
             node.link.select(last_db);
@@ -101,13 +104,15 @@ impl RestoreTarget {
         self.nodes[self.owners[usize::from(key_slot(&record.key))]].put(record)
     }
 
-    /// Waits until all keys are acknowledged, loads the functions, and removes the marker.
+    /// Waits until the servers have acknowledged all keys, and loads the function libraries. Then removes the marker
+    /// that flags the restore as incomplete.
     pub fn finish(&mut self, libraries: &[Vec<u8>]) -> Result<()> {
         self.nodes
             .iter_mut()
             .try_for_each(RestoreNode::check_no_evictions)?;
         libraries.iter().try_for_each(|code| self.load_library(code))?;
-        // A cluster keeps the marker in its Raft log. Its removal must not reach the disk before the keys do.
+        // Save the keys before removing the marker. A cluster writes the removal to its Raft log immediately. If the
+        // keys were not on disk by then, a crash could leave an incomplete restore without a marker.
         if self.is_cluster {
             self.nodes.iter_mut().try_for_each(RestoreNode::save)?;
         }
@@ -117,7 +122,8 @@ impl RestoreTarget {
             .map(drop)
     }
 
-    /// Saves a single server. This comes last, because an earlier snapshot would contain the marker.
+    /// Makes a standalone server save a snapshot. Does nothing in a cluster. Call this last, or the snapshot would
+    /// contain the marker that flags the restore as incomplete.
     pub fn save_after_finish(&mut self) -> Result<()> {
         if self.is_cluster {
             Ok(())
@@ -126,7 +132,8 @@ impl RestoreTarget {
         }
     }
 
-    /// Loads a library on one node. A cluster distributes it to the others.
+    /// Loads a function library on the first node. In a cluster, the other nodes then receive the library
+    /// automatically.
     fn load_library(&mut self, code: &[u8]) -> Result<()> {
         self.nodes[0]
             .link

@@ -9,7 +9,8 @@ use super::BackupStore;
 use crate::error::{BackupError, Result, failed};
 
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
-/// Bytes written between two syncs. One large sync at the end could delay the syncs of the AOF.
+/// A backup file is synced each time this many bytes have been written. Syncing the whole file at the end could keep
+/// the disk busy and delay the AOF.
 const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
 
 pub struct DirectoryStore {
@@ -17,7 +18,8 @@ pub struct DirectoryStore {
 }
 
 impl DirectoryStore {
-    /// Opens `root`. It is never created, because a missing directory often means that a volume is not mounted.
+    /// Opens the directory `root`, which must exist. This function does not create it, because a missing directory
+    /// often means that a volume is not mounted.
     pub fn new(root: PathBuf) -> Result<Self> {
         fs::read_dir(&root).map_err(at(&root))?;
         Ok(Self { root })

@@ -18,11 +18,12 @@ use super::BackupStore;
 use crate::error::{BackupError, Result, failed, transient};
 use crate::trust;
 
-/// Size of a downloaded range, and of the first uploaded parts.
+/// Number of bytes requested per download request. It is also the initial part size of a multipart upload.
 const PART_BYTES: u64 = 8 << 20;
 /// S3's limit on the parts of one upload.
 const MAX_PARTS: u16 = 10_000;
-/// The part size grows by [`PART_BYTES`] after this many parts, so that a file can reach 800 GiB.
+/// Each time this many parts have been uploaded, the part size grows by [`PART_BYTES`]. This lets an 800 GiB file fit
+/// into [`MAX_PARTS`] parts.
 const PARTS_PER_SIZE: u16 = 500;
 const MAX_LIST_PAGES: usize = 1000;
 const RETRY_PAUSES_MS: [u64; 3] = [100, 500, 2000];
@@ -48,7 +49,7 @@ pub struct S3Store {
     agent: Agent,
     bucket: Bucket,
     credentials: Credentials,
-    /// Empty, or ends with a slash.
+    /// The path prefix of all objects in this store. It ends with a slash unless it is empty.
     prefix: String,
 }
 
@@ -133,7 +134,7 @@ impl S3Store {
             .map_err(network_error)?;
         let describe = || format!("{} {}", head.status, error_code(&body).unwrap_or_default());
         match head.status.as_u16() {
-            // The completion of an upload can fail after the store has sent status 200.
+            // S3 can answer CompleteMultipartUpload with status 200 and still report an error in the body.
             200 if matches!(method, Method::Post) && error_code(&body).is_some() => {
                 Err(transient(describe()))
             }
@@ -304,7 +305,8 @@ fn bucket(name: &str, options: &S3Options) -> Option<Bucket> {
     let amazon = format!("https://s3.{}.amazonaws.com", options.s3_region);
     let (endpoint, style) = match &options.s3_endpoint {
         Some(endpoint) => (endpoint, UrlStyle::Path),
-        // Amazon's wildcard certificate does not cover a bucket name with dots.
+        // Put a bucket name with dots in the URL's path. As part of the host name, it would not match Amazon's wildcard
+        // certificate.
         None if name.contains('.') => (&amazon, UrlStyle::Path),
         None => (&amazon, UrlStyle::VirtualHost),
     };

@@ -45,13 +45,13 @@ pub struct Conversion {
     /// True if Redis's `nodes.conf` was renamed during this startup. False if an earlier conversion is being resumed.
     is_new: bool,
     reminded_ms: AtomicI64,
-    /// Nodes that an operator excluded from the conversion with CLUSTER FORGET. A node is added here only if the
-    /// command arrives while this node is the only member of its cluster.
+    /// Peers that an operator has excluded from the conversion with CLUSTER FORGET. The command updates this set only
+    /// while the local node is alone in its cluster.
     gone: Mutex<BTreeSet<NodeId>>,
 }
 
-/// Starts or resumes a conversion if this `cluster-config-file` came from a Redis Cluster node. Afterwards the path is
-/// free for Holdfast's own file.
+/// Starts a conversion if Redis Cluster wrote the `cluster-config-file` at `path`, or resumes an unfinished conversion.
+/// Redis's file is renamed, so that Holdfast can create its own file at `path`.
 ///
 /// # Errors
 /// Returns a message for the operator. The file is left unchanged.
@@ -141,7 +141,8 @@ impl Conversion {
         self.conf.me
     }
 
-    /// Moves Redis's file back to its original path after a failed startup.
+    /// Restores the original name of Redis's `nodes.conf` after a failed startup. Does nothing if an earlier startup
+    /// renamed the file.
     pub fn undo(&self, path: &Path) {
         if self.is_new
             && let Err(error) = fs::rename(&self.converting, path)
@@ -269,16 +270,19 @@ impl Conversion {
 
 /// The nodes that the conversion is waiting for.
 enum Missing<'a> {
-    /// The node that creates the cluster. The other nodes discover each other through this node.
+    /// The conversion is waiting for the node that creates the cluster. The other nodes need that node to discover each
+    /// other.
     Founder(NodeId, &'a Named),
-    /// The node that creates the cluster, given as the first address in `cluster-seeds`.
+    /// The conversion is waiting for the node that creates the cluster. The string is that node's address, which is the
+    /// first one in `cluster-seeds`.
     Seed(String),
-    /// Nodes that have not reported their former role yet.
+    /// The conversion is waiting for some nodes to report the role that they had in Redis Cluster.
     Some,
 }
 
 impl Cluster {
-    /// Returns `true` while this node is waiting to regain its Redis Cluster role.
+    /// Returns `true` while this node is being converted from Redis Cluster. The conversion ends when the node has its
+    /// previous role again.
     pub fn is_converting(&self) -> bool {
         self.conversion.lock().is_some()
     }
@@ -303,7 +307,8 @@ impl Cluster {
     }
 }
 
-/// Reports this node's former role to the Raft group until roles and slots are restored. Called once a second.
+/// Advances the conversion. Called once a second. While roles and slots are not restored yet, makes sure that the Raft
+/// group knows which role this node had in Redis Cluster.
 pub fn reconcile(cluster: &Arc<Cluster>) {
     let Some(conversion) = cluster.conversion.lock().clone() else {
         return;
@@ -315,8 +320,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         cluster.stop_converting(&cluster.engine.config);
         converted(cluster, &view, &conversion);
     } else if cluster.engine.is_loading() {
-        // Do not report this node's Redis Cluster slots yet. The node could be told to serve them before its data is
-        // loaded.
+        // Wait until loading has finished before reporting which slots this node had in Redis Cluster. Otherwise the
+        // cluster could assign those slots to the node while its data is incomplete.
     } else if has_reported(cluster, &view) {
         let missing = conversion.missing(cluster, &view);
         conversion.remind(&view, &missing, cluster.engine.steady_ms());
@@ -348,16 +353,17 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
 async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
     let cluster_id = cluster.view().state.cluster;
     crate::wide::merge_libraries(cluster).await?;
-    // This node may have joined another cluster while it was proposing its function libraries. In that case, skip the
-    // report. The next attempt sends the libraries and the report to the new cluster.
+    // Skip the report if this node joined another cluster during `merge_libraries`, because the libraries may have gone
+    // to the old cluster. The next attempt sends both the libraries and the report to the new cluster.
     if cluster.view().state.cluster == cluster_id {
         cluster.plane().propose(report).await?;
     }
     Ok(())
 }
 
-/// Returns `true` if this node has reported its former Redis Cluster role, and the report is still accurate. A report
-/// also says whether the node has any keys, so it becomes outdated if the node restarts without its data.
+/// Returns `true` if the cluster state has an up-to-date report from this node. The report gives the node's former
+/// Redis Cluster role and says whether the node has any keys. A restart that loses the keys therefore makes the report
+/// outdated.
 fn has_reported(cluster: &Cluster, view: &View) -> bool {
     let own_report = view.state.former.reports.get(&view.me);
     own_report.is_some_and(|own_report| (own_report.keys > 0) == (slots::total(&cluster.engine.keyspace) > 0))

@@ -25,7 +25,7 @@ pub struct Named {
 pub struct NodesConf {
     /// The node that wrote the file.
     pub me: NodeId,
-    /// All nodes, including `me`. Migrating and importing slots are known only for `me`.
+    /// All nodes, including `me`. The file records the MIGRATING and IMPORTING states of slots only for `me`.
     pub nodes: BTreeMap<NodeId, Named>,
 }
 

@@ -1,13 +1,15 @@
-//! Decides which replicas belong to the in-sync set, based on the offsets they acknowledge and when.
+//! Decides which replicas belong to the in-sync set. The decision depends on how quickly each replica acknowledges the
+//! log.
 //!
 //! ```text
 //! outside --(nearly caught up)--> candidate --(has all earlier answered writes)--> entry "add"    --> member
 //! member  --(has not acknowledged for `replica-lag-max`)-------------------------> entry "remove" --> outside
 //! ```
 //!
-//! Replies to clients wait for both candidates and members. A candidate therefore has every write that was acknowledged
-//! to a client after it became a candidate. Once it also has the earlier writes, the primary proposes it as a member.
-//! Replies keep waiting for a member until its removal is committed.
+//! The primary answers a client's write only after all members and all candidates have acknowledged it. So from the
+//! moment that a replica becomes a candidate, no write is answered without it. Once the candidate also has the writes
+//! that were answered earlier, the primary proposes to make it a member. The primary keeps waiting for a member until
+//! the entry that removes the member is committed.
 //!
 //! The logic is deterministic, because the caller passes in all times and offsets. Must not know: connections, how
 //! nodes agree.
@@ -19,9 +21,10 @@ use holdfast_consensus::NodeId;
 /// Maximum time step, in ms. A longer gap between two calls to `step` is reduced to this value. Otherwise, suspending
 /// the primary's process would make the replicas appear to lag.
 const MAX_STEP_MS: u64 = 100;
-/// A replica that fell behind must wait this many times `replica-lag-max` before it may rejoin the in-sync set.
+/// A replica that fell behind may rejoin the in-sync set only after a delay of `COOLDOWN_FACTOR` * `replica-lag-max`.
 const COOLDOWN_FACTOR: u64 = 4;
-/// A replica may start joining the in-sync set once its lag is at most `replica-lag-max` divided by this value.
+/// A replica may become a candidate for the in-sync set once its lag is at most `replica-lag-max` /
+/// `CANDIDATE_LAG_DIVISOR`.
 const CANDIDATE_LAG_DIVISOR: u64 = 5;
 
 /// A replica as seen by its primary.
@@ -42,7 +45,7 @@ pub struct Replica {
 pub struct Due {
     /// Replicas to add to the in-sync set. They have every write that was acknowledged to clients.
     pub add: Vec<NodeId>,
-    /// Replicas that do not keep up.
+    /// Replicas to remove from the in-sync set because they lag too much.
     pub remove: Vec<NodeId>,
 }
 
@@ -59,7 +62,8 @@ struct Candidate {
     /// The log offset that the replica must reach to join the in-sync set, or `None` if not known yet. Writes up to
     /// this offset may have been acknowledged to clients without waiting for the replica.
     answered_to: Option<u64>,
-    /// True once adding this replica to the in-sync set has been proposed. The proposal may already be committed.
+    /// True once the primary has proposed to add this replica to the in-sync set. The proposal may already be
+    /// committed.
     is_proposed: bool,
 }
 
@@ -78,8 +82,9 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Evaluates all replicas of the node group. Must be called several times per `max_lag_ms`. `clock_ms` is a
-    /// monotonic time, and `end` is the log offset just after the last change.
+    /// Decides which of `replicas` should join or leave the in-sync set. The interval between calls must be much
+    /// shorter than `max_lag_ms`. `clock_ms` is the monotonic time. `end` is the log offset at which the last data
+    /// change ends.
     pub fn step(&mut self, clock_ms: u64, end: u64, max_lag_ms: u64, replicas: &[Replica]) -> Due {
         let passed = clock_ms.saturating_sub(self.clock_ms.replace(clock_ms).unwrap_or(clock_ms));
         self.now_ms += passed.min(MAX_STEP_MS);
@@ -88,13 +93,13 @@ impl Rule {
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
             self.past.pop_front();
         }
-        // A replica that has not reached `required_offset` lags too much. A replica that has reached `close` is nearly
-        // caught up.
+        // Compute two thresholds for a replica's offset. Below `required_offset`, the replica lags too much. At `close`
+        // or above, the replica has nearly caught up.
         let required_offset = self.end_before(max_lag_ms).unwrap_or(0);
         let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
-        // Once a replica has been proposed for the in-sync set, keep it in `candidates` even after it joins. A delayed
-        // copy of the proposal could add the replica again after a removal. Client replies must therefore keep waiting
-        // for the replica.
+        // A replica that was proposed for the in-sync set stays in `candidates` even after it has joined. Suppose that
+        // the replica is removed later, and a delayed duplicate of the proposal then adds it again. That is safe only
+        // if the primary has kept waiting for the replica's acknowledgements, as it does for every candidate.
         self.candidates.retain(|node, candidate| {
             replicas
                 .iter()
@@ -140,13 +145,15 @@ impl Rule {
         due
     }
 
-    /// Returns the replicas that are about to join the in-sync set. Client replies already wait for them.
+    /// Returns the replicas that are about to join the in-sync set. The primary already waits for their
+    /// acknowledgements before it replies to clients.
     pub fn candidates(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.candidates.keys().copied()
     }
 
-    /// Sets the log offset that new candidates must reach to join the in-sync set. `answered_to` must cover every write
-    /// that was acknowledged to a client without waiting for these replicas.
+    /// Sets the log offset that new candidates must reach to join the in-sync set. Before these replicas became
+    /// candidates, the primary answered writes without waiting for them. `answered_to` must be at or after the end of
+    /// all those writes.
     pub fn note_answered(&mut self, answered_to: u64) {
         for candidate in self.candidates.values_mut() {
             candidate.answered_to.get_or_insert(answered_to);
@@ -205,7 +212,8 @@ mod tests {
             self.rule.step(self.clock_ms, self.end, LAG_MS, &[self.replica])
         }
 
-        /// Steps until a change is due. Returns the elapsed time in ms and the change.
+        /// Calls `step` until the rule asks for a change to the in-sync set. Returns the elapsed time in ms, and that
+        /// change.
         fn until_due(&mut self) -> (u64, Due) {
             let begin = self.clock_ms;
             for _ in 0..1000 {

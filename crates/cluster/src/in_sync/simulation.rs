@@ -66,9 +66,9 @@ struct ModelPrimary {
     acked: [usize; NODES],
     /// The offset of the last write to each key.
     last_write: [usize; KEYS],
-    /// Length of the log when this node was promoted.
+    /// The length that the log had at the moment of this node's promotion.
     inherited: usize,
-    /// For each delayed client reply, the log offset that the replicas must reach before it is sent.
+    /// One log offset per delayed reply. A reply is sent when the replicas reach its offset.
     replies: Vec<usize>,
     /// The number and content of the pending proposal. The number is the tick at which the proposal was created.
     proposal: Option<(u64, Due)>,
@@ -87,8 +87,8 @@ struct NodeGroupSimulation {
     tick: u64,
     nodes: [ModelNode; NODES],
     state: ClusterState,
-    /// The state of the node group after each committed entry. For an accepted proposal, the proposing node and the
-    /// proposal number are stored too.
+    /// One item per committed entry: the resulting state of the node group, and the pair (proposing node, proposal
+    /// number) if the entry was an accepted proposal.
     agreed: Vec<(NodeGroup, Option<(usize, u64)>)>,
     in_flight: Vec<ModelProposal>,
     /// The longest prefix of the log that clients have observed through replies.
@@ -379,7 +379,7 @@ impl NodeGroupSimulation {
         released.map_or(Ok(()), |offset| self.send_reply(me, offset))
     }
 
-    /// Simulates a reply that lets a client observe the node's log up to `offset`.
+    /// Simulates sending a reply. The client has then seen all writes in the node's log up to `offset`.
     fn send_reply(&mut self, node: usize, offset: usize) -> Result<(), String> {
         let log = &self.nodes[node].log[..offset];
         if let Some(new) = log.strip_prefix(self.observed.as_slice()) {

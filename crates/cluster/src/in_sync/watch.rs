@@ -322,8 +322,8 @@ impl Inner {
                     },
                 );
             }
-            // If there are too few in-sync replicas, delay reads until the remaining replicas have every write.
-            // Otherwise a client could read a value that disappears when one of those replicas is promoted.
+            // With too few in-sync replicas, read commands are still answered, but only after the remaining replicas
+            // have received every write. Otherwise a client could read a value that disappears in a failover.
             let may_read =
                 self.awaited.is_empty() || in_sync.received >= cluster.engine.log.last_change_offset();
             gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);

@@ -45,14 +45,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Chunk sizes for sending the snapshot and for reading the log, in bytes.
 const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 const LOG_CHUNK_BYTES: usize = 256 << 10;
-/// Timeout for the target to clear the slots.
+/// Maximum time to wait while the target deletes its old keys in the migrating slots.
 const CLEAR_SLOTS_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time to wait for a stalled target. Writers may be throttled during this wait.
 const STALLED_TARGET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time to wait for the target's replicas to catch up before slot ownership is transferred.
 const REPLICAS: Duration = Duration::from_millis(1000);
-/// Keeps the write pause at the end of a migration short. The pause may start only when the remaining changes can be
-/// sent in a fraction of the time already spent sending changes. A value of 10 means one tenth.
+/// A migration ends by pausing writes while it sends the last changes. To keep the pause short, its estimated length
+/// must not exceed `elapsed / HANDOFF_TIME_DIVISOR`. Here, `elapsed` is the time spent sending changes so far.
 const HANDOFF_TIME_DIVISOR: u32 = 10;
 
 /// The reason a migration attempt failed.
@@ -166,7 +166,7 @@ struct CatchUp<'a> {
     sender: SlotSender<'a>,
     reader: LogReader,
     filter: SlotFilter,
-    /// Offset up to which the log was read.
+    /// The offset of the next byte to read from the replication log.
     read_to: u64,
     part: Vec<u8>,
 }
@@ -353,8 +353,8 @@ impl<'a> ExportAttempt<'a> {
         loop {
             self.check()?;
             let more = self.send_log(&mut rest)?;
-            // The migration must read the log at least twice as fast as clients write to it, or it might never catch
-            // up. This takes priority over the rate limit.
+            // Apply the rate limit only while the migration reads the log at least twice as fast as the log grows. A
+            // slower migration might never catch up.
             let done = rest.read_to - from;
             self.limit_rate(rest.sender.sent, || done < (end() - first_end).saturating_mul(2))?;
             let left = end().saturating_sub(rest.read_to);

@@ -157,7 +157,8 @@ impl SlotFilter {
             self.put(frame, out);
             return Ok(());
         }
-        // Deleting one key does not depend on the other keys, so the command can be reduced to the migrating keys.
+        // DEL and UNLINK treat each key independently. It is therefore safe to send a DEL of only the keys that are
+        // migrating.
         if matches!(entry.spec.name, "del" | "unlink") {
             let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(inside).collect();
             let some = holdfast_resp::OwnedFrame::from_args(words);

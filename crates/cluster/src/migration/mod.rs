@@ -135,8 +135,8 @@ pub fn on_view_change(
             .filter(|slot| !incoming_slots.contains(*slot))
             .collect();
     }
-    // Hide imported keys until this node serves their slots. This node does not expire or evict hidden keys, because
-    // that is still the source's job.
+    // Hide imported keys until this node serves their slots. Hidden keys are not expired or evicted here, because the
+    // source of the migration still does that.
     engine.keyspace.hidden.set(incoming_slots.iter());
     routing.set_incoming_slots(incoming_slots);
     migrations.table.on_view_change(view, engine.now_ms());

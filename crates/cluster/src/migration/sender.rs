@@ -19,7 +19,7 @@ use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks for cancellation while waiting to read from the socket.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Number of bytes sent between two acknowledgement requests to the migration target.
+/// The sender asks the migration target for an acknowledgement each time it has sent this many bytes.
 const MARK_INTERVAL_BYTES: usize = 256 << 10;
 /// Maximum number of acknowledgement requests that the target has not answered yet.
 const MAX_MARKS_IN_FLIGHT: usize = 8;
@@ -73,8 +73,8 @@ impl std::fmt::Debug for SlotSender<'_> {
 }
 
 impl<'a> SlotSender<'a> {
-    /// Connects the way a replica connects to its primary: over TLS if `tls-replication` is set, authenticating with
-    /// `masteruser` and `masterauth`.
+    /// Connects to the migration target with the replication settings. Uses TLS if `tls-replication` is on, and
+    /// authenticates with `masteruser` and `masterauth`.
     ///
     /// # Errors
     /// See [`SendError`].
@@ -156,8 +156,8 @@ impl<'a> SlotSender<'a> {
         self.line(time_limit)
     }
 
-    /// Sends `bytes`, which may end in the middle of a command. Blocks while too many bytes are in flight. `whole` is
-    /// `true` if `bytes` ends on a command boundary, where an acknowledgement request can be inserted.
+    /// Sends `bytes` to the target. Blocks while too much data is unacknowledged. Set `whole` if `bytes` ends with a
+    /// complete command, because acknowledgement requests can only be inserted between commands.
     ///
     /// # Errors
     /// See [`SendError`].

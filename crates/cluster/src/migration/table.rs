@@ -1,5 +1,7 @@
-//! In-memory status of the migrations that this node group takes part in. The cluster state, not this table, records
-//! whether a migration is running and how it ended. Must not know: sockets, data.
+//! Keeps the progress of this node group's migrations in memory. The cluster state is the authority on whether a
+//! migration is running and how it ended.
+//!
+//! Must not know: sockets, data.
 
 use std::collections::BTreeMap;
 

@@ -17,9 +17,8 @@ use crate::{Cluster, slots};
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a failed proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the target waits for the source to clean up after a reshard. The source must clear the MIGRATING state of
-/// slots that were prepared in advance but never moved. After this timeout, the target reports those slots as
-/// IMPORTING.
+/// A reshard marks slots in advance, and may end without moving all of them. The target waits this long for the source
+/// to clear the MIGRATING state of the unused slots. After that, the target reports them as IMPORTING.
 const SOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Runs the background task that commits deferred SETSLOT NODE commands. The task also clears slots that were marked
@@ -58,8 +57,9 @@ pub(super) fn must_react(cluster: &Cluster, view: &View) -> bool {
     must_confirm(cluster, view) || !releasable_overdue(cluster, view).is_empty()
 }
 
-/// Returns `true` if this primary has MIGRATING slots, but has not confirmed since it restarted that these marks are up
-/// to date. It confirms them by committing a Raft entry, and must not send ASK redirections before that.
+/// Returns `true` if this primary still has to confirm its MIGRATING slots. After a restart, its list of these slots
+/// may be outdated. Committing a Raft entry brings the list up to date. Until then, the primary must not send ASK
+/// redirections.
 fn must_confirm(cluster: &Cluster, view: &View) -> bool {
     let mut open = view.state.open_slots.iter();
     cluster.routing.reserved.is_unconfirmed()
@@ -162,8 +162,8 @@ pub(super) async fn reserve(
     next: &SlotSet,
 ) -> Result<(), PlaneError> {
     let finish = cluster.reshard.run.lock().as_mut().map(|run| {
-        // Empty `run.ready` for the duration of the commit. Otherwise a concurrent SETSLOT could take a slot from it,
-        // and this function would put that slot back when it overwrites `run.ready` at the end.
+        // Keep `run.ready` empty while the commit is in progress. This function overwrites `run.ready` when it
+        // finishes. If a concurrent SETSLOT had taken a slot from the set meanwhile, that slot would wrongly reappear.
         run.ready = SlotSet::new();
         run.finished.clone()
     });
@@ -246,8 +246,8 @@ async fn commit(cluster: &Cluster, batch: &ReshardBatch) -> Result<(), PlaneErro
     Err(PlaneError::Failed(text))
 }
 
-/// Ends the reservation of `slot`, after waiting for the commands that are using it. A reserved slot was marked
-/// MIGRATING or IMPORTING in advance. That mark affects routing only after the reservation ends.
+/// Ends the reservation of `slot`. A slot is *reserved* if it was marked MIGRATING or IMPORTING in advance, and routing
+/// still ignores that mark. Waits for the commands that are running on the slot, because the mark now takes effect.
 pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
     cluster.reshard.overdue.lock().remove(&slot);
     let keyspace = &cluster.engine.keyspace;
@@ -258,8 +258,8 @@ pub(super) fn end_reservation(cluster: &Cluster, own: Fence, slot: u16) {
         .update(own, |reserved| reserved.remove(slot));
 }
 
-/// Returns the slots in `overdue` that the source no longer marks as MIGRATING. This node, the target, may now clear
-/// their IMPORTING state.
+/// Returns the slots in `reshard.overdue` whose IMPORTING state this node may now clear. That is allowed once the
+/// source node no longer marks the slot as MIGRATING.
 fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
     let overdue = cluster.reshard.overdue.lock();
     overdue
@@ -269,8 +269,8 @@ fn releasable_overdue(cluster: &Cluster, view: &View) -> Vec<u16> {
         .collect()
 }
 
-/// Resumes the cleanup of `overdue` slots once the source has cleared their MIGRATING state. The slots go back into
-/// `reserved`, so that the next batch clears their IMPORTING state. `committing` must be locked.
+/// Moves slots from `overdue` back to `reserved` if the source no longer marks them as MIGRATING. The next batch then
+/// clears their IMPORTING state. The caller must hold the `committing` mutex.
 fn reclaim_overdue(cluster: &Cluster) {
     let (view, keyspace) = (cluster.view(), &cluster.engine.keyspace);
     for slot in releasable_overdue(cluster, &view) {

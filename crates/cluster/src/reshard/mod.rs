@@ -1,9 +1,12 @@
 //! Batches the Raft commits of `redis-cli --cluster reshard`, which moves one slot after another (ADR 0037).
 //!
-//! A *mark* is a slot's MIGRATING or IMPORTING state. A *run* is a series of migrations of consecutive slots. During a
-//! run, the source and the target *reserve* the next slots: they commit the marks in advance, but ignore them. SETSLOT
-//! IMPORTING and MIGRATING then activate a mark without a commit. SETSLOT NODE is *deferred*: it replies first and is
-//! committed later. Until then, the marks redirect clients to the target.
+//! - A *mark* is a slot's MIGRATING or IMPORTING state.
+//! - A *run* is a series of migrations of consecutive slots.
+//! - During a run, the source and the target *reserve* the next slots. They commit the marks of those slots in advance,
+//!   and routing ignores these marks for now. A later SETSLOT IMPORTING or SETSLOT MIGRATING only has to activate the
+//!   mark, which needs no commit.
+//! - SETSLOT NODE is *deferred*: the node replies at once, and the new owner is committed later. Until then, the slot
+//!   keeps its marks, so clients are still redirected to the target.
 //!
 //! ```text
 //! mod       the SETSLOT actions        run       the state of a run
@@ -42,14 +45,15 @@ pub(crate) struct Resharding {
     run: Mutex<Option<ReshardRun>>,
     /// Held while this node commits SETSLOT changes, to keep them in order.
     committing: tokio::sync::Mutex<()>,
-    /// Changes of slot owner that Raft has not committed yet, although SETSLOT NODE has already replied OK. Maps each
-    /// slot to its new owner and the time of that reply.
+    /// The slots for which SETSLOT NODE has replied OK, but whose new owner is not yet committed through Raft. Each
+    /// slot maps to its new owner and the time of the reply.
     expected: Mutex<BTreeMap<u16, (NodeGroupId, Instant)>>,
-    /// Slots that were set to IMPORTING in advance but never migrated. Clearing that state has timed out, so each slot
-    /// stays IMPORTING until the source clears MIGRATING. The map's values record this node group's epoch at the time
-    /// IMPORTING was set.
+    /// Slots that this node marked as IMPORTING in advance, but that were never migrated. The attempt to remove the
+    /// mark timed out, so each slot stays IMPORTING until the source node removes its MIGRATING mark. Each slot maps to
+    /// the epoch that this node group had when the slot was marked.
     overdue: Mutex<BTreeMap<u16, Fence>>,
-    /// The time of the last request to stop batching the Raft commits of a reshard.
+    /// The time when this node was last asked to stop batching. Batching means that one Raft commit covers several
+    /// slots of a reshard.
     stopped_at: Mutex<Option<Instant>>,
     /// Wakes the background task.
     has_work: Notify,
@@ -89,8 +93,8 @@ impl SlotMark {
     }
 }
 
-/// Fast path for SETSLOT MIGRATING or IMPORTING. It applies if the slot's new state was already committed through Raft
-/// in advance. Otherwise returns `false`, and the caller must call [`commit_mark`].
+/// Tries to handle SETSLOT MIGRATING or IMPORTING without a Raft commit. This is possible if an earlier commit has
+/// already marked the slot in advance. If not, returns `false`, and the caller must call [`commit_mark`].
 pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     // Lock the shard, because the routing of a slot must not change while a script uses it.
     let keyspace = &cluster.engine.keyspace;
@@ -114,8 +118,8 @@ pub fn use_reserved_mark(cluster: &Cluster, slot: u16, mark: SlotMark) -> bool {
     true
 }
 
-/// Sets a slot to MIGRATING or IMPORTING through Raft. During a reshard, the same commit also prepares the next slots,
-/// so that they need no commit of their own.
+/// Marks a slot as MIGRATING or IMPORTING by committing a Raft entry. During a reshard, that commit also prepares the
+/// slots that are expected to move next. Marking those slots later then needs no further commit.
 ///
 /// # Errors
 /// Fails if the cluster rejects the mark or cannot commit it.
@@ -126,8 +130,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     let _committing = cluster.reshard.committing.lock().await;
     let view = cluster.view();
     if matches!(mark, SlotMark::Importing) {
-        // This node may have owned the slot before, so delete any leftover keys. Apply the latest view first, because
-        // `clear_lost` only handles slots that are already recorded as lost.
+        // If this node owned the slot in the past, it may still have old keys in it. `clear_lost` deletes them, but
+        // only if the node has already noticed that it lost the slot. So apply the latest view first.
         react::on_view_change(cluster);
         react::clear_lost(cluster, slot).await;
     }
@@ -149,8 +153,8 @@ pub async fn commit_mark(cluster: &Arc<Cluster>, slot: u16, mark: SlotMark) -> R
     Ok(())
 }
 
-/// Records `slot` as the next slot of the running reshard, or as the first slot of a new reshard. Returns `true` if
-/// this call also committed the slot's MIGRATING or IMPORTING state.
+/// Adds `slot` to the reshard in progress, or starts tracking a new reshard that begins with `slot`. Returns `true` if
+/// this call also marked the slot as MIGRATING or IMPORTING through Raft.
 async fn extend_run(
     cluster: &Cluster,
     view: &View,
@@ -171,17 +175,18 @@ async fn extend_run(
         return Ok(false);
     }
     let mut next: SlotSet = run::slots_after(view, pair, slot).take(lookahead).collect();
-    // Exclude slots that this node used to own and has not emptied yet. Their old keys must be removed before an
-    // import.
+    // Do not reserve a slot if this node still has old keys in it from the time when it owned the slot. Those keys must
+    // be deleted before the slot is imported.
     cluster.lost.lock().iter().for_each(|slot| next.remove(slot));
     commit::reserve(cluster, pair, slot, &next).await?;
     Ok(is_marked(&cluster.view(), pair, slot))
 }
 
-/// Lets SETSLOT NODE reply before the change is committed through Raft. Returns `false` if that is not possible, in
-/// which case the caller must commit the change.
+/// Postpones the Raft commit for a SETSLOT NODE, so that the command can reply immediately. Returns `false` if the
+/// commit cannot be postponed. The caller must then commit the change itself.
 ///
-/// Only the source and the target commit the change later. Other nodes just record the expected owner.
+/// If this node is the migration's source or target, it commits the change later. Any other node only records which
+/// owner to expect.
 pub fn defer_assignment(cluster: &Cluster, view: &View, slot: u16, to: NodeId) -> bool {
     let (Some(own), Some(source), Some(target)) = (
         view.my_node_group(),
@@ -235,7 +240,7 @@ fn is_marked(view: &View, pair: ReshardPair, slot: u16) -> bool {
     mark == Some(pair.target()) && view.state.is_owner(pair.source(), slot)
 }
 
-/// Returns `true` if `pair` is still valid. A failover in this node's group invalidates it.
+/// Returns `true` if `pair` is still valid. It becomes invalid when this node's group has a failover.
 fn is_current(view: &View, pair: ReshardPair) -> bool {
     view.my_node_group().map(NodeGroup::fence) == Some(pair.own)
 }

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use holdfast_consensus::state::{ReshardPair, View};
 use holdfast_consensus::{SLOTS, SlotSet};
 
-/// Lower bound of the idle timeout. Batching ends if no SETSLOT command arrives within that timeout.
+/// Minimum time to wait for the next SETSLOT command before batching stops.
 pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Upper bound of the idle timeout. Batching ends if no SETSLOT command arrives within that timeout.
+/// Maximum time to wait for the next SETSLOT command before batching stops.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for the next SETSLOT command, as a multiple of the duration of one Raft commit. If the commands are
-/// further apart than this, batching saves little time.
+/// The wait for the next SETSLOT command lasts as long as this number of Raft commits. Batching saves little time if
+/// the commands are further apart.
 const IDLE_TIMEOUT_COMMITS: u32 = 20;
-/// Batching of SETSLOT commands starts at this number of consecutive slot migrations.
+/// Number of slots that must migrate in a row before SETSLOT commands are batched.
 const MIN_BATCHING_SLOTS: usize = 3;
 /// Controls how many upcoming slots are set to MIGRATING or IMPORTING in advance. The count is the number of slots
 /// migrated so far, times this factor.
 const LOOKAHEAD_FACTOR: usize = 4;
-/// Maximum number of upcoming slots that are set to MIGRATING or IMPORTING in advance. After a crash, these slots stay
-/// in that state.
+/// Maximum number of upcoming slots that are set to MIGRATING or IMPORTING in advance. A crash leaves these slots
+/// marked, even though their migration never started.
 const MAX_LOOKAHEAD_SLOTS: usize = 64;
 /// How long the target collects SETSLOT NODE commands before it proposes them to Raft.
 const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
@@ -30,14 +30,14 @@ const MAX_FINISH_DELAY: Duration = Duration::from_millis(25);
 #[derive(Debug)]
 pub(super) struct ReshardRun {
     pub pair: ReshardPair,
-    /// Upcoming slots that are already committed as MIGRATING or IMPORTING. When the SETSLOT command for one of these
-    /// slots arrives, it can reply without waiting for Raft.
+    /// Slots that were committed as MIGRATING or IMPORTING before their SETSLOT command arrived. The server can answer
+    /// that command without waiting for Raft.
     pub ready: SlotSet,
     /// The slots for which SETSLOT NODE has replied OK, but whose new owner is not committed through Raft yet.
     pub finished: SlotSet,
     /// The time of the last SETSLOT command.
     pub active_at: Instant,
-    /// When to propose the new owner of the `finished` slots to Raft.
+    /// The time at which to send Raft the ownership change for the slots in `finished`.
     pub finish_at: Instant,
     /// The slot of the latest SETSLOT MIGRATING or IMPORTING command.
     slot: u16,
@@ -64,8 +64,8 @@ impl ReshardRun {
         self.active_at.elapsed() >= self.idle_timeout
     }
 
-    /// Returns `true` if migrating `slot` continues this series of migrations. It must be the source's next slot, and
-    /// the idle timeout must not have expired.
+    /// Returns `true` if `slot` belongs to this series of migrations. That is the case if `slot` is the next slot that
+    /// the source owns, and the idle timeout has not expired.
     pub fn continues_with(&self, view: &View, slot: u16) -> bool {
         !self.is_idle() && slots_after(view, self.pair, self.slot).next() == Some(slot)
     }
@@ -78,8 +78,8 @@ impl ReshardRun {
         self.active_at = Instant::now();
     }
 
-    /// Scales the idle timeout to `took`, the duration of the last Raft commit. When commits are slow, redis-cli waits
-    /// longer for other nodes, so its SETSLOT commands arrive further apart.
+    /// Sets the idle timeout to a multiple of `took`, the duration of the last Raft commit. Slow commits need a longer
+    /// timeout, because redis-cli waits for the other nodes between two SETSLOT commands to this node.
     pub fn note_commit(&mut self, took: Duration) {
         self.active_at = Instant::now();
         self.idle_timeout = (took * IDLE_TIMEOUT_COMMITS).clamp(MIN_IDLE_TIMEOUT, MAX_IDLE_TIMEOUT);
@@ -93,7 +93,7 @@ impl ReshardRun {
         (self.length * LOOKAHEAD_FACTOR).min(MAX_LOOKAHEAD_SLOTS)
     }
 
-    /// Queues the change of a slot's owner. Returns `false` if the change cannot be deferred.
+    /// Adds `slot` to the next batch of ownership changes. Returns `false` if this slot's change cannot be batched.
     pub fn finish(&mut self, slot: u16) -> bool {
         if slot != self.slot || self.length < MIN_BATCHING_SLOTS || self.is_idle() {
             return false;

@@ -42,8 +42,9 @@ impl ReshardWait {
             .filter(|wait| wait.slots.contains(slot))
     }
 
-    /// Returns a handle that waits for SETSLOT batching to end, or `None` if it has already ended. Batching has ended
-    /// when all SETSLOT NODE commands are committed and no slot is marked as MIGRATING or IMPORTING in advance.
+    /// Returns a handle for waiting until this node has stopped batching SETSLOT commands, or `None` if there is
+    /// nothing to wait for. The wait ends when every SETSLOT NODE is committed and no slot is still reserved. A
+    /// reserved slot is one that was marked as MIGRATING or IMPORTING in advance.
     pub fn for_everything(cluster: &Cluster) -> Option<Self> {
         let (view, mut slots) = (cluster.view(), expected(cluster));
         let open = view.state.open_slots.keys().copied();
@@ -81,9 +82,9 @@ impl ReshardWait {
 
 /// Waits until the slot is no longer moving to another node group, or until a timeout.
 ///
-/// An earlier reshard may have marked the slot in advance for a different target. If this node started importing now,
-/// the slot would still be MIGRATING to the old target. After a failover of the source, the new primary would redirect
-/// clients to the old target, which would refuse them.
+/// An earlier reshard may have left the slot marked as MIGRATING to a different target. This node must not import the
+/// slot while that mark exists. Otherwise, if the source failed over, its new primary would redirect clients to the old
+/// target. The old target would refuse their commands.
 pub(super) async fn for_previous_target(cluster: &Cluster, slot: u16) {
     let is_moving_elsewhere = || {
         let view = cluster.view();
@@ -108,14 +109,14 @@ fn expected(cluster: &Cluster) -> SlotSet {
     expected.keys().copied().collect()
 }
 
-/// Briefly suspends the batching of SETSLOT commands. Call this repeatedly until it returns `true`. By then, all
-/// SETSLOT NODE commands are committed, and no slot is marked as MIGRATING or IMPORTING in advance.
+/// Briefly suspends the batching of SETSLOT commands. Call this repeatedly until it returns `true`. At that point,
+/// every SETSLOT NODE is committed, and the MIGRATING and IMPORTING marks that were set in advance are gone.
 pub(crate) fn stop_batching(cluster: &Cluster) -> bool {
     *cluster.reshard.stopped_at.lock() = Some(Instant::now());
     !commit::has_work(cluster)
 }
 
-/// Returns `true` if [`stop_batching`] was called a moment ago.
+/// Returns `true` if [`stop_batching`] was called within the last `MIN_IDLE_TIMEOUT`.
 pub(super) fn is_stopped(cluster: &Cluster) -> bool {
     cluster
         .reshard

@@ -31,8 +31,8 @@ const MAX_DELETED: usize = 1000;
 /// The state needed to keep this node's function libraries in sync with the cluster.
 #[derive(Debug, Default)]
 pub struct LibrarySync {
-    /// The versions seen at the last library sync, used to detect changes: (cluster id, the cluster's
-    /// `functions_index`, version of the local libraries).
+    /// The cluster id, the cluster's `functions_index`, and the version of the local libraries. The values are from the
+    /// last time the libraries were synchronized. If one has changed since, another synchronization is needed.
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
     /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
@@ -45,10 +45,11 @@ pub struct LibrarySync {
 /// every node. Each node must therefore accept the command once, even though the change is already applied.
 #[derive(Debug, Default)]
 struct RemoteChanges {
-    /// Names of the libraries that clients have loaded through another node, but not yet through this node.
+    /// Names of the libraries that a client loaded on another node. A name is removed when a client repeats the
+    /// FUNCTION LOAD on this node.
     loaded: BTreeMap<Vec<u8>, ()>,
-    /// Libraries that clients have deleted through another node, but not yet through this node. The value is the time
-    /// of the deletion.
+    /// Maps each library that a client deleted on another node to the time of the deletion. The record is removed when
+    /// a client repeats the FUNCTION DELETE on this node.
     deleted: BTreeMap<Vec<u8>, Instant>,
 }
 
@@ -66,7 +67,8 @@ impl LibrarySync {
         at.is_some_and(|at| at.elapsed() < REPEAT_DELETE_WINDOW)
     }
 
-    /// Records that a local client has loaded or deleted this library.
+    /// Forgets any load or deletion of this library on another node. Called when a client of this node loads or deletes
+    /// the library.
     pub fn is_own(&self, name: &[u8]) {
         let mut remote = self.remote.lock();
         remote.loaded.remove(name);
@@ -167,8 +169,8 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         encode_command(&mut log, &[b"FUNCTION", b"DELETE", name]);
     }
     change.commit(|| {
-        // The role cannot change after this check. Only applying a view changes the role, and views are applied one at
-        // a time.
+        // This check cannot race with a role change. The role changes only when a view is applied, and views are
+        // applied one at a time.
         if !engine.role.is_replica() && !log.is_empty() {
             engine.log.append(LogRecord {
                 db: 0,
@@ -177,7 +179,8 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         }
     });
     engine.log.notify();
-    // Remember the changes made through other nodes. Skip the first sync, which only loads existing libraries.
+    // Remember which libraries were loaded or deleted on other nodes. Do not do this during the first synchronization,
+    // because the libraries that it loads are not new.
     if seen.is_some() {
         memory.note(&loaded, &deleted);
     }

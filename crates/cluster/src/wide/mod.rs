@@ -26,8 +26,8 @@ pub struct Wide {
     /// Lets one local client at a time change cluster-wide state. The lock is held until the change is committed, so
     /// the next client sees the result.
     pub turn: tokio::sync::Mutex<()>,
-    /// The id of the client that is changing cluster-wide state, or 0 if there is none. If the change requires
-    /// disconnecting that client, `disconnects_requester` is set, and the client is disconnected after its reply.
+    /// The id of the client that is changing cluster-wide state, or 0 if there is none. The change may require closing
+    /// this client's own connection. That is recorded in `disconnects_requester`, and done after the reply is sent.
     requester: AtomicU64,
     disconnects_requester: AtomicBool,
     /// The state that keeps this node's function libraries in sync with the cluster's.

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use holdfast_config::Param;
 
-/// Applies the settings that the cluster has committed. The `server` crate implements it.
+/// Applies committed cluster-wide settings to this node. The `server` crate implements this trait.
 pub trait ApplySetting: Send + Sync {
     /// Sets one directive on this node, like CONFIG SET.
     ///

@@ -10,8 +10,8 @@ use holdfast_engine::routing::plane::PlaneError;
 use super::{functions, settings, users};
 use crate::Cluster;
 
-/// Applies the users, functions and settings of the view `now`. `before` is the previously applied view. Calls must not
-/// overlap, and the caller must hold no shard locks.
+/// Applies the cluster's users, functions and settings to this node. The arguments `before` and `now` are the old view
+/// and the new view. Do not call this concurrently, or while holding a shard lock.
 pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(
@@ -45,8 +45,8 @@ pub fn announce(cluster: &Arc<Cluster>) {
     }
 }
 
-/// Proposes this node's function libraries, unless the cluster has already committed a change to its libraries. The
-/// caller must hold the `turn` lock, which serializes changes to cluster-wide state.
+/// Proposes to add this node's function libraries to the cluster state. Does nothing if the libraries in the cluster
+/// state have ever been changed. The caller must hold the `turn` lock, which serializes changes to cluster-wide state.
 ///
 /// # Errors
 /// Returns an error if a proposal fails.
@@ -58,8 +58,9 @@ pub async fn adopt(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     .await
 }
 
-/// Adds this node's function libraries to the cluster state, unless their names exist there already. Used when
-/// converting a Redis Cluster, because its primaries can have different libraries.
+/// Adds this node's function libraries to the cluster state. A library is skipped if the state already has one with
+/// that name. This is needed when a Redis Cluster is converted, because each of its primaries can have different
+/// libraries.
 pub(crate) async fn merge_libraries(cluster: &Cluster) -> Result<(), PlaneError> {
     propose(cluster, functions::local_only(&cluster.engine, &cluster.view())).await
 }

@@ -15,7 +15,7 @@ use super::Wide;
 
 type Table = BTreeMap<Bytes, Bytes>;
 
-/// Updates or removes the users that have changed.
+/// Compares the cluster's user tables `before` and `now`, and applies the differences to this node's ACL users.
 pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, now: &Table) {
     let known = |name: &Bytes| before.and_then(|before| before.get(name));
     for (name, rules) in now.iter().filter(|(name, rules)| known(name) != Some(*rules)) {

@@ -89,7 +89,8 @@ fn keys(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
                 found += 1;
             }
         }
-        // Growing a large reply copies it, and so does inserting its length. Other clients must not wait for that.
+        // Unlock the shards while writing the reply, so that other clients are not delayed. Writing can be slow: the
+        // whole reply is copied when its buffer grows, and again when the array length is inserted.
         if let Some(names) = names.frame() {
             locked.unlocked(|| names.iter().for_each(|name| ctx.reply.bulk(name)));
         }

@@ -177,8 +177,8 @@ fn idletime(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The reference count that Redis reports for its shared small integers.
 const SHARED_INTEGER_REFCOUNT: i64 = i32::MAX as i64;
 
-/// Replies with a simulated reference count. Holdfast does not share values. It still reports small integers as shared,
-/// because programs that compare Holdfast with Redis expect the same reply from both.
+/// Replies with the reference count that Redis would report. Redis shares small integers between keys. Holdfast does
+/// not, but it reports them as shared for compatibility.
 fn refcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let shared = match entry(ctx, args).map(Entry::value) {
         None => return ctx.done_null(),

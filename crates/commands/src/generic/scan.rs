@@ -126,8 +126,8 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Parses a cursor like C's `strtoul`: leading whitespace and a sign are allowed. As in Redis, a plain negative integer
-/// such as `-1` is rejected.
+/// Parses a SCAN cursor. Like C's `strtoul`, this function allows leading whitespace and a sign. However, it rejects an
+/// ordinary negative integer such as `-1`, as Redis does.
 pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, CmdError> {
     if let Some(cursor) = numeric::parse_i64(text) {
         return u64::try_from(cursor).map_err(|_| CmdError::InvalidCursor);

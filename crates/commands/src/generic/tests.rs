@@ -366,7 +366,7 @@ fn a_scan_finds_every_key_that_stays() {
     assert_eq!(scan(&mut f, "MATCH k99*", 5000).len(), 11);
     assert!(scan(&mut f, "TYPE list", 5000).is_empty());
     assert!(scan(&mut f, "TYPE nonsense", 5000).is_empty());
-    // The scan misses no keys when the table grows or shrinks between calls.
+    // Check that SCAN returns every key, even if the table grows or shrinks between calls.
     let mut seen = BTreeSet::new();
     let mut cursor = "0".to_owned();
     for step in 0.. {

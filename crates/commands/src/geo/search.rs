@@ -14,12 +14,12 @@ use crate::error::CmdError;
 /// The command being parsed, which determines the syntax.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GeoCommand {
-    /// GEORADIUS: longitude, latitude and radius come first.
+    /// GEORADIUS, which takes a longitude, a latitude and a radius right after the key.
     Radius {
         /// STORE and STOREDIST are allowed.
         store: bool,
     },
-    /// GEORADIUSBYMEMBER: member and radius come first.
+    /// GEORADIUSBYMEMBER, which takes a member and a radius right after the key.
     ByMember {
         /// STORE and STOREDIST are allowed.
         store: bool,
@@ -186,7 +186,7 @@ impl<'a> GeoQuery<'a> {
         command: GeoCommand,
         set: Option<&Zset>,
     ) -> Result<(), CmdError> {
-        // If two options are mutually exclusive, the second is rejected. Repeating an option is allowed.
+        // These flags detect conflicting options, such as BYBOX after BYRADIUS. Repeating the same option is allowed.
         let (mut from_member, mut from_point, mut radius, mut rectangle) = (false, false, false, false);
         let mut polygon = false;
         while rest.left() > 0 {

@@ -139,8 +139,8 @@ fn hpexpireat(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     set_expiry(ctx, args, "hpexpireat", 1, 0)
 }
 
-/// The NX, XX, GT or LT option, which decides whether a field's expiry is changed. It is checked against the field's
-/// current expiry, which is `None` for a persistent field.
+/// The condition (NX, XX, GT or LT) that a field's current expiry must meet before the command changes it. A persistent
+/// field has the expiry `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FieldExpireCondition {
     Always,
@@ -154,7 +154,7 @@ enum FieldExpireCondition {
 /// The arguments that follow the expiry time in HEXPIRE and its variants.
 struct FieldExpireOptions {
     condition: FieldExpireCondition,
-    /// Argument index of the first field. `count` is the number of fields.
+    /// Index of the argument that holds the first field name.
     first: usize,
     count: usize,
 }

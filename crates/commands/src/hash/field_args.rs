@@ -49,8 +49,8 @@ pub(super) fn check_type(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<(), CmdErr
 
 /// Returns `base_ms + value * unit_ms` as a Unix time in ms. A time above `FIELD_EXPIRY_MAX_MS` is normally an error.
 ///
-/// Set `is_replaying` if the command is replayed from a log. The time is then clamped to the maximum instead. Valkey has no
-/// such limit, so its logs may contain later times.
+/// If the command is replayed from a log (`is_replaying`), such a time is reduced to the maximum instead. This is
+/// needed for logs from Valkey, which allows later times.
 pub(super) fn expiry_ms(
     value: i64,
     (unit_ms, base_ms): (i64, i64),

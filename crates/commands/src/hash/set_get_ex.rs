@@ -115,9 +115,9 @@ const HSET_EVENT: Event = Event(Class::Hash, "hset");
 enum Times {
     /// No expiry option was given.
     Default,
-    /// KEEPTTL.
+    /// The KEEPTTL option: the fields keep their expiry times.
     Keep,
-    /// PERSIST.
+    /// The PERSIST option: the fields lose their expiry times.
     Persist,
     /// Expire at this Unix time in ms.
     At(i64),
@@ -127,7 +127,7 @@ enum Times {
 #[derive(Clone, Copy, Debug)]
 struct Syntax {
     command: &'static str,
-    /// The expiry option that takes no time argument (KEEPTTL or PERSIST), and its effect.
+    /// The name and meaning of the expiry option that has no argument: KEEPTTL for HSETEX, and PERSIST for HGETEX.
     word: (&'static str, Times),
     /// The error message to send if more than one expiry option is given.
     only_one: &'static str,
@@ -160,7 +160,7 @@ struct HashExArgs {
     must_be_new: Option<bool>,
     /// `Some(true)` for NX, `Some(false)` for XX, and `None` if neither was given. Both options come from Valkey.
     key_must_be_new: Option<bool>,
-    /// Argument index of the first field. `count` is the number of fields.
+    /// The position of the first field among the command's arguments. There are `count` fields in total.
     first: usize,
     count: usize,
 }

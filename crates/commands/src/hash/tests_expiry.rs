@@ -176,7 +176,7 @@ fn mass_field_expiry_is_incremental() {
     }
     f.log();
     f.now_ms += 10;
-    // A write never sees an expired field.
+    // Check that a write command treats an expired field as missing.
     assert_eq!(f.run("HINCRBY h f2999 1"), ":1");
     assert_eq!(
         f.log().split("; ").map(|c| c.split(' ').count()).sum::<usize>(),

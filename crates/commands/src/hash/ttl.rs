@@ -11,7 +11,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
 
-/// The event for making fields persistent.
+/// The keyspace event that is published when the expiry time of a hash field is removed.
 pub(super) const HPERSIST_EVENT: Event = Event(Class::Hash, "hpersist");
 
 /// `HTTL key FIELDS numfields field [field ...]`

@@ -112,8 +112,8 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             None => hll::count(text).map(|count| (false, count)),
         }
     })?;
-    // Cache the estimate in the HyperLogLog header. This modifies the string, so the command is replicated. Reads on a
-    // replica (`OnExpired::Hide`) skip this step, to keep the string identical to the primary's.
+    // Cache the estimate in the HyperLogLog header. That changes the stored string, so PFCOUNT must be replicated. Do
+    // not cache on a replica (`OnExpired::Hide`), because its string must stay identical to the primary's.
     if !cached && ctx.data.on_expired != OnExpired::Hide {
         raw::change_quietly(&mut ctx.data, key, |text| {
             hll::store_count(text, count);
@@ -126,7 +126,7 @@ fn pfcount(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 fn pfmerge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let key = args.get(1);
-    // The destination is also read as a source. Like the other sources, it therefore counts as a keyspace hit or miss.
+    // PFMERGE also reads the destination key, so that key counts as a keyspace hit or miss too.
     let sources = union(&mut ctx.data, args.from(1))?;
     let max = ctx.limits.hll_sparse_max_bytes;
     raw::change_if(&mut ctx.data, key, EVENT, raw::ANYWHERE, |text| {
@@ -150,8 +150,8 @@ pub(crate) fn check(data: &mut Data<'_, '_>, key: &[u8]) -> Result<(), CmdError>
 /// Returns the union of the HyperLogLogs at `keys`, skipping missing keys. A large value is merged only once, even if
 /// its key is listed several times.
 fn union<'k>(data: &mut Data<'_, '_>, keys: impl Iterator<Item = &'k [u8]>) -> Result<hll::Union, CmdError> {
-    // Maximum size of a value that skips the check for repeated keys, in bytes. Merging such a small value twice is
-    // harmless, and cheaper than the check.
+    // A key may be listed twice. For values of up to this size, merging twice is cheaper than detecting the duplicate.
+    // The result is the same.
     const MAX_REMERGED_BYTES: usize = 64;
     let (mut union, mut seen) = (hll::Union::default(), HashSet::new());
     for key in keys {

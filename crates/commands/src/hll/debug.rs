@@ -1,4 +1,4 @@
-//! PFDEBUG and PFSELFTEST, for Redis-style tests.
+//! PFDEBUG and PFSELFTEST. These commands exist so that tests written for Redis can run.
 
 use holdfast_storage::hll;
 

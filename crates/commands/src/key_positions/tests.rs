@@ -162,7 +162,8 @@ fn commands_with_custom_key_syntax() {
         (&MIGRATE, "migrate h 1 '' 0 10 auth2 keys keys keys a b", "a b"),
         (&MIGRATE, "migrate h 1 k 0 10 keys a", "!"),
         (&XREAD, "xread count 1 STREAMS a b 1 2", "a b"),
-        // The consumer is called `streams`. The key spec alone would mistake that name for the STREAMS keyword.
+        // In this case the consumer's name is `streams`. A plain search for the STREAMS keyword would stop at that
+        // name.
         (&XREAD, "xreadgroup count 1 group g streams streams a >", "a"),
         (&XREAD, "xread streams a", "!"),
         (&XREAD, "xread count 1", "!"),

@@ -85,8 +85,8 @@ fn lset(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let limits = &ctx.limits.list;
     let mut list = ctx.data.edit::<List>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
     let result = args.int(2).and_then(|index| {
-        // Redis 8 and Valkey 9 truncate the index to 32 bits, but log the original number. When replaying a log,
-        // truncate an out-of-range index in the same way.
+        // Redis 8 and Valkey 9 use only the low 32 bits of the index, but write the full number to the AOF and to
+        // replicas. To get the same result in a replay, truncate an out-of-range index too.
         let is_truncated = is_replaying && index.unsigned_abs() > list.len() as u64;
         let index = if is_truncated {
             i64::from(index as i32)

@@ -177,9 +177,9 @@ fn move_elements(ctx: &mut Ctx<'_, '_>, args: Args<'_>, what: Move) -> Result<bo
         .take(count)
         .map(|item| item.to_vec())
         .collect();
-    // Rearrange `elements` from the order in which they were popped to their order in the destination list. BULK keeps
-    // the source order, which is the reverse of popping from the back. OBO (one by one) pushes each element separately,
-    // so pushing to the front reverses them.
+    // `elements` is in pop order, but must be in the order of the destination list. It needs reversing in two cases:
+    // - BULK pops from the back. BULK must keep the order of the source list.
+    // - OBO (one by one) pushes to the front. Each element then lands before the previous one.
     let reversed = match what.bulk {
         true => what.from == ListEnd::Back,
         false => what.to == ListEnd::Front,

@@ -63,7 +63,7 @@ pub(crate) const SUNIONCARD: Command = Command {
 pub(super) struct Counting {
     /// Number of keys; the first is argument 2.
     pub keys: usize,
-    /// The count at which to stop.
+    /// The LIMIT option: counting stops at this number of members.
     pub limit: usize,
     approximate: bool,
 }

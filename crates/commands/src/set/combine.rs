@@ -35,7 +35,7 @@ pub(super) fn distinct(sets: &mut Vec<&Set>) {
     }
 }
 
-/// Returns the sets that exist, without duplicates.
+/// Drops the `None` items, which stand for missing keys. A set that is listed several times is returned only once.
 pub(super) fn present(sets: Vec<Option<&Set>>) -> Vec<&Set> {
     let mut sets = sets.into_iter().flatten().collect();
     distinct(&mut sets);

@@ -73,8 +73,9 @@ fn sdiffstore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     combine::store(ctx, args.get(1), result, "sdiffstore")
 }
 
-/// Minimum number of sets that SDIFF subtracts by lookup, starting with the largest set. To compute `A - B`, SDIFF
-/// either looks up each member of A in B, or scans B. Beyond this minimum, B is scanned if it is smaller than A.
+/// Number of sets that SDIFF always subtracts by lookup. There are two ways to compute `A - B`: look up each member of
+/// A in B, or scan B. The `ALWAYS_PROBED_SETS` largest sets use lookups. Each remaining set is scanned if it is smaller
+/// than A.
 const ALWAYS_PROBED_SETS: usize = 4;
 
 /// The inputs of a set difference. The sets in `others` are subtracted from `first`, and are sorted by descending size.
@@ -100,8 +101,8 @@ impl<'d> Operands<'d> {
 
     /// Iterates over the difference, in the order of the first set.
     pub(super) fn members(&self) -> impl Iterator<Item = Item<'d>> {
-        // Use lookups only for the largest sets, and scan the remaining small sets once. Looking up every member in
-        // every set would take `O(members * sets)` time.
+        // Look up the members of `first` only in the largest sets. Collect the members of all smaller sets into one
+        // table, `removed`. Looking up every member in every set would take `O(members * sets)` time.
         let large = self.others.partition_point(|set| set.len() >= self.first.len());
         let (probed, small) = self
             .others

@@ -116,8 +116,8 @@ fn pop_several(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn pick_remaining(set: &mut Set, count: usize, limits: &SetLimits, rng: &mut SmallRng) -> Set {
     let mut staying = Set::new();
     if set.as_intset().is_none() {
-        // Tell the new set to expect a non-integer member (the empty string), so that it starts as a listpack instead
-        // of an intset.
+        // Make the new set start as a listpack instead of an intset. To do so, pass a sample member that is not an
+        // integer: the empty string.
         staying.expect(b"", 1, limits);
     }
     for _ in 0..count {

@@ -97,7 +97,8 @@ fn zadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     add(ctx, args, ZaddOptions::default())
 }
 
-/// Handles ZINCRBY. The command also parses the ZADD options, which matches undocumented behavior in Redis.
+/// Handles ZINCRBY. Like Redis, it uses the argument parser of ZADD, so it recognizes the ZADD options. Redis does not
+/// document this.
 fn zincrby(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let options = ZaddOptions {
         incr: true,
@@ -182,8 +183,8 @@ pub(crate) fn apply(
         let decided = match options.decide(old, given) {
             Ok(decided) => decided,
             Err(error) => {
-                // This error occurs only with INCR, which takes a single score-member pair. So no earlier pair can have
-                // modified the set.
+                // The set is still unchanged, because this is the first score-member pair: the error requires INCR, and
+                // INCR accepts only one pair.
                 set.unchanged();
                 return Err(error);
             }

@@ -325,10 +325,10 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses the range bounds, which start at argument `min`, and the options after them.
+    /// Parses the two range bounds and the options after them. `min` is the argument index of the first bound.
     ///
-    /// The other parameters select the allowed options. BYSCORE and BYLEX are allowed only if `order` is `None`, REV
-    /// only if `rev` is `None`, and WITHSCORES only if `show` is true.
+    /// If `order` is `Some`, the BYSCORE and BYLEX options are rejected. If `rev` is `Some`, REV is rejected. If `show`
+    /// is false, WITHSCORES is rejected.
     fn parse(
         args: Args<'a>,
         min: usize,

@@ -35,8 +35,8 @@ pub(super) fn element(reply: &mut Reply, name: Item<'_>, score: f64, scores: boo
     }
 }
 
-/// Writes a score for ZSCAN, which returns scores as strings in both RESP2 and RESP3. As in Redis and Valkey, scores
-/// have up to 17 significant digits unless the set is a listpack.
+/// Writes a score for ZSCAN. The score is a string in both RESP2 and RESP3. As in Redis and Valkey, its format depends
+/// on the encoding: the usual score format for a listpack, and `%.17g` otherwise.
 pub(super) fn score_text(reply: &mut Reply, score: f64, in_listpack: bool) {
     if in_listpack {
         let mut text = Vec::new();

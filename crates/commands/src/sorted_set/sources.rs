@@ -107,8 +107,8 @@ impl<'a> CombineInput<'a> {
         self.counted(score) * self.weight
     }
 
-    /// Filters `members`, keeping a member if `decide` returns `true`. The second argument of `decide` is the member's
-    /// weighted score in this input, or `None` if this input lacks the member.
+    /// Keeps only the members for which `decide` returns `true`. `decide` receives the member's score so far, and its
+    /// weighted score in this input. The second score is `None` if the member is not in this input.
     fn retain(
         &self,
         data: &mut Data<'_, '_>,
@@ -183,8 +183,8 @@ pub(super) fn inter(
     let Some((smallest, others)) = sources.split_first().filter(|(smallest, _)| smallest.len > 0) else {
         return Members::new();
     };
-    // The command may name the smallest input more than once. The repeats need no lookups, because they have the same
-    // members and scores.
+    // The key of the smallest input may be listed several times. Handle those duplicates without lookups, because their
+    // members and scores are already known.
     let (same, others): (Vec<&CombineInput<'_>>, Vec<&CombineInput<'_>>) =
         others.iter().partition(|source| source.key == smallest.key);
     let plain = CombineInput {

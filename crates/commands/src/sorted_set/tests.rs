@@ -609,7 +609,7 @@ fn a_stored_range_keeps_the_sign_of_zero_where_redis_does() {
     ]);
 }
 
-/// AGGREGATE COUNT was added in Redis 8.8.
+/// Tests the AGGREGATE COUNT option of Redis 8.8, which scores a member by the number of sets that contain it.
 #[test]
 fn counting_the_sets_that_have_a_member() {
     let mut f = Fixture::new();

@@ -3,7 +3,8 @@
 
 use crate::testing::Fixture;
 
-/// A command line with its expected log, events and number of changes.
+/// A test case: the command, the expected replication log, the expected keyspace events, and the expected number of
+/// changes.
 type Effect<'a> = (&'a str, &'a str, &'a str, u64);
 
 fn check_effects(f: &mut Fixture, table: &[Effect<'_>]) {

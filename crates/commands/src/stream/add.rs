@@ -202,8 +202,9 @@ fn xadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let duplicate = message
         .as_ref()
         .and_then(|(producer, message)| match is_replaying {
-            // Redis replaces `*` with the real entry ID when it logs an XADD that added an entry. A logged XADD that
-            // still has `*` was therefore a duplicate. Treat it as one, even if its deduplication record has expired.
+            // If an XADD adds an entry, Redis logs the command with the real entry ID in place of `*`. So if a logged
+            // XADD still has `*`, Redis found the message to be a duplicate. Treat it as a duplicate here too, even if
+            // this server no longer remembers the original message.
             true => (parsed.wanted == RequestedId::Any).then(|| stream.last_id()),
             false => stream.dedup().find(producer, message, now_ms),
         });
@@ -268,11 +269,11 @@ fn append<'f>(
 /// A producer ID and a message name. Together they identify a message for deduplication (IDMP).
 type MessageName<'a> = (&'a [u8], &'a [u8]);
 
-/// Logs XADD in a deterministic form, with an explicit entry ID and an exact trim.
+/// Logs XADD in a deterministic form: the entry ID is explicit, and any trimming is exact instead of approximate.
 ///
-/// The IDMP option is logged as a separate XIDMPRECORD command. If it stayed in the XADD, a Redis replica would repeat
-/// the duplicate check. The replica might still have a deduplication record that has expired here, and would then
-/// wrongly drop the entry.
+/// The IDMP option is logged as a separate XIDMPRECORD command. If the option stayed in the XADD, a Redis replica would
+/// check for duplicates again. The replica might still remember a message that this server has already forgotten, and
+/// would then wrongly drop the entry as a duplicate.
 fn log(
     log: &mut Propagation,
     args: Args<'_>,

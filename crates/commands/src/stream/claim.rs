@@ -93,8 +93,8 @@ struct EntryClaim<'a> {
     now_ms: i64,
     min_idle_ms: i64,
     delivered_ms: i64,
-    /// The new delivery count for claimed entries. If this is `None`, the existing count is incremented, or left
-    /// unchanged with JUSTID.
+    /// The delivery count to give each claimed entry. `None` means that the count increases by one, unless JUSTID is
+    /// given.
     deliveries: Option<u64>,
     just_id: bool,
     claimed: Vec<StreamId>,
@@ -201,8 +201,8 @@ impl<'a> EntryClaim<'a> {
     }
 }
 
-/// Finishes modifying the stream after XCLAIM or XAUTOCLAIM. The command may also have created a consumer or changed
-/// the group's last-delivered ID. These changes are logged separately, unless an XCLAIM in the log already covers them.
+/// Completes XCLAIM or XAUTOCLAIM, and logs two possible side effects: a new consumer, and a new last-delivered ID of
+/// the group. A side effect is not logged if replaying a logged XCLAIM would reproduce it.
 fn finish(
     log: &mut crate::ctx::Propagation,
     mut stream: holdfast_storage::data::Edit<'_, Stream>,
@@ -328,7 +328,7 @@ fn xclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The default COUNT of XAUTOCLAIM. The command scans at most `COUNT * ATTEMPTS_PER_ENTRY` pending entries.
 const DEFAULT_COUNT: i64 = 100;
 const ATTEMPTS_PER_ENTRY: i64 = 10;
-/// Maximum COUNT, matching Redis's size limit for an array of IDs.
+/// Maximum COUNT of XAUTOCLAIM. Redis has this limit because it allocates 16 bytes for each ID.
 const MAX_COUNT: i64 = i64::MAX / 16;
 
 fn xautoclaim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

@@ -117,8 +117,8 @@ pub(super) fn counted_ids<'a>(
     Ok(rest.by_ref().take(count).collect())
 }
 
-/// Looks up the stream at `key` on behalf of a write command. Unlike a lookup for a read, this does not count a
-/// keyspace miss if the key is missing.
+/// Looks up the stream at `key` for a write command. A missing key does not increment `keyspace_misses`, which counts
+/// only reads.
 pub(super) fn lookup<'c>(ctx: &'c mut Ctx<'_, '_>, key: &[u8]) -> Result<Option<&'c Stream>, WrongType> {
     ctx.data
         .peek(key)

@@ -93,7 +93,7 @@ impl<'a> IdempotencyKey<'a> {
         Err(CmdError::msg(format!("ERR syntax error, {problem}")))
     }
 
-    /// Returns `true` if argument `at` belongs to the option.
+    /// Returns `true` if the argument at index `at` is the IDMP or IDMPAUTO keyword, or one of its values.
     pub(super) fn covers(&self, at: usize) -> bool {
         let words = if self.name.is_some() { 3 } else { 2 };
         (self.at..self.at + words).contains(&at)
@@ -189,8 +189,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     }
     let (now_ms, is_replaying) = (ctx.data.now_ms, ctx.is_replaying());
     let mut stream = ctx.data.edit::<Stream>(args.get(1))?.ok_or(CmdError::NoSuchKey)?;
-    // Skip the next two checks when replaying a log, because a valid log can fail them. The entry may have been trimmed
-    // since it was added. The primary may also have reused an expired idempotent ID.
+    // Skip the next two checks when replaying a log, because they could reject a valid command. The first check fails
+    // if the entry has since been trimmed. The second fails if the primary reused an idempotent ID that had expired.
     if !is_replaying && !stream.contains(id) {
         stream.unchanged();
         return Err(CmdError::msg("ERR No such message in stream"));
@@ -213,8 +213,8 @@ fn xidmprecord(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     ctx.done_ok()
 }
 
-/// Returns the arrival time of a message in Unix ms. This is normally the current time. When replaying a log, the
-/// timestamp in the entry ID is used if it is earlier.
+/// Returns the arrival time of a message in Unix ms. This is normally `now_ms`. During log replay, it is the earlier of
+/// `now_ms` and the timestamp in `id`.
 pub(super) fn arrival_ms(id: StreamId, now_ms: i64, is_replaying: bool) -> i64 {
     match i64::try_from(id.ms) {
         Ok(ms) if is_replaying => ms.min(now_ms),

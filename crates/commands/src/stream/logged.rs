@@ -29,8 +29,8 @@ pub(super) struct LoggedDelivery<'a> {
     pub(super) last_id: StreamId,
 }
 
-/// The entries that an XDELEX or XACKDEL command has acknowledged or deleted. These changes are logged as XACK and
-/// XDEL, because servers older than Redis 8.2 do not support the original commands.
+/// The entries that XDELEX or XACKDEL has acknowledged or deleted. The changes are logged as XACK and XDEL, because
+/// servers before Redis 8.2 do not know XDELEX and XACKDEL.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     acknowledged: BTreeMap<Box<[u8]>, Ids>,
@@ -82,8 +82,8 @@ fn log_ids(log: &mut Propagation, words: &[&[u8]], ids: &[StreamId]) {
 }
 
 impl StreamGroupName<'_> {
-    /// Logs an XCLAIM that makes the entry pending for the consumer. If the entry is no longer in the stream, replaying
-    /// the XCLAIM removes the entry from the pending list instead.
+    /// Logs the delivery of an entry as an XCLAIM. When replayed, the XCLAIM adds the entry to the consumer's pending
+    /// list. If the entry has been deleted from the stream, the XCLAIM removes it from the pending list.
     pub(super) fn log_delivery(self, log: &mut Propagation, delivery: LoggedDelivery<'_>) {
         let (mut time, mut count) = (itoa::Buffer::new(), itoa::Buffer::new());
         log.rewrite(&[

@@ -58,7 +58,7 @@ enum XreadStart {
 }
 
 impl XreadStart {
-    /// Appends bytes that uniquely identify this position.
+    /// Appends a binary encoding of this start position to `out`. Different positions have different encodings.
     fn mark(self, out: &mut Vec<u8>) {
         match self {
             Self::After(id) => {
@@ -86,7 +86,7 @@ fn xread(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let mut resolved = Vec::new();
     for key in parsed.keys.clone() {
         let argument = args.get(parsed.id_of(key));
-        // Look up the key even if the ID is not `$`, so that a key of the wrong type causes an error.
+        // Only the ID `$` needs the stream here. Look it up for every ID anyway, to report WRONGTYPE errors.
         let stream = ctx.data.read::<Stream>(args.get(key))?;
         places.push(match argument {
             b"$" => {
@@ -157,7 +157,7 @@ fn write_entries<'a>(
     out.finish_array(header, written);
 }
 
-/// Writes the key that precedes a stream's entries.
+/// Starts one stream's part of the reply by writing the key name. The caller writes the entries next.
 pub(super) fn begin_stream(reply: &mut holdfast_resp::Reply, key: &[u8]) {
     if reply.proto() == holdfast_resp::Proto::Resp2 {
         reply.array(2);

@@ -19,7 +19,7 @@ pub(super) enum Which {
 /// The parsed arguments of XREAD or XREADGROUP.
 #[derive(Debug)]
 pub(super) struct ReadArgs<'a> {
-    /// Group and consumer.
+    /// The group name and the consumer name from the GROUP option of XREADGROUP.
     pub(super) group: Option<(&'a [u8], &'a [u8])>,
     /// Maximum number of entries per stream. 0 means no limit.
     pub(super) count: usize,
@@ -136,7 +136,8 @@ fn positive(number: i64) -> Result<usize, CmdError> {
         .ok_or(CmdError::NotPositive)
 }
 
-/// The number of entries and bytes that may still be added to a reply. The first entry is always allowed.
+/// Tracks how many more entries and bytes may be added to a reply. The first entry is added even if it exceeds the size
+/// limit.
 #[derive(Debug)]
 pub(super) struct StreamReplyBudget {
     left: usize,

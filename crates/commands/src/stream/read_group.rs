@@ -76,8 +76,9 @@ fn xreadgroup(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let header = ctx.reply.defer();
     let mut budget = StreamReplyBudget::new(&parsed, ctx.reply);
     let mut served = 0;
-    // With CLAIM, a blocked client retries on a timer, because entries become claimable as time passes. Retry within
-    // `claim_ms`: by then, even an entry that another consumer receives now can be claimed.
+    // With CLAIM, an entry becomes claimable just by staying idle, and no command wakes the blocked client for that.
+    // The client therefore retries on a timer. The timer is at most `claim_ms`, because an entry that is delivered to
+    // another consumer right now becomes claimable after that time.
     let mut retry_ms = parsed.claim_ms.map(i64::unsigned_abs);
     for (key, from) in parsed.keys.clone().zip(places) {
         let place = StreamGroupName {
@@ -253,8 +254,8 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         out.finish_array(header, written);
     }
 
-    /// Writes claimable pending entries to the reply, followed by new entries. If there are no such entries, writes
-    /// nothing and returns `false`.
+    /// Writes entries to the reply: first the pending entries that this consumer can claim, then the new entries. If
+    /// there are none of either kind, writes nothing and returns `false`.
     fn serve(
         &mut self,
         out: &mut Reply,
@@ -366,10 +367,12 @@ impl<'a, 'd> GroupReader<'a, 'd> {
         self.changes += ids.len() as u64;
     }
 
-    /// Returns the pending entries that can be claimed. Entries released by XNACK come first, in order of release. They
-    /// are followed by the entries that have been idle for at least `claim_ms`, in descending order of idle time.
+    /// Returns the pending entries that can be claimed, in this order:
     ///
-    /// Also sets `claimable_after_ms` to the time until the next entry becomes claimable.
+    /// 1. The entries that XNACK has released, in the order in which they were released.
+    /// 2. The entries that have been idle for at least `claim_ms`, longest idle time first.
+    ///
+    /// Also sets `claimable_after_ms` to the time until another entry can be claimed.
     fn claimable(&mut self, claim_ms: i64, most: usize) -> Vec<StreamId> {
         let Some(group) = self.stream.group(self.place.group) else {
             return Vec::new();

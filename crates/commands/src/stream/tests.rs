@@ -1,5 +1,5 @@
-//! Tests of the side effects of stream commands, and of features that the reference Redis version lacks. Neither can be
-//! tested with transcripts recorded from Redis.
+//! Stream tests that cannot be written as transcripts recorded from Redis. They cover the side effects of commands, and
+//! features that are missing from the Redis version used as the reference.
 
 use crate::testing::Fixture;
 
@@ -122,7 +122,7 @@ fn group_deliveries_are_logged_as_claims() {
     ]);
 }
 
-/// Replaying the log produces the same group state.
+/// Checks that replaying the log recreates the same consumer groups.
 #[test]
 fn log_replay_reproduces_groups() {
     let (mut f, mut copy) = (Fixture::new(), Fixture::new());

@@ -6,8 +6,8 @@ use super::id;
 use crate::args::ArgCursor;
 use crate::error::CmdError;
 
-/// Maximum number of entries that an approximate trim removes if no LIMIT is given. Below this cap, the limit is 100
-/// times `stream-node-max-entries`. If that setting is 0, the limit is `DEFAULT_LIMIT`.
+/// Upper bound for the default LIMIT of an approximate trim, in entries. The default LIMIT is 100 times
+/// `stream-node-max-entries`, or `DEFAULT_LIMIT` if that directive is 0.
 const MAX_DEFAULT_LIMIT: u64 = 1_000_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 
@@ -122,8 +122,8 @@ impl TrimArgs {
 
     /// Checks that the options are compatible. If `must_trim` is true, MAXLEN or MINID is required.
     ///
-    /// LIMIT normally requires `~`. This rule is skipped if the command is replayed from a log (`is_replaying` is true),
-    /// because approximate trims are logged without `~`.
+    /// A client may use LIMIT only together with `~`. A command replayed from a log (`is_replaying`) may have LIMIT
+    /// alone, because approximate trims are logged without `~`.
     pub(super) fn check(&self, must_trim: bool, is_replaying: bool) -> Result<(), CmdError> {
         if self.limit.is_some_and(|limit| limit > 0) && self.bound.is_none() {
             return Err(CmdError::msg(
@@ -143,8 +143,8 @@ impl TrimArgs {
         Ok(())
     }
 
-    /// Trims `stream` if the options ask for it. Returns the number of removed entries. If the command must be
-    /// rewritten for the log, also returns the exact MAXLEN or MINID threshold.
+    /// Trims `stream` as the options specify, and returns the number of removed entries. The second result is set if
+    /// the command cannot be replicated unchanged. It holds the exact MAXLEN or MINID threshold to replicate instead.
     pub(super) fn apply(
         &self,
         stream: &mut Stream,
@@ -156,8 +156,8 @@ impl TrimArgs {
             .trim(limits, is_replaying)
             .map_or(0, |trim| stream.trim_with(&trim, |id| last_removed = id));
         let exact = (self.depends_on_nodes() || self.has_redundant_ref_option()).then(|| match self.bound {
-            // ACKED leaves unacknowledged entries in place, so the stream's length and first ID do not show where
-            // trimming stopped. Use the last removed ID instead.
+            // Derive the threshold from the last removed ID. The stream's length or first ID would be wrong here,
+            // because trimming with ACKED skips over unacknowledged entries.
             _ if self.references == Some(References::Acknowledged) => {
                 last_removed.next().map_or(Bound::MaxLen(0), Bound::MinId)
             }
@@ -168,7 +168,7 @@ impl TrimArgs {
         (removed, exact.map(ExactBound::from))
     }
 
-    /// Returns the trim to perform, if any.
+    /// Converts the parsed options to a `Trim`. Returns `None` if neither MAXLEN nor MINID was given.
     fn trim(&self, limits: &StreamLimits, is_replaying: bool) -> Option<Trim> {
         let by_default = match limits.node_max_entries.saturating_mul(100) {
             0 => DEFAULT_LIMIT,
@@ -188,11 +188,11 @@ impl TrimArgs {
         })
     }
 
-    /// Returns the text to log for the argument at index `at`. An approximate trim is logged as the equivalent exact
-    /// trim.
+    /// Returns the argument at index `at` as it must appear in the replication log. The arguments of an approximate
+    /// trim are replaced with those of the equivalent exact trim.
     ///
-    /// Returns `None` if the argument has no effect. Such an argument is left out of the log, because servers older
-    /// than Redis 8.2 may not support it.
+    /// Returns `None` for an argument that has no effect, such as KEEPREF. The log omits it, because servers older than
+    /// Redis 8.2 may not support it.
     pub(super) fn logged<'a>(
         &self,
         at: usize,

@@ -54,8 +54,8 @@ impl<'a> ExpiryArg<'a> {
         self.0.is_none()
     }
 
-    /// Consumes an expiry option and its time argument, if they come next. An option may be repeated, but different
-    /// options such as EX and PX cannot be combined.
+    /// Consumes the next two arguments if they are an expiry option and its time, such as `EX 10`. Returns `true` if
+    /// they were consumed. An option may be repeated, but different options such as EX and PX cannot be combined.
     pub(crate) fn take(&mut self, rest: &mut ArgCursor<'a>) -> bool {
         let mut probe = rest.clone();
         let Some((_, unit)) = ExpiryUnit::WORDS.into_iter().find(|(word, _)| probe.accept(word)) else {
@@ -81,8 +81,8 @@ impl<'a> ExpiryArg<'a> {
     }
 }
 
-/// Deletes the key if its new expiry `at_ms` has already passed, and then returns `true`. Does nothing while loading or
-/// replicating, because the primary decides when keys expire.
+/// If the new expiry time `at_ms` has already passed, deletes the key and returns `true`. Always returns `false` while
+/// loading or replicating, because only the primary decides when keys expire.
 pub(crate) fn delete_if_past(ctx: &mut Ctx<'_, '_>, key: &[u8], at_ms: i64) -> bool {
     let is_past = at_ms <= ctx.data.now_ms && ctx.data.on_expired == OnExpired::Remove;
     if is_past && ctx.data.delete(key) {

@@ -173,9 +173,9 @@ impl<'t> LcsTable<'t> {
         Ok(Self { a, b, grows, total })
     }
 
-    /// Returns `true` if backtracking should move up from cell `(i, j)` when the two bytes differ. Moving up skips a
-    /// byte of `a`. This is the right move if the cell is larger than its left neighbour, because its value must then
-    /// have come from above.
+    /// Chooses the direction of backtracking at cell `(i, j)`, where the bytes of `a` and `b` differ. Returns `true` to
+    /// move up, which skips a byte of `a`. If a cell is larger than its left neighbour, its value came from the cell
+    /// above, so the direction is up.
     fn is_up(&self, i: usize, j: usize) -> bool {
         self.grows.get(i * self.b.len() + j)
     }
@@ -211,8 +211,8 @@ impl<'t> LcsTable<'t> {
     }
 }
 
-/// Returns one bitmap per byte value, marking the positions where that byte occurs in `b`. The bitmap is left empty if
-/// the byte does not occur in `a`.
+/// Returns 256 bitmaps, one for each byte value. In the bitmap for `x`, bit `j` is set if `b[j] == x`. If `x` does not
+/// occur in `a`, its bitmap is never needed and is left empty.
 fn places(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
     let mut places = vec![Vec::new(); 256];
     for x in a {

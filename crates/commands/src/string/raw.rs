@@ -29,11 +29,11 @@ pub(crate) fn change<R>(
     change_if(data, key, event, touches, |text| (true, change(text)))
 }
 
-/// The value to pass as `touches` if any byte of the string may be modified.
+/// A byte range that covers any string. Pass it as the `touches` argument if a change may modify any byte.
 pub(crate) const ANYWHERE: Range<usize> = 0..usize::MAX;
 
-/// Calls `change` on the string at `key`. `change` returns `(modified, result)`. If `modified` is true, the change is
-/// recorded and a missing key is created.
+/// Passes the string at `key` to a callback, which returns `(modified, result)`. If `modified` is true, this function
+/// records the modification, and creates the key if it did not exist.
 pub(crate) fn change_if<R>(
     data: &mut Data<'_, '_>,
     key: &[u8],

@@ -157,7 +157,7 @@ fn set_with_options(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             let how = if options.keep { Expiry::Keep } else { Expiry::Clear };
             store(ctx, key, args, 2, how, Event::SET);
             if options.condition.is_some() {
-                // The condition has already been met, so log an unconditional SET.
+                // Replicate the command as a plain SET. Its condition, such as IFEQ, has already been checked here.
                 let argv: [&[u8]; 4] = [b"SET", key, args.get(2), b"KEEPTTL"];
                 ctx.log.rewrite(if options.keep { &argv } else { &argv[..3] });
             } else if options.get {

@@ -14,8 +14,8 @@ use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_MESSAGES_AWAITING_DISK: usize = 4096;
-/// Maximum number of voter hints. A hint is a voter's address that another node has reported, and that this node has
-/// not contacted yet.
+/// Other nodes may tell this node the addresses of voters. At most this many such addresses are kept until this node
+/// tries them.
 const MAX_VOTER_HINTS: usize = 16;
 
 impl ConsensusEngine {
@@ -41,8 +41,8 @@ impl ConsensusEngine {
             other => other,
         };
         if cluster != self.meta.cluster {
-            // The sender is in another cluster. If this node has asked to join that cluster, a Raft message from there
-            // proves that the node was admitted, even if the reply to the join request was lost.
+            // The sender is in another cluster. This node may have asked to join that cluster, and the reply may have
+            // been lost. In that case, a Raft message from that cluster proves that this node was admitted.
             let raft = matches!(payload, Payload::Raft(_));
             match &self.meta.joining {
                 Some(wanted) if raft && wanted.raft_id == envelope.to && wanted.is(cluster) => {
@@ -70,9 +70,9 @@ impl ConsensusEngine {
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
-            // The message is for a member that used to have this address. The sender will learn of the change from
-            // this node's next periodic status message. Do not reply immediately, because two nodes with wrong
-            // addresses could then reply to each other forever.
+            // The message is meant for another member, which had this node's address earlier. This node's next periodic
+            // status message will correct the sender. Do not reply immediately: if both nodes had an outdated address,
+            // they would correct each other in an endless loop.
             if room {
                 self.mistaken.insert(from);
             }
@@ -128,7 +128,8 @@ impl ConsensusEngine {
                 self.failover_requested(from, &message);
                 Ok(())
             }
-            // Pub/sub messages bypass the engine.
+            // There is nothing to do for `Publish`, because Pub/Sub messages are delivered outside the consensus
+            // engine.
             Payload::Publish(_)
             | Payload::Meet(_)
             | Payload::Met(_)
@@ -175,8 +176,9 @@ impl ConsensusEngine {
         }
     }
 
-    /// Handles a manual failover message from this node's primary or from a replica of this node. Ignores the message
-    /// as stale if it comes from any other node, or if its epoch differs from the node group's current epoch.
+    /// Handles a message about a manual failover. The sender must be this node's primary or one of this node's
+    /// replicas, and the message must carry the node group's current epoch. Any other message is outdated and is
+    /// ignored.
     fn failover_requested(&mut self, from: RaftId, message: &proto::ManualFailover) {
         let (Some(to), Some(node_group)) = (
             self.members.get(&from).copied(),
@@ -228,8 +230,9 @@ impl ConsensusEngine {
             {
                 return Ok(());
             }
-            // Do not start an election until the received snapshot is on disk. Raft would scan the unapplied entries
-            // for membership changes, but the snapshot has replaced those entries.
+            // Do not start an election while a received snapshot is still being written to disk. Before an election,
+            // Raft reads its unapplied entries to look for membership changes. Those entries no longer exist, because
+            // the snapshot has replaced them.
             MessageType::MsgTimeoutNow if self.installed.is_some() => return Ok(()),
             MessageType::MsgSnapshot => {
                 let state = decode_snapshot_state(&message.get_snapshot().data)?;
@@ -242,7 +245,8 @@ impl ConsensusEngine {
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {
-                // Older versions send 0 for `fence_ms`, so use this node's own value as the minimum.
+                // Use the larger of the voter's `fence_ms` and this node's own, because voters that run older versions
+                // send 0.
                 let fence = envelope.fence_ms.max(self.timing.fence_ms);
                 let left = fence.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
@@ -338,8 +342,9 @@ impl ConsensusEngine {
         if to == self.meta.raft_id {
             return;
         }
-        // Learners (non-voters) need few heartbeats, because the leader already replies to their status messages. A
-        // lagging learner still gets every heartbeat, because heartbeats make Raft send the missing entries.
+        // Skip most heartbeats to learners (non-voters). They hear from the leader anyway, in the replies to their
+        // status messages. Do not skip any if the learner lags behind, because heartbeats make Raft send the missing
+        // entries.
         if message.get_msg_type() == MessageType::MsgHeartbeat && self.leadership.is_some() {
             let round = self.ticks / timing::HEARTBEAT_TICKS as u64;
             let learner = self.raft.raft.prs().conf().learners().contains(&to);
@@ -365,9 +370,9 @@ impl ConsensusEngine {
             applied: self.state.index,
             node_group_epoch,
             offset: self.report.offset,
-            // Report "not ready" in two cases. First, the disk is stuck, so new data would be lost. Second, the restart
-            // counter (`boot`) is not on disk yet. The node could then restart with the same counter, and the leader
-            // would not notice the restart.
+            // Report "not ready" while the disk is stuck, because new data would be lost. Also report it until the
+            // restart counter (`boot`) is on disk. If the node restarted before that, it would reuse the counter value,
+            // and the leader would not notice the restart.
             ready: self.report.ready
                 && self.persisted_number > 0
                 && !self.stuck(self.timing.replace_voter_ms),
@@ -392,8 +397,8 @@ impl ConsensusEngine {
             // All known voters may have left the cluster, so also try one other member, chosen round-robin.
             let next = self.state.nodes.values().nth(turn);
             others.extend(next.map(|node| node.raft_id));
-            // Members may have swapped addresses on restart. Also try the addresses in the cluster state, including
-            // this node's own former address. Any member that is now at such an address will reply.
+            // After a restart, members may have each other's addresses. So also send to addresses recorded in the
+            // cluster state, even to this node's own old address. If some member listens there now, it will reply.
             let mine = self.state.nodes.get(&self.meta.node);
             let former = next.into_iter().chain(mine);
             let mut former: Vec<_> = former.map(|node| (node.raft_id, node.endpoint.clone())).collect();
@@ -496,8 +501,8 @@ impl ConsensusEngine {
                 nodes.collect()
             };
             let (down, readable) = (known(&grant.down), known(&grant.readable));
-            // Acknowledge this version of the `down` and `readable` lists only if all nodes in them are known. A new
-            // node may not know all members yet. The leader resends the lists until they are acknowledged.
+            // The `down` and `readable` lists may name members that this node does not know yet, if it has just joined.
+            // In that case, do not acknowledge the lists, so that the leader sends them again.
             if down.len() == grant.down.len() && readable.len() == grant.readable.len() {
                 self.health = grant.health;
             }

@@ -1,29 +1,31 @@
-//! Tracks the fence time: how long leases granted by previous leaders may remain valid.
+//! Tracks how long the leases that earlier leaders granted may remain valid. This duration is called the fence time.
 //!
-//! Lease length depends on the granting leader's timing settings, which can differ between nodes during a rolling
-//! restart. The leader therefore includes its fence time in every message. Voters persist that time before replying and
-//! report it when they vote. A new leader waits until all reported times have passed.
+//! The length of a lease depends on the settings of the leader that granted it. During a rolling restart, nodes can
+//! have different settings. Each leader therefore includes its fence time in every message. A voter saves the fence
+//! time to disk before it replies, and reports it when it votes. A new leader waits for the longest fence time that was
+//! reported.
 //!
 //! Must not know: which nodes hold leases.
 
 use super::ConsensusEngine;
 
-/// The fence times that leaders have announced recently. A fence time is how long a leader's leases may remain valid
-/// after its last message. The longest time that may still apply is stored in `NodeMeta::fence_ms`.
+/// The fence times that leaders have announced recently. After a leader sends its last message, the leases that it
+/// granted may remain valid for a while. That duration is its fence time. `NodeMeta::fence_ms` stores the longest fence
+/// time that may still apply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseFence {
-    /// Sequence number of the disk write that last increased the stored lease duration (`fence_ms`). This node replies
-    /// to a leader only after that write completes.
+    /// When `fence_ms` increases, the new value is written to disk. This is the sequence number of the latest such
+    /// write. This node does not reply to a leader until that write has completed.
     written: u64,
-    /// Start of the current observation period, on the engine's `patient` clock. `longest_ms` is the longest lease
-    /// duration that any leader has announced in this period.
+    /// The time at which this node began to collect `longest_ms`, on the engine's `patient` clock. `longest_ms` is the
+    /// longest fence time that any leader has announced since then.
     since: u64,
     longest_ms: u64,
 }
 
 impl ConsensusEngine {
-    /// Raises the stored `fence_ms` (how long leases may remain valid) to at least this node's configured value. Call
-    /// this at startup, before the node metadata is written.
+    /// Makes sure that the stored `fence_ms` is at least the value that this node is configured with. `fence_ms` is how
+    /// long leases may remain valid. Call this at startup, before the node's metadata is written to disk.
     pub(super) fn begin_fence(&mut self) {
         if self.meta.fence_ms < self.timing.fence_ms {
             self.meta.fence_ms = self.timing.fence_ms;
@@ -31,11 +33,11 @@ impl ConsensusEngine {
         }
     }
 
-    /// Records the fence time from a leader's message. The fence time is how long that leader's leases may remain valid
-    /// after the message. Older versions send 0.
+    /// Records the fence time that a leader announced in a message. Leases granted by that leader may stay valid for
+    /// `announced_ms` after the message. A leader that runs an older version announces 0.
     ///
-    /// Returns `true` if the fence time is on disk. This node must not reply before then, because the value must
-    /// survive a restart.
+    /// Returns `true` once the fence time has been saved to disk. Until then, this node must not reply to the leader,
+    /// because a restart would lose the value.
     pub(super) fn note_fence(&mut self, announced_ms: u64) -> bool {
         let announced_ms = announced_ms.max(self.timing.fence_ms);
         let now = self.clock.patient;
@@ -44,8 +46,8 @@ impl ConsensusEngine {
             self.persist_meta(false);
             self.fence.written = self.persist_number;
         } else if now.saturating_sub(self.fence.since) >= self.meta.fence_ms {
-            // All leases granted before `since` have expired. The stored lease duration can therefore be lowered to the
-            // longest duration announced after that time.
+            // All leases granted before `since` have expired, so their durations no longer matter. `fence_ms` only has
+            // to cover the longest lease that was announced after `since`.
             let longest_ms = self.fence.longest_ms.max(announced_ms);
             if longest_ms < self.meta.fence_ms {
                 self.meta.fence_ms = longest_ms;

@@ -29,9 +29,9 @@ pub struct ConsensusConfig {
 /// Addresses that a node contacts to find a cluster to join.
 #[derive(Clone, Debug, Default)]
 pub struct Seeds {
-    /// Bus addresses from `cluster-seeds`. The node that is the first seed creates the cluster.
+    /// Bus addresses from `cluster-seeds`. The node at the first address creates the cluster.
     pub at: Vec<BusAddress>,
-    /// If set, a node at a seed address is accepted only if its ID is in this set.
+    /// The node IDs to accept at the seed addresses. `None` accepts any node.
     pub known: Option<BTreeSet<NodeId>>,
 }
 
@@ -90,7 +90,7 @@ pub enum ConsensusInput {
     Message(Box<proto::Envelope>),
     /// The local node wants to change the state.
     Propose {
-        /// Token returned in the answer.
+        /// Identifies the proposal. The answer carries the same token.
         token: Token,
         /// The change.
         entry: ClusterEntry,
@@ -101,7 +101,7 @@ pub enum ConsensusInput {
     Report(DataPlaneReport),
     /// The data files have been loaded.
     Loaded {
-        /// True if the node restored the data of its previous run from its files.
+        /// True if the files held the data that the node had before it restarted.
         kept: bool,
     },
     /// CLUSTER MEET.
@@ -158,7 +158,8 @@ pub struct Persist {
     pub meta: Option<proto::NodeMeta>,
     /// Term, vote, commit index.
     pub hard_state: Option<proto::HardState>,
-    /// A snapshot that replaces the previous one. A snapshot from the leader also invalidates the log.
+    /// A snapshot that replaces the stored one. If it was received from the leader, the stored log entries are obsolete
+    /// too.
     pub snapshot: Option<proto::Snapshot>,
     /// True to discard all stored log entries. The log then starts right after the snapshot.
     pub clear_log: bool,
@@ -196,7 +197,7 @@ pub enum ConsensusEvent {
     Replaced,
     /// The answer to a proposal.
     Answer {
-        /// The proposal.
+        /// The token that was submitted with the proposal.
         token: Token,
         /// The outcome.
         result: Result<Applied, ProposeError>,

@@ -22,7 +22,8 @@ use std::sync::Arc;
 
 /// Prefix of the reason in [`ConsensusEvent::JoinRefused`] when the peer never replied.
 pub const NO_ANSWER: &str = "no answer";
-/// Error text for a node that answers at an address from `nodes.conf`, but whose ID is not in that file.
+/// The error for this case: `nodes.conf` lists an address, but the node that answers there has an ID that the file does
+/// not list.
 const UNKNOWN_NODE_REASON: &str = "the node at that address is not listed in nodes.conf; if it was a member, its copy of that file is missing";
 /// Retry interval for greetings and join requests, in ticks.
 const RETRY_TICKS: u64 = 16;
@@ -35,8 +36,8 @@ const MAX_JOIN_ENDPOINTS: usize = 8;
 /// Maximum number of CLUSTER MEET requests in progress at once.
 const MAX_MEETINGS: usize = 2000;
 
-/// The cluster that this node has asked to join. It is saved to disk so that the node can finish joining after a
-/// restart, because the cluster may already list the node as a member.
+/// The cluster that this node has asked to join. That cluster may already list the node as a member, so the join must
+/// complete even if the node restarts. This record is therefore saved to disk.
 #[derive(Clone, Debug)]
 pub(super) struct JoinTarget {
     /// The Raft ID that this node will have after joining.
@@ -45,8 +46,8 @@ pub(super) struct JoinTarget {
     pub(super) cluster: Option<ClusterId>,
     /// Addresses of the target cluster's nodes. The next join request goes to the first one. Never empty.
     pub(super) join_endpoints: Vec<Endpoint>,
-    /// The ID of the target cluster's only node, or `None` if that cluster has several nodes. The join is abandoned if
-    /// this sole member moves to another cluster.
+    /// If the target cluster has just one node, the ID of that node. Otherwise `None`. The join is abandoned if that
+    /// node moves to another cluster.
     pub(super) founder: Option<NodeId>,
     /// True once the target cluster has replied. From then on, this node must not abandon the join, because the cluster
     /// may have admitted it.
@@ -79,7 +80,7 @@ impl JoinTarget {
 pub(super) struct Joining {
     /// Sequence number of the write that must be on disk before the request is sent.
     persist: u64,
-    /// True if the join request is waiting for the disk write identified by `persist`.
+    /// True if the join request has not been sent yet. It is sent when the disk write numbered `persist` completes.
     is_due: bool,
     /// The challenge number sent by the target cluster, or 0 if it has not arrived yet. The join request echoes this
     /// number to prove that the cluster can reach this node.
@@ -88,7 +89,7 @@ pub(super) struct Joining {
     unanswered: u64,
 }
 
-/// A node that this one wants to meet.
+/// The state of a CLUSTER MEET that is in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MeetTarget {
     greetings: u64,
@@ -127,9 +128,9 @@ impl ConsensusEngine {
         for address in going {
             self.greet(address, false, true);
         }
-        // While this cluster has no slots, keep contacting the `cluster-seeds`, because they may belong to an
-        // established cluster. Also contact them while joining or while the leader is unreachable, because addresses
-        // may have changed.
+        // Keep contacting the `cluster-seeds` in two cases. If this cluster has no slots, the seeds may belong to an
+        // established cluster that this node should join. If this node is joining or cannot reach the leader, the
+        // addresses that it knows may be out of date.
         if self.is_empty() || self.joining.is_some() || !self.in_contact() {
             for seed in self.config.seeds.at.clone() {
                 self.greet(seed, true, true);
@@ -137,8 +138,9 @@ impl ConsensusEngine {
         }
     }
 
-    /// Returns `true` if all proposals and log entries have been applied. Only then may this node join another cluster.
-    /// Otherwise a pending entry could admit a new member to the cluster that this node is abandoning.
+    /// Returns `true` if all proposals and log entries have been applied. This node must wait for that before it joins
+    /// another cluster. A pending entry could otherwise add a member to the old cluster after this node has decided to
+    /// leave.
     fn is_settled(&self) -> bool {
         self.proposals.len() == 0 && self.raft.raft.raft_log.last_index() == self.state.index
     }
@@ -191,7 +193,8 @@ impl ConsensusEngine {
             host: theirs.host.clone(),
             port,
         };
-        // For a request, use the sender's announced address. For a reply, use the address that this node contacted.
+        // If the peer greeted first, identify it by the address that it announces. If the peer is replying, use the
+        // address to which this node sent its own greeting.
         let address = if asks {
             BusAddress::from(endpoint)
         } else {
@@ -238,21 +241,22 @@ impl ConsensusEngine {
                 return Ok(());
             }
             let formed = theirs.nodes > 1 || theirs.slots > 0;
-            // Two separate clusters may have formed, so decide which one wins. The sender's cluster wins if it has
-            // slots. It also wins if it has several nodes, a leader, and a higher cluster ID than this node's cluster.
+            // This node and the sender may have formed separate clusters. Decide which cluster to keep. The sender's
+            // cluster is preferred if it has slots. Without slots, it needs several nodes, a leader, and the higher
+            // cluster ID.
             let is_first =
                 theirs.slots > 0 || (theirs.nodes > 1 && theirs.led && cluster > self.meta.cluster);
             if mine.nodes > 1 && mine.slots == 0 && is_first {
-                // This node's cluster has no slots, so leave it and join the sender's cluster. Nodes that have lost
-                // their files also use this path to rejoin their original cluster.
+                // This node's cluster has no slots, so this node leaves and joins the sender's cluster. This is also
+                // how a node returns to its original cluster after losing its files.
                 self.forgotten(self.state.index);
                 self.founder = false;
                 self.start_joining(cluster, founder, endpoint.clone());
                 return Ok(());
             }
             let alone = mine.nodes == 1 && mine.slots == 0;
-            // The first node in `cluster-seeds` normally creates the cluster. If a cluster already exists, the first
-            // node has evidently lost its files and restarted. It then joins the existing cluster instead.
+            // The first node in `cluster-seeds` normally creates the cluster. If that node finds an existing cluster,
+            // it must have restarted without its files. In that case it joins like any other node.
             let free = !self.founder || formed;
             if alone && free && self.is_settled() && (formed || theirs.founder) {
                 self.founder = false;
@@ -327,15 +331,15 @@ impl ConsensusEngine {
             return;
         };
         if wanted.is(cluster) {
-            // This message shows that the sender is reachable. Put its address second in the list, as the first
-            // fallback.
+            // This message shows that the sender is reachable. Make the sender the next node to try if the current one
+            // does not reply.
             let known = std::mem::take(&mut wanted.join_endpoints);
             let (first, others) = known.split_at(known.len().min(1));
             let join_endpoints = [first, std::slice::from_ref(endpoint), others].concat();
             wanted.note_all(join_endpoints.into_iter());
         } else if wanted.founder == Some(node) {
-            // This node was joining a single-node cluster, whose only member has now joined another cluster. Abandon
-            // the join, so that this node can join that other cluster instead.
+            // The sender was the only member of the cluster that this node is joining, but has now moved to another
+            // cluster. Abandon the join, so that this node can follow the sender.
             (self.joining, self.meta.joining) = (None, None);
             self.persist_meta(false);
         }
@@ -372,7 +376,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Sends the join request, but only once the target cluster is recorded on disk and the whole local log is applied.
+    /// Sends the join request. Does nothing until the `JoinTarget` is saved to disk and this node has applied its whole
+    /// Raft log.
     fn request_join(&mut self) {
         let still = self.raft.raft.raft_log.last_index() == self.state.index;
         let (Some(joining), Some(wanted)) = (&mut self.joining, &mut self.meta.joining) else {
@@ -476,7 +481,8 @@ impl ConsensusEngine {
         }
         let known = self.state.nodes.get(&newcomer.id);
         let is_known = known.is_some_and(|node| node.raft_id == newcomer.raft_id);
-        // Verify that the new node is reachable, to avoid admitting a member that cannot be contacted.
+        // Admit the new node only if it is reachable. To prove this, the node must echo a number that is sent to its
+        // address.
         let challenge = mix(mix(self.config.random, self.meta.boot), newcomer.raft_id).max(1);
         if !is_known && request.challenge != challenge {
             let reply = proto::JoinReply {
@@ -553,8 +559,9 @@ impl ConsensusEngine {
         };
         joining.unanswered = 0;
         if reply.challenge != 0 {
-            // Answer the cluster's first challenge immediately by resending the join request. Answer later challenges
-            // at the next retry, to avoid a tight message loop.
+            // The cluster has sent a challenge: a number that this node must echo in its join request. For the first
+            // challenge, resend the request now. For later ones, wait for the next retry, to avoid a tight message
+            // loop.
             joining.is_due |= joining.challenge == 0;
             joining.challenge = reply.challenge;
             let peers = reply.peers.iter().map(|peer| peer.endpoint.as_ref());

@@ -24,10 +24,11 @@ use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGr
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// Arrival time of the node's latest status message. Measured by `ConsensusClock::patient`, which never runs fast.
+    /// Time at which the node's latest status message arrived. This time uses the clock `ConsensusClock::patient`,
+    /// which never overestimates elapsed time.
     last_contact: u64,
-    /// Time at which the node last received a message from this leader, as reported by the node. Measured by
-    /// `ConsensusClock::patient`.
+    /// The last time that a message from this leader reached the node, according to the node's status messages. This
+    /// time uses the clock `ConsensusClock::patient`.
     reached: u64,
     sent: u64,
     boot: u64,
@@ -37,8 +38,8 @@ pub(crate) struct Evidence {
     offset: u64,
     ready: bool,
     priority: u32,
-    /// The config epoch in which the node has held a primary's lease. It is 0 if the node has had no lease since it
-    /// last started.
+    /// The config epoch in which the node was last granted a lease as a primary, or 0 if the node has had no lease
+    /// since it started.
     admitted: u64,
     kept: bool,
     loaded: bool,
@@ -72,11 +73,11 @@ pub(crate) struct Leadership {
     /// Time by which all leases from previous leaders have expired. Measured by `ConsensusClock::patient`.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
-    /// For each voter, the time at which this leader sent the latest acknowledged message. Measured by
-    /// `ConsensusClock::eager`, which never runs slow.
+    /// Maps each voter to the send time of the newest message that the voter has acknowledged. These times use the
+    /// clock `ConsensusClock::eager`, which never underestimates elapsed time.
     acked: BTreeMap<RaftId, u64>,
-    /// Node groups for which a failover has been proposed, each with its epoch at the time of the proposal. The
-    /// primaries of these groups get no further leases.
+    /// The node groups whose failover has been proposed. Each value is the group's epoch at the time of the proposal.
+    /// The leader no longer grants leases to the primaries of these groups.
     failing: BTreeMap<NodeGroupId, u64>,
     /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
@@ -86,17 +87,17 @@ pub(crate) struct Leadership {
     /// Snapshots in flight, by recipient. Each value holds the snapshot's index and the time when the leader first
     /// noticed the transfer.
     snapshots: BTreeMap<RaftId, (u64, u64)>,
-    /// Slot transfers up to this Raft log index have been announced. An announcement tells the new owner that the
-    /// previous owner has stopped serving the slots.
+    /// The Raft log index up to which the leader has announced slot transfers. An announcement tells the new owner that
+    /// the previous owner no longer serves the slots.
     announced_safe_index: u64,
 }
 
 impl Leadership {
-    /// Starts a term. Each voter that elected this leader reported how long earlier leases may remain valid. `fence_ms`
-    /// is the maximum of these times.
+    /// Creates the leader's state for a new term. With its vote, each voter reported how long leases from earlier
+    /// leaders may remain valid. `fence_ms` is the longest of these durations.
     ///
-    /// Waiting for `fence_ms` is enough. A previous leader needed replies from a majority to grant a lease. Any two
-    /// majorities overlap, so at least one of this leader's voters has accounted for that lease.
+    /// All earlier leases expire within `fence_ms`. Granting a lease required replies from a majority, and so did this
+    /// election. At least one voter is in both majorities, so its reported duration covers that lease.
     pub(crate) fn new(term: u64, start_index: u64, now: u64, fence_ms: u64) -> Self {
         Self {
             term,
@@ -129,8 +130,8 @@ impl Leadership {
         }
     }
 
-    /// Returns `true` if the voter has recently acknowledged this leader. Such a voter cannot vote for another
-    /// candidate yet. `now` is from `ConsensusClock::eager`.
+    /// Returns `true` if the voter has recently acknowledged a message from this leader. For a while after that, the
+    /// voter refuses to vote for another candidate. `now` must come from `ConsensusClock::eager`.
     pub(crate) fn has_recent_ack_from(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
         let stamp = self.acked.get(&voter).copied().unwrap_or(0);
         stamp > 0 && stamp + timing.leader_lease_ms > now
@@ -148,8 +149,8 @@ impl Leadership {
         if (status.boot, status.sent) < (evidence.boot, evidence.sent) {
             return false;
         }
-        // A node that has just restarted or reconnected has had no chance to hear from this leader. Reset its `reached`
-        // time, so that it is not immediately considered unreachable.
+        // A node that has just restarted or reconnected has not heard from this leader yet. Reset `reached`, because
+        // the old time would make the node look unreachable.
         let is_back =
             status.boot > evidence.boot || now.saturating_sub(evidence.last_contact) >= timing.lease_ms;
         *evidence = Evidence {
@@ -193,8 +194,8 @@ impl Leadership {
         };
         let fits =
             node_group.primary == node.id && node_group.epoch == status.node_group_epoch && status.ready;
-        // Grant a lease only if the node has applied every entry that took slots from it. Otherwise it would keep
-        // serving those slots.
+        // The node must have applied all Raft entries that reassigned its slots. Otherwise a lease would let it serve
+        // slots that it no longer owns.
         let knows = status.applied >= required_index;
         if !fits || !knows || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
             return false;
@@ -248,15 +249,17 @@ impl Leadership {
             && self.choose(state, node_group, !kept, now, timing).is_none()
     }
 
-    /// Returns `true` if the primary has its node group's data and its restart counter still equals `incarnation`.
+    /// Returns `true` if the primary holds the authoritative data of `node_group` and has not restarted again.
+    /// `incarnation` is the expected value of the primary's restart counter.
     pub(crate) fn has_data_in(&self, node_group: &NodeGroup, primary: RaftId, incarnation: u64) -> bool {
         let evidence = self.evidence.get(&primary);
         evidence.is_some_and(|e| e.boot == incarnation && e.has_data_of(node_group))
     }
 
-    /// Returns the replica's restart counter if the replica may be promoted, and 0 otherwise. An automatic failover
-    /// requires that the counter still equals `chosen`, its value when the replica was selected. A manual failover
-    /// requires that the replica's data is complete.
+    /// Returns the replica's restart counter if the replica may be promoted, and 0 otherwise.
+    ///
+    /// `chosen` is the counter's value when the replica was selected. In an automatic failover, the replica must not
+    /// have restarted since then. In a manual failover, its data must be complete.
     pub(crate) fn promotable_incarnation(&self, raft_id: RaftId, kind: FailoverKind, chosen: u64) -> u64 {
         let Some(evidence) = self.evidence.get(&raft_id) else {
             return 0;
@@ -310,10 +313,10 @@ impl Leadership {
         open.map_or(state.index, |index| index.saturating_sub(1))
     }
 
-    /// Returns the new slot owners that can now be told to start serving, each with its restart counter.
+    /// Returns the nodes that may now start serving newly transferred slots. Maps each node to its restart counter.
     ///
-    /// Only transfers up to the log index `safe_index` count, because their previous owners have stopped serving. Each
-    /// transfer is returned only once.
+    /// Only considers transfers at or before the Raft log index `safe_index`. For those transfers, the previous owner
+    /// is known to have stopped serving. Skips the transfers that an earlier call has handled.
     pub(crate) fn new_owners_up_to<'a>(
         &mut self,
         safe_index: u64,
@@ -351,11 +354,11 @@ impl Leadership {
             && self.silent(raft_id, now) < timing.lease_over_ms
     }
 
-    /// Returns `true` if this leader considers the node dead, which happens in two cases:
+    /// Returns `true` if this leader considers the node dead. The rule depends on whether the leader has received a
+    /// status message from the node in this term:
     ///
-    /// - The node has sent a status in this term, but communication has since failed in at least one direction for a
-    ///   full lease period.
-    /// - The node has sent no status in this term, and all leases from previous leaders have expired.
+    /// - If so, messages to or from the node must have been lost for a full lease period.
+    /// - If not, all leases from previous leaders must have expired, and the node must have been silent for six ticks.
     pub(crate) fn presumed_dead(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
         match self.evidence.get(&raft_id) {
             Some(evidence) => {
@@ -454,8 +457,8 @@ impl Leadership {
         entries
     }
 
-    /// Returns the members whose in-flight snapshot has timed out and is presumed lost. `sent` yields each recipient
-    /// with its snapshot's index.
+    /// Returns the members for which a Raft snapshot transfer has timed out. `sent` lists the transfers in progress, as
+    /// (recipient, snapshot index) pairs.
     pub(crate) fn lost_snapshots(
         &mut self,
         sent: impl Iterator<Item = (RaftId, u64)>,
@@ -483,9 +486,9 @@ impl Leadership {
         self.failing.remove(&node_group);
     }
 
-    /// Chooses the replica to promote. Returns its node ID and the number of times that it has started. A candidate
-    /// must be in sync and alive, with complete data and a nonzero priority. The highest offset wins, then the lowest
-    /// priority number, then the lowest node ID.
+    /// Chooses the replica to promote. Returns its node ID and its restart counter. A candidate must be in sync and
+    /// alive, with complete data and a nonzero priority. The candidate with the highest offset wins. Ties go to the
+    /// lowest priority number, and then to the lowest node ID.
     ///
     /// If the primary has no data (`is_empty`), a replica that has only reloaded its data from files is also a
     /// candidate.

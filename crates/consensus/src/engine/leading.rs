@@ -43,8 +43,8 @@ impl ConsensusEngine {
         })
     }
 
-    /// Transfers leadership if this leader cannot write its log. Such a leader cannot apply the entries that the other
-    /// voters commit.
+    /// Transfers leadership if this leader cannot write its Raft log. The other voters can still commit entries, but
+    /// this node would be unable to apply them.
     pub(super) fn step_down_if_stuck(&mut self) {
         if self.leadership.is_none()
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
@@ -55,8 +55,8 @@ impl ConsensusEngine {
         self.transfer_leadership();
     }
 
-    /// Transfers leadership before shutdown. If a new primary is taking over this node's slots, the transfer is delayed
-    /// until the new primary has been granted a lease.
+    /// Transfers Raft leadership before shutdown. If another node is the primary of this node group, the transfer waits
+    /// until that node has a lease.
     pub(super) fn step_down(&mut self) {
         let node_group = self.state.node_group_of(self.meta.node);
         let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
@@ -80,8 +80,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Resends snapshots that appear to be lost. This is needed because Raft sends nothing more to a snapshot's
-    /// recipient until it learns whether the snapshot arrived.
+    /// Resends Raft snapshots that appear to be lost. After sending a snapshot, the leader pauses replication to that
+    /// member until the snapshot is confirmed. A lost snapshot would therefore stall the member forever.
     fn resend_lost_snapshots(&mut self) {
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -97,8 +97,8 @@ impl ConsensusEngine {
 
     pub(super) fn lead(&mut self) {
         if self.ticks.is_multiple_of(20) {
-            // Resend snapshots even if this leader has committed nothing yet, because a lost snapshot may be blocking
-            // its first commit.
+            // Resend lost snapshots before the `established` check below. A new leader may be unable to commit its
+            // first entry until a follower has received a snapshot.
             self.resend_lost_snapshots();
         }
         if !self.established() || !self.is_sole_leader() {
@@ -126,8 +126,8 @@ impl ConsensusEngine {
                 self.given_up(&entry);
             }
         }
-        // Check more often while there are too few voters, because the cluster then tolerates fewer failures. A new
-        // cluster may have only one voter: the node that created it.
+        // Try to add voters more often while there are too few, because the cluster then tolerates fewer failures. For
+        // example, a new cluster starts with a single voter.
         let complete =
             self.state.voters().count() >= voters::wanted(&self.state, self.config.max_voters, None);
         if self.ticks.is_multiple_of(if complete { 20 } else { 2 }) {
@@ -286,7 +286,8 @@ impl ConsensusEngine {
         }
         let window = self.state.windows.get(&proposal.origin);
         if window.is_some_and(|window| window.has(proposal.number)) {
-            // Drop the duplicate. The proposer learns the result when it applies the original entry from its own log.
+            // This proposal has already been applied, so drop it. No reply is needed, because the proposer gets the
+            // result when it applies the first copy.
             return;
         }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
@@ -312,8 +313,8 @@ impl ConsensusEngine {
 
     /// Adjusts a proposed entry before the leader appends it. Returns `true` if the entry was changed.
     ///
-    /// For a `Failover` entry, fills in the replica's restart counter. For an `InSync` entry, drops the requested
-    /// changes if the primary has lost its data.
+    /// A `Failover` entry gets the replica's restart counter. In an `InSync` entry, the changes to the in-sync set are
+    /// removed if the primary has lost its data.
     fn adjust_entry(&self, entry: &mut ClusterEntry, origin: RaftId, number: u64) -> bool {
         let Some(leadership) = &self.leadership else {
             return false;
@@ -387,8 +388,9 @@ impl ConsensusEngine {
                 continue;
             }
             if change.changes.is_empty() || !valid {
-                // The entry is invalid or does not change the membership. Append it as a normal entry, because the
-                // proposer gets a result only when the entry is applied.
+                // No Raft configuration change is needed, because the entry is invalid or leaves the membership
+                // unchanged. Still append it as a normal entry. If it were dropped, the proposer would never get a
+                // result.
                 let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
             } else {
                 self.propose_change(&proposal, change);
@@ -409,7 +411,7 @@ impl ConsensusEngine {
             .copied()
     }
 
-    /// Prepares for a voter's removal by making another node a voter instead. If the voter is the leader, also
+    /// Prepares to remove the voter `node` by choosing a replacement voter. If `node` is the leader, this function also
     /// transfers leadership.
     fn retire(&mut self, node: NodeId) {
         let me = self.meta.node;

@@ -18,14 +18,14 @@ pub(super) struct NodeMetadata {
     /// The incarnation number: how many times the node has started.
     pub(super) boot: u64,
     pub(super) created_ms: u64,
-    /// ID of the node group that was created for this node when it joined or created the cluster.
+    /// ID of this node's initial node group. Every node gets a new node group when it joins or creates a cluster.
     pub(super) node_group: NodeGroupId,
     /// This node's pending request to join another cluster.
     pub(super) joining: Option<JoinTarget>,
     /// The log index at which this node became a member.
     pub(super) floor: u64,
-    /// The maximum time from a leader's last message until all leases that it granted have expired, in milliseconds.
-    /// See the `fence` module.
+    /// Once a leader has been silent for this many milliseconds, all leases that it granted have expired. See the
+    /// `fence` module.
     pub(super) fence_ms: u64,
 }
 

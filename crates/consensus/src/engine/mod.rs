@@ -95,8 +95,7 @@ pub struct ConsensusEngine {
     ticks: u64,
     contact: Contact,
     fence: LeaseFence,
-    /// Lease information that voters sent with their votes. For each voter, it holds the term and the time left on the
-    /// previous leader's leases, in ms.
+    /// What each voter reported with its vote, as (Raft term, time in ms until the previous leader's leases expire).
     fences: BTreeMap<RaftId, (u64, u64)>,
     /// The member that another node has reported to be the leader.
     hint: Option<RaftId>,
@@ -114,8 +113,8 @@ pub struct ConsensusEngine {
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
-    /// Members that mistake this node's address for another node's. Each has sent a message here that was meant for the
-    /// other node.
+    /// The members that have sent this node a message that was meant for another node. They wrongly believe that the
+    /// other node is at this node's address.
     mistaken: BTreeSet<RaftId>,
     /// Voter addresses reported by other nodes. Each is tried once.
     named: BTreeMap<RaftId, Endpoint>,
@@ -126,10 +125,10 @@ pub struct ConsensusEngine {
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
     commit_unwritten: bool,
-    /// When the pending disk writes last made progress, or when they began if there was no progress yet. Measured by
-    /// `ConsensusClock::patient`. `None` if no writes are pending.
+    /// The time since which writing to disk has made no progress, on the clock `ConsensusClock::patient`. It is set
+    /// when writing begins and updated whenever writing progresses. `None` if there is nothing to write.
     unwritten_since: Option<u64>,
-    /// The log index of a snapshot received from the leader. Cleared once the snapshot is on disk.
+    /// `Some` while a snapshot from the leader is being written to disk. The value is the snapshot's log index.
     installed: Option<u64>,
     /// True after encountering an unreadable entry. The engine halts rather than diverge from the other nodes.
     halted: bool,
@@ -250,8 +249,8 @@ impl ConsensusEngine {
         Ok((engine, out))
     }
 
-    /// Forgets the member addresses that this node learned before it restarted, because the cluster state has newer
-    /// addresses. Keeps a learned address if the state has no address for that member.
+    /// Forgets the addresses of other members that this node learned before its restart. The addresses in the cluster
+    /// state are newer. If the cluster state has no address for a member, the old address is kept.
     fn forget_old_addresses(&mut self) {
         let (members, nodes) = (&self.members, &self.state.nodes);
         self.learned.retain(|raft_id, _| {
@@ -299,8 +298,8 @@ impl ConsensusEngine {
     fn tick(&mut self) {
         self.ticks += 1;
         self.relays.tick(self.clock.patient, self.timing.tick_ms);
-        // Do not start an election until the snapshot is on disk, because Raft would look for entries that exist only
-        // in the snapshot.
+        // Do not tick Raft while a received snapshot is still being written to disk. A tick could start an election,
+        // and Raft would then search its log for entries that only the snapshot contains.
         if self.installed.is_none() {
             self.raft.tick();
         }
@@ -331,7 +330,7 @@ impl ConsensusEngine {
         };
         let mut endpoint = self.config.endpoint.clone();
         if endpoint.ip.is_empty() {
-            // No IP is configured, so keep the one in the cluster state.
+            // No IP address is configured, so keep the address that the cluster state already has for this node.
             endpoint.ip.clone_from(&known.ip);
         }
         if known != endpoint && self.joining.is_none() {

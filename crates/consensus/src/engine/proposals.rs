@@ -1,5 +1,5 @@
-//! This node's pending proposals. Each proposal gets a number and is resent to the leader until this node has applied
-//! it. The proposer then receives the result.
+//! This node's pending proposals. The node numbers each proposal, and keeps sending it to the leader. Once the node has
+//! applied the resulting entry, it passes the result to the proposer.
 //!
 //! Must not know: what the proposals change.
 
@@ -24,7 +24,7 @@ const RESEND_TICKS: u64 = 8;
 pub(super) enum ProposalOrigin {
     Local(Token),
     Internal,
-    /// A node that has asked to join the cluster.
+    /// The proposal comes from a node's request to join the cluster.
     Join(Box<proto::JoinRequest>),
 }
 
@@ -66,8 +66,8 @@ impl Proposals {
         self.pending.len()
     }
 
-    /// Queues a proposal. `token` identifies a proposal from the engine's caller, and is `None` for the engine's own
-    /// proposals. Returns `false` if the queue is full.
+    /// Queues a proposal. Returns `false` if the queue is full. `token` lets the proposer recognize the answer. It is
+    /// `None` if the engine itself is the proposer.
     pub(super) fn add(&mut self, token: Option<Token>, entry: ClusterEntry, tick: u64) -> bool {
         self.add_for(
             token.map_or(ProposalOrigin::Internal, ProposalOrigin::Local),
@@ -217,8 +217,8 @@ impl ConsensusEngine {
     pub(super) fn flush_proposals(&mut self) {
         let leader = self.contact.leader;
         let leads = self.established();
-        // Proposal numbers include the restart counter `boot`, so send nothing until that counter is on disk. Otherwise
-        // a restarted node could reuse the numbers and match old answers to new proposals.
+        // Send no proposal until the restart counter `boot` is on disk, because proposal numbers are built from it.
+        // Otherwise, after a crash, the node could reuse a number and mistake an old answer for a new one.
         let are_new = self.persisted_number > 0;
         if !are_new || self.joining.is_some() || !(leads || (leader != 0 && self.in_contact())) {
             return;

@@ -20,8 +20,8 @@ use crate::codec::{self, Malformed};
 use crate::proto;
 use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 
-/// Compaction keeps this many entries before the snapshot index, so that a member that lags slightly can catch up from
-/// the log.
+/// Number of log entries that compaction keeps even though the snapshot includes them. A member that lags slightly can
+/// then catch up without receiving a snapshot.
 const RETAINED_ENTRIES: u64 = 256;
 /// Size limit of the in-memory log, in bytes. A larger log is compacted early.
 const MAX_LOG_BYTES: usize = 32 << 20;
@@ -228,7 +228,8 @@ impl ConsensusEngine {
                 self.view_stale = true;
                 self.status_due = true;
                 self.out.events.push(ConsensusEvent::Replaced);
-                // The state was replaced, so tell the observer again which nodes are down and which replicas have data.
+                // The snapshot has replaced the state. Repeat the events that report which nodes are down and which
+                // replicas have data.
                 self.out.events.push(ConsensusEvent::Down(self.down.clone()));
                 let readable = self.readable.clone().map(ConsensusEvent::Readable);
                 self.out.events.extend(readable);
@@ -337,8 +338,8 @@ impl ConsensusEngine {
         let begun = log.snapshot.get_metadata().index;
         let due = applied.saturating_sub(begun) >= self.config.snapshot_every.max(RETAINED_ENTRIES)
             || (log.bytes() > MAX_LOG_BYTES && applied > begun);
-        // The leader also takes a snapshot after a membership change, because a new member accepts only a snapshot that
-        // lists it as a member.
+        // The leader also takes a snapshot after a membership change. A new member would reject the older snapshot,
+        // whose member list does not include that node.
         let may_lack_members = self.leadership.is_some() && applied > begun;
         if !(due || may_lack_members) || log.len() == 0 {
             return;

@@ -15,15 +15,15 @@ use crate::ids::NodeId;
 use crate::proto;
 use crate::state::{ClusterEntry, ClusterState};
 
-/// Rewrites the stored state so that this node is the only voter. All other members remain as learners and follow this
-/// node once they hear from it. Members that come back eventually become voters again.
+/// Rewrites the stored state so that this node is the only voter. All other members become learners. If such a member
+/// reconnects, it follows this node and later becomes a voter again.
 ///
 /// # Errors
 /// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
     let (meta, log, mut state) = replayed(&restored)?;
-    // Use an index past the end of the old log. Any node that comes back then appears to be behind, so Raft sends it a
-    // snapshot.
+    // Apply the change at an index after the end of the old log. When another node rejoins, Raft then treats that node
+    // as lagging and sends it a snapshot.
     let index = state.index + 1;
     state
         .apply(
@@ -45,8 +45,8 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
         ..proto::Members::default()
     };
     let mut hard_state = wire::encode_hard_state(&log.hard_state);
-    // Raise the term by a wide margin. Otherwise a voter that returns with the old configuration could have a higher
-    // log term and win an election.
+    // Skip many terms, so that this node's log is the newest. Otherwise a former voter could rejoin with an entry from
+    // a later term, and win an election using the old set of voters.
     hard_state.term += 1000;
     hard_state.vote = meta.raft_id;
     hard_state.commit = index;
@@ -67,7 +67,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
 /// A summary of a node's stored state, to help an operator choose the node to recover from.
 #[derive(Clone, Debug)]
 pub struct StoredStateSummary {
-    /// The node.
+    /// The id of the node whose stored state is summarized.
     pub node: NodeId,
     /// Term of the last entry. Logs are compared by this term first, then by index.
     pub last_term: u64,
@@ -110,7 +110,7 @@ fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Ma
         state.index = index;
         if !data.is_empty() {
             let (origin, number, change) = decode_proposal(data)?;
-            // Ignore rejected entries, because every other node rejects them too.
+            // It is safe to ignore an error. An entry that is rejected here is also rejected on every other node.
             let _ = state.apply_proposal(index, origin, number, &change);
         }
     }

@@ -35,10 +35,10 @@ pub(super) struct Relays {
     /// Time of the leader's last direct reply to a status message. Uses the `patient` clock, which never runs faster
     /// than real time (see the `timing` module).
     answered: u64,
-    /// For each member that is reached through a relay: the relaying member, and the time of the last relayed message
-    /// (on the `patient` clock).
+    /// Maps a destination member to `(relay, time)`. `relay` is the member that forwards the messages. `time` is when
+    /// the last message arrived through that relay, on the `patient` clock.
     routes: BTreeMap<RaftId, (RaftId, u64)>,
-    /// The original sender and the forwarder of the relayed message currently being handled.
+    /// `Some((original sender, forwarder))` while this node is handling a relayed message.
     handled: Option<(RaftId, RaftId)>,
 }
 
@@ -113,7 +113,8 @@ impl ConsensusEngine {
         }
     }
 
-    /// Sends a status through another voter if the leader is not answering this node.
+    /// Asks another voter to forward this node's status message to the leader. Does nothing if the leader has answered
+    /// recently.
     pub(super) fn send_status_via_relay(&mut self, status: proto::Status) {
         let unanswered = self.clock.patient.saturating_sub(self.relays.answered);
         if unanswered < UNANSWERED_TICKS * self.timing.tick_ms {

@@ -22,7 +22,7 @@ pub(crate) struct Loss {
     pub index: u64,
     /// The previous owner, or `None` if it is unknown because the entry arrived as part of a snapshot.
     pub old_owner: Option<RaftId>,
-    /// The new owner, if known. It waits for the previous owner to stop serving.
+    /// The new owner, if known. That node must not serve the slots until the previous owner has stopped serving them.
     pub new_owner: Option<RaftId>,
 }
 
@@ -45,7 +45,8 @@ pub(crate) struct Serving {
 const MAX_LOSSES: usize = 10_000;
 
 impl Serving {
-    /// Creates the state used after startup or a snapshot. No slot may be served until the leader replies.
+    /// Creates the initial state, at startup or after restoring a Raft snapshot. The node serves no slots until the
+    /// leader has answered its status report.
     pub(crate) fn new(state: &ClusterState) -> Self {
         let mut serving = Self {
             lease_until: 0,
@@ -80,8 +81,8 @@ impl Serving {
         }
     }
 
-    /// Records which nodes lost or gained slots through an applied entry. `state` is the state after the entry. Returns
-    /// `true` if this node gained slots that it must not serve yet.
+    /// Records which nodes lost or gained slots when the Raft entry at `index` was applied. `state` already includes
+    /// that entry. Returns `true` if this node gained slots, but must wait before serving them.
     pub(crate) fn note(
         &mut self,
         me: NodeId,
@@ -213,8 +214,8 @@ impl Serving {
         self.gains.iter().any(|(_, slots)| slots.contains(slot))
     }
 
-    /// Returns the expiry time of this node's lease. Returns 0 if the node is not a primary in `state`, or has no lease
-    /// for its node group's current epoch.
+    /// Returns the time at which this node's lease expires. Returns 0 if `state` does not list the node as a primary.
+    /// Also returns 0 if the lease was granted for a different epoch of the node group.
     pub(crate) fn lease_until(&self, me: NodeId, state: &ClusterState) -> u64 {
         match state.node_group_of(me) {
             Some(node_group) if node_group.primary == me && node_group.epoch == self.lease_epoch => {

@@ -1,4 +1,5 @@
-//! Starts a node from scratch, from disk, or as a member with an empty log.
+//! Starts a node in one of three ways: as a new node, from its state on disk, or as a cluster member whose Raft log is
+//! empty.
 //!
 //! Must not know: what happens after startup.
 
@@ -79,8 +80,8 @@ pub(super) fn restore(restored: &Restored, meta: &NodeMetadata) -> Result<(Log, 
         return Err(Malformed("a gap in the log"));
     }
     log.append(&entries);
-    // Clamp the commit index, which must never be ahead of the log. Unlike log entries, the commit index is written
-    // without waiting for the disk.
+    // Keep the commit index between the snapshot's index and the last log entry. The stored value may be outside this
+    // range after a crash, because the node does not wait for it to reach the disk.
     log.hard_state.commit = log.hard_state.commit.clamp(state.index, log.last());
     Ok((log, state))
 }

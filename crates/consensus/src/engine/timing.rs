@@ -9,13 +9,13 @@ pub const MIN_FAILOVER_MS: u64 = 200;
 
 /// Interval between leader heartbeats, in ticks. Nodes send their status messages at the same interval.
 pub(crate) const HEARTBEAT_TICKS: usize = 2;
-/// Election timeout, in ticks. After this long without contact, a voter may vote for a new leader, and a leader without
-/// a quorum steps down.
+/// Election timeout, in ticks. A voter that has not heard from the leader for this long may vote for a new leader. A
+/// leader that has not heard from a majority for this long steps down.
 pub(crate) const ELECTION_TICKS: usize = 10;
 /// Range of the random jitter added to the election timeout, in ticks.
 pub(crate) const ELECTION_JITTER_TICKS: usize = 8;
-/// A learner (non-voter) gets only every n-th heartbeat, where n is this value. That is enough, because the leader also
-/// replies to the learner's status messages.
+/// The leader sends only one in this many heartbeats to a learner (a node that does not vote). The learner needs no
+/// more, because it also gets the leader's replies to its status messages.
 pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 
 /// Timing parameters, in milliseconds. The diagram shows how long a failover takes.
@@ -31,15 +31,16 @@ pub struct Timing {
     /// Length of a primary's lease. The primary requests a lease by sending a status message to the leader. The lease
     /// starts when that message is sent.
     pub lease_ms: u64,
-    /// How long the leader may grant leases after a majority has acknowledged one of its messages. The period starts
-    /// when that message was sent.
+    /// Length of the period in which the leader may grant leases. If the leader sends a message at time T and a
+    /// majority acknowledges it, the leader may grant leases until T + `leader_lease_ms`.
     pub leader_lease_ms: u64,
     /// How long the leader waits before treating a lease as expired. This is the lease length plus two margins:
     ///
     /// - 10%, because the lease holder's clock may run slower.
     /// - One tick, because a forward jump of the leader's clock can shorten the wait by one tick.
     pub lease_over_ms: u64,
-    /// How long a leader's leases can remain valid after its last message to a majority of voters.
+    /// How long the leases granted by a leader can stay valid, counted from the last message of that leader that
+    /// reached a majority of the voters.
     pub fence_ms: u64,
     /// A voter that sends no message for this long is replaced.
     pub replace_voter_ms: u64,
@@ -83,15 +84,15 @@ pub(crate) struct ConsensusClock {
     /// The clock used to expire this node's own leases. It never runs slower than real time: it advances on every tick,
     /// even if the system clock stalls or jumps back.
     pub eager: u64,
-    /// A clock that never runs faster than real time, used for waiting periods. Its advance per tick is capped, so a
-    /// forward jump of the caller's clock has little effect.
+    /// The clock that measures waiting periods. It never runs faster than real time. Each tick advances it by a limited
+    /// amount, so a wait is barely shortened if the caller's clock jumps forward.
     pub patient: u64,
     eager_tick: u64,
     patient_tick: u64,
 }
 
-/// Maximum advance of the `patient` clock per tick, in tick intervals. The value is greater than 1 because ticks arrive
-/// late on a busy machine.
+/// Between two ticks, the `patient` clock advances by at most this many tick intervals. A limit of 1 would be too low,
+/// because ticks arrive late on a busy machine.
 const MAX_PATIENT_ADVANCE_TICKS: u64 = 2;
 
 impl ConsensusClock {
@@ -102,7 +103,8 @@ impl ConsensusClock {
         }
     }
 
-    /// Advances both clocks from the caller's clock. `ticked` is true if the input is a tick.
+    /// Advances the clocks `eager` and `patient`. `now_ms` is the time on the caller's clock. `ticked` is true if the
+    /// engine is handling a timer tick.
     pub(crate) fn advance(&mut self, now_ms: u64, ticked: bool, timing: &Timing) {
         let passed = now_ms.saturating_sub(self.raw);
         self.raw = now_ms;
@@ -116,12 +118,12 @@ impl ConsensusClock {
         }
     }
 
-    /// Converts a reading of the caller's clock to the corresponding reading of the `eager` clock.
+    /// Converts `now_ms` from the caller's clock to the clock in the field `eager`.
     pub(crate) fn eager_at(&self, now_ms: u64) -> u64 {
         self.eager + now_ms.saturating_sub(self.raw)
     }
 
-    /// Converts a reading of the `eager` clock to the corresponding reading of the caller's clock.
+    /// Converts a time from the clock in the field `eager` to the caller's clock.
     pub(crate) fn raw_at(&self, eager: u64) -> u64 {
         (self.raw + eager).saturating_sub(self.eager)
     }

@@ -43,8 +43,9 @@ pub(crate) fn choose(
             .filter(|other| node_group(other) == node_group(id))
             .count()
     };
-    // First pick current voters that are not `Lost`. Then pick `Fit` nodes, starting with the node groups that have the
-    // fewest voters. Keep `Lost` voters only if they are needed to reach the target count.
+    // Choose voters in three rounds, until there are enough. Round 1 keeps the current voters, except `Lost` ones.
+    // Round 2 adds `Fit` nodes. Round 3 falls back to `Lost` voters. Each round prefers the node groups with the fewest
+    // voters.
     let ranks: [Box<dyn Fn(NodeId) -> bool>; 3] = [
         Box::new(|id| current.contains(&id) && effective_health(id) != Health::Lost),
         Box::new(|id| effective_health(id) == Health::Fit),
@@ -74,8 +75,8 @@ pub(crate) fn choose(
         };
     }
     if chosen == current && leaving.is_none() && current.iter().all(|id| health(*id) == Health::Fit) {
-        // Spread the voters evenly again, because node groups can change after the voters were chosen. Swap one voter
-        // at a time. Each swap must improve the spread, so the swapping cannot continue forever.
+        // Rebalance the voters across the node groups, which may have changed since the voters were chosen. Replace one
+        // voter at a time, and only if that improves the balance. This rule prevents endless replacements.
         let crowded = chosen
             .iter()
             .filter(|id| **id != leader)

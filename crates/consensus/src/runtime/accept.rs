@@ -132,7 +132,8 @@ async fn has_valid_preface(stream: &TcpStream, by_tls: bool) -> std::io::Result<
         if read == PREFACE.len() || first[..read] != PREFACE[..read] {
             return Ok(first[..read] == PREFACE[..read]);
         }
-        // Wait here for the rest of the preface, because gRPC would wait for it without a timeout.
+        // Only a part of the HTTP/2 preface has arrived. Wait for the rest before passing the connection to gRPC,
+        // because gRPC has no timeout for the preface.
         tokio::time::sleep(PREFACE_POLL_INTERVAL).await;
     }
 }

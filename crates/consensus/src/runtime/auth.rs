@@ -21,7 +21,8 @@ use sha2::Sha256;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tonic::metadata::MetadataMap;
 
-/// The source of the bus's TLS settings. It is asked for every new connection, so certificates can change at run time.
+/// Provides the TLS settings of the cluster bus. The bus fetches the settings again for each new connection, so
+/// certificates can change at run time.
 pub trait BusTls: Send + Sync {
     /// Returns the configurations for inbound and outbound connections. Both must verify the peer's certificate.
     ///
@@ -73,7 +74,7 @@ const PROOF_HEADER: &str = "holdfast-proof";
 /// Time allowed for answering a challenge, in seconds.
 const CHALLENGE_TIMEOUT_SECS: u64 = 10;
 
-/// Verifier of peers' challenge responses.
+/// Authenticates peers. It issues challenges and verifies the responses.
 pub(super) struct Guard {
     security: Security,
     /// Private key for signing challenges. The guard recognizes its own challenges by their signature, so it does not

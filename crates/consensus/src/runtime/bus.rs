@@ -282,7 +282,7 @@ struct Receiver {
     shared: Arc<DriverShared>,
 }
 
-/// Guard for an inbound stream. Dropping it unregisters the link, regardless of how the stream ended.
+/// A guard that unregisters an inbound stream on drop, so that the cleanup also runs after an error.
 struct Inbound {
     shared: Arc<DriverShared>,
     /// Start time of the stream, in Unix milliseconds.
@@ -294,7 +294,8 @@ impl Drop for Inbound {
     fn drop(&mut self) {
         if let Some(node) = self.node {
             self.shared.peers.note(node, |seen| {
-                // Clear the record only if it refers to this stream. The peer may already have opened a newer one.
+                // Clear `inbound` only if it holds this stream's start time. The peer may already have opened a newer
+                // stream.
                 seen.inbound = seen.inbound.filter(|since| *since != self.since);
             });
         }
@@ -374,15 +375,16 @@ impl Bus for Receiver {
     }
 }
 
-/// Returns `true` if a pub/sub message is addressed to this node. The check is needed because this node may have taken
-/// over another node's address. The other node receives its messages at its new address.
+/// Returns `true` if a pub/sub message is addressed to this node. A message for another node can arrive here if this
+/// node has taken over that node's old address.
 fn is_for(view: &View, cluster: &str, to: RaftId) -> bool {
     let is_me = |node: &Node| node.raft_id == to;
     codec::cluster_id(cluster).is_ok_and(|cluster| cluster == view.state.cluster)
         && view.state.nodes.get(&view.me).is_some_and(is_me)
 }
 
-/// Sets the sender's IP in the message to the connection's source IP, if the sender does not know its own address.
+/// Replaces an empty sender IP in the message with `ip`, the source IP of the connection. A sender leaves its IP empty
+/// if it does not know its own address.
 fn fill_address(envelope: &mut Envelope, ip: &str) {
     let fill = |endpoint: &mut Option<crate::proto::Endpoint>| {
         if let Some(endpoint) = endpoint

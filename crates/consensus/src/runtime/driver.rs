@@ -52,7 +52,8 @@ pub(super) struct Driver {
     pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
     pub next_token: Token,
     pub meetings: Vec<PendingMeet>,
-    /// Reply channel of the CLUSTER RESET in progress. The reply is sent once the new view is published.
+    /// `Some` while a CLUSTER RESET is in progress. The driver replies on this channel after it has published the new
+    /// view.
     pub resetting: Option<oneshot::Sender<()>>,
 }
 
@@ -95,7 +96,7 @@ impl Driver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let input = tokio::select! {
-                // Dropping the cluster handle also completes `stop`, and thus stops the driver.
+                // The `stop` future also completes when the cluster handle is dropped.
                 _ = &mut stop => return,
                 _ = ticks.tick() => {
                     let status = self.engine.status();
@@ -165,8 +166,9 @@ impl Driver {
             let _ = self.writer.send(persist);
         }
         if let Some(until) = output.lease_until_ms {
-            // Other threads must never see a lease together with the wrong view. If the lease gets shorter, store it
-            // before publishing the view. If the lease gets longer, store it after publishing the view.
+            // The lease and the view are published separately, so a thread may see one of them updated but not the
+            // other. The shorter lease must apply in between. Therefore store a shortened lease before the view, and an
+            // extended lease after it.
             self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
         }
         if let Some(view) = output.view {

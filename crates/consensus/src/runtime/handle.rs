@@ -166,8 +166,8 @@ impl ClusterHandle {
         }
     }
 
-    /// Reports this node's replication offset and readiness. Call this several times in each `failover_ms` period, and
-    /// immediately whenever the data set becomes complete or incomplete.
+    /// Reports this node's replication offset and readiness. Call this several times per `failover_ms`. Also call it as
+    /// soon as the node starts or stops having a complete data set.
     pub fn report(&self, report: DataPlaneReport) {
         // It is safe to drop this report if the queue is full, because the next report supersedes it.
         let _ = self.inputs.try_send(DriverCommand::Report(report));
@@ -216,8 +216,8 @@ impl ClusterHandle {
         let _ = self.inputs.try_send(DriverCommand::Offer(to));
     }
 
-    /// Transfers leadership before shutdown, if this node is the leader. Call this repeatedly until
-    /// [`ClusterHandle::status`] shows the transfer.
+    /// Hands the Raft leadership to another node before shutdown. Does nothing if this node is not the leader. Repeat
+    /// the call until [`ClusterHandle::status`] shows that the leader has changed.
     pub fn step_down(&self) {
         let _ = self.inputs.try_send(DriverCommand::StepDown);
     }

@@ -63,11 +63,12 @@ pub struct RuntimeOptions {
     pub founding: Founding,
     /// Path of the log file.
     pub path: PathBuf,
-    /// Listening sockets for the bus. Without [`Security`], bind to one interface rather than all.
+    /// The sockets on which the bus accepts connections. If [`Security`] requires no authentication, the caller should
+    /// bind them to one network interface only.
     pub listen: Vec<TcpListener>,
     /// The authentication required on the bus.
     pub security: Security,
-    /// Called for each event, on the engine's thread: it must not block.
+    /// Callback for each event. The callback must not block, because it runs on the engine's thread.
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
     /// Callback for each message that was published on another node. It runs on a dedicated thread.
     pub published: Published,
@@ -162,7 +163,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let thread = holdfast_threads::spawn("cluster", move || {
         driver::run(driver, bus, output, stopped, ready)
     })?;
-    // Report an unusable listener now rather than at the first message.
+    // Wait until the bus has started. If a listening socket is unusable, startup then fails immediately.
     match ready_receiver.blocking_recv() {
         Ok(Ok(())) => Ok(ClusterHandle::new(
             inputs,

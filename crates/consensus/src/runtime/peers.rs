@@ -17,7 +17,7 @@ pub(super) struct PeerActivity {
     pub last_contact_ms: u64,
     /// The replication offset that the peer last reported.
     pub offset: u64,
-    /// The address that this node used for its last message to the peer.
+    /// The address to which this node sent its last message for the peer.
     pub address: Option<BusAddress>,
     /// Start time of the peer's inbound stream, in Unix milliseconds.
     pub inbound: Option<u64>,
@@ -44,8 +44,7 @@ pub(super) struct Peers {
     pub refused: AtomicU64,
 }
 
-/// How long a connection failure counts as recent, in milliseconds. Older failures are ignored if the connection is
-/// open.
+/// A connection failure is reported for this many milliseconds, even if the connection is open again.
 const RECENT_MS: u64 = 2_000;
 /// Maximum number of tracked peers.
 const MAX_TRACKED_PEERS: usize = 4000;
@@ -76,8 +75,8 @@ impl Peers {
     /// Returns the likely reason why an address did not reply.
     pub(super) fn no_reply_reason(&self, address: &BusAddress) -> Option<String> {
         let last_error = self.last_errors.lock().get(address).cloned();
-        // Report a recent failure even if the connection is open. This node keeps reconnecting to a peer that rejects
-        // it, and the connection is briefly open during each attempt.
+        // An open connection does not prove that a recent failure is over. If the peer rejects this node, this node
+        // keeps reconnecting, and each attempt opens the connection for a moment.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
         match (last_error, self.open.lock().contains_key(address)) {
             (Some((at, text)), open) if !open || !is_old(at) => Some(text),

@@ -144,7 +144,7 @@ impl Drop for Stay {
     }
 }
 
-/// Connection information available to a gRPC call.
+/// Describes the connection on which a gRPC call arrived.
 #[derive(Clone)]
 pub(super) struct BusCaller {
     pub(super) from: Option<SocketAddr>,
@@ -172,7 +172,8 @@ impl BusCaller {
     }
 }
 
-/// A connection subject to the pre-authentication limits. It is closed on timeout, and reading stops at the byte limit.
+/// A bus connection that is restricted until it authenticates. It is closed if authentication takes too long. At most
+/// `MAX_PRE_AUTH_BYTES` are read before authentication.
 pub(super) struct Guarded {
     stream: TcpStream,
     stay: Stay,

@@ -1,8 +1,8 @@
-//! Forwards pub/sub messages to and from other nodes. Each direction has its own thread, and outbound messages use
-//! separate connections. A flood of pub/sub messages therefore cannot delay the engine's traffic.
+//! Forwards pub/sub messages to and from other nodes. Sending and receiving each have their own thread. The messages do
+//! not share connections with Raft, so a flood of them cannot delay consensus traffic.
 //!
-//! Publishers should be throttled when the other nodes cannot keep up. However, a node that accepts no messages at all
-//! must not slow down the publishers.
+//! Publishers should be throttled if another node is slow, but not if that node has stopped accepting messages
+//! entirely.
 //!
 //! Must not know: the subscribers.
 
@@ -35,14 +35,15 @@ pub type Published = Arc<dyn Fn(&[u8], &[u8], bool) + Send + Sync>;
 const MAX_WAITING: usize = 1 << 17;
 /// Maximum total size of queued outbound messages, in bytes.
 const MAX_WAITING_BYTES: usize = 256 << 20;
-/// Publishers are throttled when the queue exceeds `1 / THROTTLE_DIVISOR` of its message limit or its byte limit.
+/// Sets the queue size at which publishers are throttled. A value of 4 means a quarter of the queue's limit, in either
+/// messages or bytes.
 const THROTTLE_DIVISOR: usize = 4;
-/// Maximum size of the queue for one node, in bytes. The current size is estimated by multiplying the queue length by
-/// the size of the next message.
+/// Maximum number of bytes queued for one peer. The number of queued bytes is only an estimate: it assumes that every
+/// queued message is as large as the one being added.
 const MAX_PEER_BYTES: usize = 64 << 20;
-/// Maximum size of a forwarded message, in bytes. A larger message reaches only local subscribers. If it were
-/// forwarded, the bus would treat it as an attack and close the stream, losing all queued messages. With the default
-/// output buffer limits, no subscriber could receive such a large message anyway.
+/// Maximum size of a message that is forwarded to other nodes, in bytes. A larger message reaches only local
+/// subscribers. Forwarding it would exceed the bus's size limit, so the stream would be closed and all queued messages
+/// lost. The default output buffer limits are too small for such a message anyway.
 const MAX_LEN: usize = MAX_MESSAGE_BYTES - (1 << 16);
 /// How long to wait for space in a slow node's queue. There is no wait if the node is known to be dead.
 const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,8 +116,8 @@ pub(super) fn start(
     Ok(Publisher { queue, bytes, shared })
 }
 
-/// Starts the thread that delivers messages from other nodes to local subscribers. Delivery takes time proportional to
-/// the number of subscribers. The thread exits when the queue is dropped.
+/// Starts the thread that delivers messages from other nodes to local subscribers. A separate thread is used because
+/// delivery to many subscribers is slow. The thread exits when the returned sender and its clones are dropped.
 pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publish>> {
     let (queue, mut arrived) = mpsc::channel::<Publish>(MAX_INBOUND_MESSAGES);
     holdfast_threads::spawn("cluster-heard", move || {
@@ -132,7 +133,7 @@ pub(super) fn receive(published: Published) -> std::io::Result<mpsc::Sender<Publ
 struct PublishDelivery {
     sender: BusSender,
     shared: Arc<DriverShared>,
-    /// Peers that timed out and have not accepted a message since.
+    /// Peers for which a send timed out. A peer is removed from this set when it accepts a message again.
     slow: BTreeSet<BusAddress>,
 }
 

@@ -19,11 +19,11 @@ use crate::storage::Store;
 const MAX_BATCH_WRITES: usize = 1024;
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Number of retries between repeated log messages about the same write error.
+/// While a write keeps failing, the error is logged again after this many retries.
 const RETRIES_PER_LOG_LINE: u32 = 60;
 
-/// Starts the log writer thread, which exits when the returned sender is dropped. After completing a write, the thread
-/// sends the write's sequence number to the channel `written`. No write is reported twice.
+/// Starts the thread that writes the Raft log. The thread exits when the returned sender is dropped. After each batch
+/// of writes, it sends the batch's last sequence number to the `written` channel.
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,
@@ -48,8 +48,8 @@ fn run(
             batch.push(next);
         }
         let number = batch.last().map_or(0, |last| last.number);
-        // Retry until the write succeeds, and only then report it as complete. As a result, a node with a full disk
-        // neither votes nor acknowledges entries.
+        // Retry until the write succeeds. Raft waits for this write before it sends a vote or an acknowledgement, so a
+        // node with a full disk sends neither.
         let mut tries = 0u32;
         while let Err(error) = store.write(&batch) {
             if tries.is_multiple_of(RETRIES_PER_LOG_LINE) {

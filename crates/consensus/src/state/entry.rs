@@ -45,15 +45,15 @@ pub enum FailoverKind {
 pub struct Fence {
     /// The node group.
     pub node_group: NodeGroupId,
-    /// The node group's epoch when the change was decided.
+    /// The epoch that the node group had when the proposer created the change.
     pub epoch: u64,
 }
 
 /// A change of the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterEntry {
-    /// An entry that changes nothing. Once the proposer has applied this entry, it knows that it has also applied all
-    /// earlier entries.
+    /// An entry that changes nothing. A node proposes it in order to catch up: after applying the barrier, the node has
+    /// applied all earlier entries too.
     Barrier,
     /// Adds a node as the primary of a new node group (CLUSTER MEET). It joins the Raft group as a learner.
     NodeJoin(Newcomer),
@@ -82,9 +82,9 @@ pub enum ClusterEntry {
         /// The slots.
         slots: SlotSet,
     },
-    /// Reassigns slots regardless of their current owner, without moving keys (CLUSTER DELSLOTS and ADDSLOTS in one
-    /// transaction). Another node group may still have keys in such a slot. The slot is then set to IMPORTING on that
-    /// group.
+    /// Gives slots to a primary without moving any keys, even if another node group owns them. This implements CLUSTER
+    /// DELSLOTS plus ADDSLOTS in one transaction. If another node group may still have keys in one of the slots, that
+    /// group gets an IMPORTING mark for the slot.
     TakeSlots {
         /// The primary that receives the slots.
         node: NodeId,
@@ -95,7 +95,8 @@ pub enum ClusterEntry {
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// If a node is given, its group must own all of `slots`, or the entry is rejected. Used by CLUSTER FLUSHSLOTS.
+        /// The expected owner, for CLUSTER FLUSHSLOTS. The entry is rejected unless this node's group owns all of
+        /// `slots`. `None` skips the check.
         node: Option<NodeId>,
     },
     /// Reassigns slots immediately, regardless of their current owner, and clears their MIGRATING and IMPORTING marks
@@ -113,14 +114,14 @@ pub enum ClusterEntry {
     MarkMigrating {
         /// The slot.
         slot: u16,
-        /// The migration target, or `None` to clear the mark. The target must be the primary of another node group.
+        /// The migration target. It must be the primary of another node group. `None` clears the MIGRATING state.
         to: Option<NodeId>,
     },
     /// Sets or clears a slot's importing mark (CLUSTER SETSLOT IMPORTING).
     MarkImporting {
         /// The slot.
         slot: u16,
-        /// The primary that imports the slot, or `None` to clear the mark. This primary must not own the slot.
+        /// The primary that imports the slot. It must not be the slot's owner. `None` clears the IMPORTING state.
         importer: Option<NodeId>,
     },
     /// Applies the CLUSTER SETSLOT changes of many slots at once.
@@ -131,8 +132,8 @@ pub enum ClusterEntry {
         /// Each primary with its replicas. Every listed node must currently be alone in its node group.
         node_groups: Vec<(NodeId, Vec<NodeId>)>,
     },
-    /// Reports a node's former role in a Redis Cluster. Valid only while no slot is assigned. Roles and slots are
-    /// restored once all of that cluster's nodes have reported.
+    /// Reports the role that a node had before the conversion from Redis Cluster. The entry is rejected if any slot is
+    /// assigned. When every node of the old cluster has reported, the old roles and slots are restored.
     Former {
         /// The node that reports its former role.
         node: NodeId,
@@ -141,7 +142,7 @@ pub enum ClusterEntry {
         /// All nodes that the reporting node knew in the Redis Cluster.
         others: Vec<NodeId>,
     },
-    /// Lets the conversion from Redis Cluster proceed without a missing node (CLUSTER FORGET).
+    /// Stops waiting for a missing node, so that the conversion from Redis Cluster can continue (CLUSTER FORGET).
     GiveUp {
         /// A node that has not reported its former role.
         node: NodeId,
@@ -178,8 +179,8 @@ pub enum ClusterEntry {
         to: NodeId,
         /// The trigger of the failover.
         kind: FailoverKind,
-        /// The replica's restart counter at the time when the leader checked the replica's data, or 0 if unknown. Used
-        /// to detect a restart after that check. The leader sets this field when it appends the entry.
+        /// The replica's restart counter, or 0 if unknown. The leader fills it in when it appends the entry. A
+        /// different counter later means that the replica restarted after the leader checked its data.
         incarnation: u64,
     },
     /// Starts a slot migration (CLUSTER MIGRATESLOTS, CLUSTER MIGRATION IMPORT).

@@ -20,7 +20,7 @@ pub struct Former {
     pub keys: u64,
     /// Slots that the node was migrating, with their targets.
     pub leaving: BTreeMap<u16, NodeId>,
-    /// Slots that the node was importing.
+    /// Slots that the node was importing in the former Redis Cluster.
     pub arriving: BTreeSet<u16>,
 }
 
@@ -31,12 +31,13 @@ pub struct FormerCluster {
     pub reports: BTreeMap<NodeId, Former>,
     /// Members of the former Redis Cluster that have not reported their role yet.
     pub awaited: BTreeSet<NodeId>,
-    /// Nodes that the cluster no longer waits for (CLUSTER FORGET).
+    /// Former members that were removed with CLUSTER FORGET. The cluster no longer waits for their reports.
     pub given_up: BTreeSet<NodeId>,
 }
 
 impl FormerCluster {
-    /// Returns `true` if no node has reported yet or the conversion is complete.
+    /// Returns `true` if no conversion from Redis Cluster is in progress: either no node has reported its former role
+    /// yet, or the conversion has finished.
     pub fn is_empty(&self) -> bool {
         self.reports.is_empty() && self.awaited.is_empty()
     }

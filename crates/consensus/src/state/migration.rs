@@ -44,14 +44,14 @@ pub struct Migration {
 /// they refer to node groups rather than nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct OpenSlot {
-    /// The target node group of SETSLOT MIGRATING. If the slot's owner no longer has a requested key, it redirects the
-    /// client to this group with ASK.
+    /// The node group that CLUSTER SETSLOT MIGRATING named as the target. If a client asks the slot's owner for a
+    /// missing key, the owner replies with an ASK redirect to this group.
     pub migrating_to: Option<NodeGroupId>,
     /// The node group marked with SETSLOT IMPORTING. It accepts commands for the slot after ASKING.
     pub importing: Option<NodeGroupId>,
 }
 
-/// The two node groups in a key-by-key migration: the proposer's own group and its partner.
+/// The source and the target of a key-by-key migration, as seen by the node that proposes the Raft entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReshardPair {
     /// The proposer's node group.
@@ -82,17 +82,18 @@ impl ReshardPair {
     }
 }
 
-/// A batch of SETSLOT changes, committed as one Raft entry (ADR 0037). The batch comes from either the source or the
-/// target of a reshard. A slot is skipped if it does not meet the precondition documented on its field.
+/// A batch of SETSLOT changes, committed as one Raft entry (ADR 0037). Either the source or the target of a reshard
+/// proposes the batch. Each slot set below has a precondition, and slots that do not meet it are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardBatch {
-    /// The source and target node groups. If `pair.partner` has failed over, only the `release` field is applied.
+    /// The source and target node groups. If `pair.partner` has had a failover since the batch was proposed, `reserve`
+    /// and `finish` are ignored.
     pub pair: ReshardPair,
-    /// Slots to prepare for migration. A batch from the target sets them to IMPORTING, and a batch from the source sets
-    /// them to MIGRATING. For each slot, the target must go first.
+    /// Slots to prepare for migration. First the target marks a slot as IMPORTING. Only then may the source mark it as
+    /// MIGRATING.
     pub reserve: SlotSet,
-    /// Slots whose migration state is to be cleared. The source clears MIGRATING, and the target clears IMPORTING. For
-    /// each slot, the source must go first.
+    /// Slots to return to their normal state. First the source clears a slot's MIGRATING state. Only then may the
+    /// target clear its IMPORTING state.
     pub release: SlotSet,
     /// Slots to transfer to the target. Each must be MIGRATING on the source and IMPORTING on the target.
     pub finish: SlotSet,

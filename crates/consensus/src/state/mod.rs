@@ -77,7 +77,7 @@ pub struct ClusterState {
     pub node_groups: BTreeMap<NodeGroupId, NodeGroup>,
     /// The slots that CLUSTER SETSLOT has put in the MIGRATING or IMPORTING state.
     pub open_slots: BTreeMap<u16, OpenSlot>,
-    /// Running atomic migrations.
+    /// The atomic slot migrations that are in progress.
     pub migrations: BTreeMap<MigrationId, Migration>,
     /// Recently finished migrations, oldest first.
     pub finished_migrations: VecDeque<Migration>,
@@ -90,7 +90,7 @@ pub struct ClusterState {
     pub functions_index: u64,
     /// Cluster-wide configuration directives.
     pub settings: BTreeMap<String, Bytes>,
-    /// The roles that the nodes had in the Redis Cluster that is being converted. Kept until the conversion is
+    /// The nodes' original roles, while a Redis Cluster is being converted to Holdfast. Cleared when the conversion is
     /// complete.
     pub former: FormerCluster,
     /// Each node's recently applied proposal numbers, for detecting duplicates.
@@ -161,7 +161,7 @@ impl ClusterState {
         self.node_group_by_number(number)
     }
 
-    /// Returns the node group for a number from the slot owner table.
+    /// Looks up a node group by its number. The table of slot owners refers to node groups by these numbers.
     pub fn node_group_by_number(&self, number: u16) -> Option<&NodeGroup> {
         self.numbers.get(&number).and_then(|id| self.node_groups.get(id))
     }

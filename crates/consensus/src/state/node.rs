@@ -25,7 +25,7 @@ pub struct Endpoint {
     pub client_ipv6: Option<Ipv6Addr>,
     /// The port that clients see instead of `port`, or 0 if not set.
     pub client_port: u16,
-    /// The port that clients see instead of `tls_port`, or 0 if not set.
+    /// The TLS port that is announced to clients. If it is 0, `tls_port` is announced.
     pub client_tls_port: u16,
 }
 

@@ -38,7 +38,7 @@ pub enum ClusterChange {
         /// The new primary.
         to: NodeId,
     },
-    /// A node's group or role changed without a failover.
+    /// A node moved to another node group or changed its role, for a reason other than a failover.
     Role(NodeId),
     /// A node group's in-sync set changed.
     InSync(NodeGroupId),
@@ -50,7 +50,7 @@ pub enum ClusterChange {
     Functions,
     /// A setting changed.
     Setting(String),
-    /// The information about the former Redis Cluster changed.
+    /// The state of the conversion from Redis Cluster changed.
     Former,
 }
 
@@ -90,8 +90,8 @@ pub enum Rejected {
     /// Slots are already assigned, so an initial layout is not possible.
     #[error("The cluster has slots already")]
     LaidOut,
-    /// The initial slot assignment is refused, because a conversion from Redis Cluster is restoring the previous
-    /// assignment.
+    /// The cluster cannot get an initial slot layout, because it is being converted from Redis Cluster. The conversion
+    /// restores the old layout.
     #[error("The nodes had slots in a Redis Cluster, and are waiting for its other nodes")]
     HadSlots,
     /// The slot already has an owner.
@@ -121,7 +121,7 @@ pub enum Rejected {
     /// The node has replicas.
     #[error("Node {0} has replicas")]
     HasReplicas(NodeId),
-    /// The node group has failed over since the change was decided.
+    /// The node group had a failover after the proposer created this entry.
     #[error("Stale epoch {given} of shard {node_group}, it is {current}")]
     StaleEpoch {
         /// The node group.
@@ -143,8 +143,8 @@ pub enum Rejected {
     /// The proposal was already applied.
     #[error("The proposal was applied before")]
     Duplicate,
-    /// The entry arrived too late: a newer proposal from the same node was already applied. Only entries whose order
-    /// matters are rejected for this reason.
+    /// A newer proposal from the same node was applied before this entry. This error applies only to kinds of entries
+    /// that must be applied in order.
     #[error("A later proposal of the same node was applied first")]
     Overtaken,
 }

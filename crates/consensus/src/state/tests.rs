@@ -132,7 +132,7 @@ fn only_an_in_sync_replica_is_promoted() {
         state.node_groups[&node_group(1)].in_sync.is_empty(),
         "the deposed primary must catch up first"
     );
-    // Late proposals that carry the epoch from before the failover are rejected, whichever node sent them.
+    // Scenario: proposals with the old epoch arrive after the failover. They must be rejected regardless of the sender.
     let slots = SlotSet::from_iter([1]);
     let late = [
         ClusterEntry::Failover {

@@ -117,8 +117,8 @@ impl View {
         self.my_number != 0 && self.state.owners().get(usize::from(slot)) == Some(&self.my_number)
     }
 
-    /// Returns `true` if the state allows this node to serve the slot as its primary. The caller must check the lease
-    /// separately.
+    /// Returns `true` if this node is the slot's primary and is not waiting for the previous owner to stop serving it.
+    /// The caller must check the lease separately.
     #[inline]
     pub fn may_serve(&self, slot: u16) -> bool {
         self.primary && self.group_owns(slot) && !(self.holds && self.held.contains(slot))

@@ -70,7 +70,8 @@ impl DiskStore {
         }
     }
 
-    /// Runs `work` on the database. After an error the next access opens the file again.
+    /// Runs `work` on the database and converts a panic into an error. Any error closes the database, so the next
+    /// access reopens the file.
     fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let result = guard::catch(|| work(self)).unwrap_or_else(|panic| {
             tracing::debug!("{}: {panic}", self.path.display());
@@ -182,7 +183,8 @@ enum Contents {
     Foreign,
 }
 
-/// Classifies a file by its magic number, which redb writes last (see redb's docs/design.md).
+/// Classifies a file by its magic number. When redb creates a file, it writes the magic number as the final step, so an
+/// unfinished file has none (see redb's docs/design.md).
 fn contents(path: &Path) -> std::io::Result<Contents> {
     const MAGIC: &[u8; 9] = b"redb\x1A\x0A\xA9\x0D\x0A";
     let mut begin = Vec::new();
@@ -200,7 +202,8 @@ fn contents(path: &Path) -> std::io::Result<Contents> {
     })
 }
 
-/// Renames a file that starts with zeros, so that a new file can be created at `path`.
+/// Moves the file at `path` out of the way by adding `.unfinished` to its name. Called if the file's header is all
+/// zeros.
 fn set_aside(path: &Path) -> std::io::Result<()> {
     if std::fs::metadata(path).map_or(0, |file| file.len()) == 0 {
         return Ok(());
@@ -402,8 +405,8 @@ mod tests {
         }
     }
 
-    /// Checks that reading a corrupt file either fails or returns one of the two most recent states. redb keeps both
-    /// states, and falls back to the older one if the header of the newer one is corrupt.
+    /// Checks that a corrupt file never yields invented data. Reading must fail, or return the last commit or the
+    /// commit before it. redb falls back to the earlier commit if the last commit's header is corrupt.
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;

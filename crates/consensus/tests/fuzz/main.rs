@@ -18,7 +18,7 @@ fn write_seeds(target: &str, seeds: &[Vec<u8>]) {
     }
 }
 
-/// Applies one random mutation to `data`. Mutations include boundary values, which tend to break arithmetic.
+/// Applies one random mutation to `data`. Some mutations insert extreme numbers, to expose arithmetic overflows.
 fn mutate(data: &mut Vec<u8>, rng: &mut SmallRng) {
     let at = rng.random_range(0..=data.len());
     let until = rng.random_range(at..=data.len().min(at + 40));
@@ -68,7 +68,7 @@ fn mutated_messages_of_the_bus_are_taken_or_refused() {
     run("cluster_bus", 2_000, &seeds, bodies::bus);
 }
 
-/// Sets Raft message fields to boundary values, which byte mutation rarely produces.
+/// Tests Raft messages whose fields have boundary values. Mutating random bytes would rarely produce such values.
 #[test]
 fn extreme_numbers_in_messages_of_raft_are_taken_or_refused() {
     use holdfast_consensus::proto::{Envelope, envelope::Payload};

@@ -10,8 +10,8 @@ use crate::Engine;
 use crate::blocking::{self, Waiter};
 
 impl Acks {
-    /// Registers a waiter, which is answered as soon as its condition is met. The caller must ensure that no other code
-    /// unblocks the client before this call returns.
+    /// Registers a blocked client, which gets its reply as soon as the condition `need` is met. No other code may
+    /// unblock the client during this call.
     pub fn enter(&self, engine: &Engine, need: &AckCondition, waiter: &Arc<Waiter>) {
         let place = (need.offset, waiter.client.id);
         self.waiters
@@ -30,7 +30,7 @@ impl Acks {
         self.serve(engine);
     }
 
-    /// Updates the count and offsets of the in-sync replicas. The server must be a cluster node.
+    /// Records how many replicas are in sync, and which offsets they have reached. Call this only in cluster mode.
     pub fn set_in_sync(&self, engine: &Engine, in_sync: InSync) {
         if self.in_sync.lock().replace(in_sync) != Some(in_sync) {
             self.serve(engine);
@@ -72,7 +72,8 @@ impl Acks {
         }
     }
 
-    /// Returns the waiter with the lowest offset among those whose `numreplicas` and `numlocal` match `kind`.
+    /// Returns the client of this `kind` that waits for the lowest offset. Clients are of the same kind if they asked
+    /// for the same `numreplicas` and `numlocal`.
     fn first(&self, kind: Kind) -> Option<Arc<Waiter>> {
         let waiters = self.waiters.lock();
         let (_, waiter) = waiters.get(&kind)?.first_key_value()?;

@@ -35,7 +35,8 @@ pub fn load_at_start(engine: &Engine) -> Result<(), String> {
     }
     let defaults = defaults(&engine.config);
     for words in lines {
-        // A `user` line replaces the user completely. For the `default` user, this removes the built-in permissions.
+        // A `user` line defines the user from scratch. So a line for the `default` user does not inherit that user's
+        // built-in permissions.
         let user = declared(words, &defaults)?;
         engine
             .acl

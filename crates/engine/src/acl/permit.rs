@@ -9,7 +9,7 @@ use crate::registry::CommandEntry;
 use crate::session::Session;
 use crate::worker::Worker;
 
-/// The source of a command. Error messages and the ACL log distinguish between these.
+/// Where a command comes from. The origin affects the error message and the ACL log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Sent by a client, possibly inside MULTI.

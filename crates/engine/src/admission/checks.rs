@@ -144,8 +144,8 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
     Ok(())
 }
 
-/// Evicts keys if memory is over `maxmemory`. If that fails, refuses commands that need memory. If eviction makes
-/// progress but is behind, postpones them.
+/// Evicts keys if memory usage exceeds `maxmemory`. A command that needs memory is refused if eviction fails. It is
+/// postponed if eviction is working but has not freed enough yet.
 #[inline]
 pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     if w.maxmemory == 0 {
@@ -165,7 +165,7 @@ pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry
                 return Ok(());
             }
             session.waits_for_eviction = true;
-            // The retry counts the command again.
+            // Remove this attempt from the statistics, because the command will be counted when it is retried.
             w.counters.commands = w.counters.commands.saturating_sub(1);
             Err(Denial::Wait)
         }
@@ -194,8 +194,8 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
 
 /// Checks memory and disk before a script starts. Evicts keys if needed, and sets `script.out_of_memory`.
 ///
-/// Only a script that declares writes (see `declares_writes`) can be refused here. It is refused if memory is still
-/// full or the server is rejecting writes.
+/// Refuses the script if memory is still full or the server is rejecting writes. This applies only to scripts for which
+/// `declares_writes` returns `true`.
 #[inline]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
@@ -360,12 +360,13 @@ fn deny_if(is_denied: bool, text: &'static str) -> Checked {
     if is_denied { Err(text.into()) } else { Ok(()) }
 }
 
-/// Returns `true` if the script declares that it may write. That is the case for any `#!lua` line without `no-writes`.
+/// Returns `true` if the script declares that it may write: it starts with `#!lua` and lacks the `no-writes` flag.
 fn declares_writes(script: &ScriptState) -> bool {
     !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::NO_WRITES)
 }
 
-/// Refuses a client's write after a disk error or a Sentinel failover. Writes from the AOF or the primary always pass.
+/// Refuses writes from clients after a disk error or a Sentinel failover. Never refuses a write that comes from the AOF
+/// or from the primary.
 fn accepts_writes(w: &Worker) -> Checked {
     match w.engine.write_refusal() {
         Some(text) if w.source == Source::Clients => Err(Denial::Error(text)),

@@ -1,5 +1,5 @@
-//! Replays a log while the caller holds all shards throughout. Other clients can neither see intermediate states nor
-//! interleave their commands.
+//! Replays a log with all shards locked by the caller. Other clients cannot read or change the data until the replay is
+//! complete.
 //!
 //! Must not know: files.
 
@@ -13,8 +13,8 @@ use crate::execute;
 use crate::registry::{CommandEntry, Run};
 
 impl Applier {
-    /// Applies a command like [`Self::command`], but with all shards held by the caller. After unlocking, the caller
-    /// serves blocked clients using [`Self::take_ready`].
+    /// Like [`Self::command`], but the caller has already locked all shards. After unlocking them, the caller must call
+    /// [`Self::take_ready`] and serve the blocked clients.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::command`].
@@ -50,7 +50,7 @@ impl Applier {
                 },
                 None => Err(failed("exec", "ERR EXEC without MULTI")),
             },
-            // These commands either touch no shard or are queued.
+            // The normal dispatch is safe for these commands, because it locks no shard to run or queue them.
             ("multi" | "discard" | "select" | "ping" | "replconf", _) => self.dispatch(entry, frame, &[]),
             _ if !entry.may_be_logged() => self.skip(entry, &[]),
             _ if self.queue.is_some() => self.enqueue(entry, frame, &[]),

@@ -16,7 +16,7 @@ use super::{WaitState, Waiter};
 pub(super) struct Alarms(Mutex<BTreeMap<(i64, u64), Arc<Waiter>>>);
 
 impl Alarms {
-    /// Schedules a retry in `after_ms`, unless the wait has ended.
+    /// Schedules a retry of the blocked command, `after_ms` from now. Does nothing if the client is no longer blocked.
     pub(super) fn set(&self, waiter: &Arc<Waiter>, steady_ms: i64, after_ms: u64) {
         // Hold the `wait_state` lock while scheduling the retry. Otherwise another thread could unblock the client just
         // before the retry is added, and nothing would cancel the retry.

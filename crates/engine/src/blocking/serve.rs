@@ -43,8 +43,8 @@ type Turns = BTreeMap<u64, (WaitTicket, Arc<Waiter>)>;
 enum ServeOutcome {
     /// The client has been answered, now or earlier.
     Over,
-    /// The client stays blocked, because the key does not satisfy its command yet. Other clients that wait for the same
-    /// condition need not be tried. The field is an optional retry delay in ms.
+    /// The client stays blocked, because its command still cannot complete with this key. The server can skip other
+    /// clients that wait for the same condition. `Some(ms)` asks for a retry after that delay.
     StillBlocked(Option<u64>),
 }
 
@@ -116,7 +116,8 @@ fn next_waiter(
 fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_>) -> ServeOutcome {
     let engine = Arc::clone(&w.engine);
     let wait_state = waiter.wait_state.lock();
-    // Skip a client that is being closed (CLIENT KILL, output limits), because an element popped for it would be lost.
+    // Skip a client that is being disconnected, for example by CLIENT KILL or an output limit. Its command could pop an
+    // element that the client would never receive.
     if *wait_state == WaitState::Sealed || waiter.client.is_killed() {
         return ServeOutcome::Over;
     }
@@ -212,7 +213,7 @@ pub fn cron(w: &mut Worker) {
     if due.is_empty() {
         return;
     }
-    // Clients that wait for one key are served together, the longest-waiting first.
+    // Retry key by key. Among the clients blocked on the same key, the client that has waited longest goes first.
     let keys: BTreeSet<Key> = due.iter().flat_map(|waiter| waiter.own_keys()).collect();
     let mut ready = VecDeque::new();
     let retries: BTreeMap<Key, Option<u64>> = keys

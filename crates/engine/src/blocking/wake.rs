@@ -1,5 +1,5 @@
-//! Blocks clients that wait for acknowledgements. Also unblocks any kind of waiter after a timeout, a disconnect or a
-//! finished background job.
+//! Blocks clients in WAIT and WAITAOF. Also ends the wait of any blocked client when the wait times out, the client
+//! disconnects, or its background job finishes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

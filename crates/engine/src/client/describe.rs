@@ -14,7 +14,8 @@ pub fn client_line(client: &Client, steady_ms: i64) -> String {
     text
 }
 
-/// Appends a client's line. Connections share their worker's buffers, so an idle connection reports buffer sizes of 0.
+/// Appends the CLIENT LIST line for `client`. The buffer sizes of an idle connection are 0, because the buffers belong
+/// to the worker.
 pub fn write_client_line(text: &mut String, client: &Client, steady_ms: i64) {
     let seconds = |since_ms: i64| (steady_ms - since_ms).max(0) / 1000;
     let output = client.output.load(Relaxed) + client.mail_len();

@@ -18,9 +18,9 @@ use crate::{execute, memory};
 /// The result of one time-limited eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EvictionOutcome {
-    /// Commands may run.
+    /// No more eviction is needed for now, so commands may run.
     Proceed,
-    /// Keys were evicted until the time limit, and memory use is still over `maxmemory`.
+    /// Eviction ran out of time, and memory use is still over `maxmemory`.
     Unfinished,
     /// Memory use is over `maxmemory`, and no key can be evicted.
     OutOfMemory,
@@ -35,9 +35,9 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let pending_free_bytes = self.pending_free_bytes();
-        // Unsent replies do not count toward `maxmemory`, so their size is subtracted from the used memory.
-        // Other threads send replies concurrently, so the size is read twice. The larger reading avoids needless
-        // evictions.
+        // Unsent replies do not count toward `maxmemory`, so subtract them from `used`. Other threads can change
+        // `unsent` at any time, so sample `unsent` both before and after `used`. Take the larger sample, because
+        // subtracting too little would evict keys needlessly.
         let unsent = memory::unsent();
         let used = memory::used();
         let unsent = unsent.max(memory::unsent());
@@ -95,7 +95,8 @@ impl Engine {
         outcome
     }
 
-    /// Returns `true` if memory is full and eviction is allowed. While it is not allowed, commands do not fail with OOM.
+    /// Returns `true` if memory is full and eviction is allowed. When eviction is suspended, as in import mode, full
+    /// memory causes no OOM errors either.
     fn should_evict(&self, w: &Worker) -> bool {
         memory::publish();
         self.is_over(w.maxmemory)
@@ -125,8 +126,11 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if memory use is within 0.5% of the limit, or at its lowest since the last configuration change.
-    /// The second case lets writes continue after `maxmemory` has been lowered.
+    /// Returns `true` if eviction is freeing memory fast enough. One of two conditions must hold:
+    ///
+    /// - Memory use exceeds `maxmemory` by at most 0.5%.
+    /// - Memory use is still falling: it has not been lower since the last configuration change. This lets writes
+    ///   continue while eviction works toward a newly lowered `maxmemory`.
     #[cold]
     pub(crate) fn eviction_keeps_up(&self, maxmemory: u64) -> bool {
         let used = memory::used().saturating_sub(self.uncounted_bytes());
@@ -139,7 +143,8 @@ impl Engine {
         used.saturating_sub(maxmemory) <= maxmemory / 200
     }
 
-    /// Returns `Continue` only if a key was evicted.
+    /// Tries to evict one key. Returns `Continue` on success, and otherwise `Break` with the outcome of the eviction
+    /// run.
     fn evict_one(&self, w: &mut Worker, samples: usize) -> ControlFlow<EvictionOutcome> {
         let decay = w.access.lfu_decay_minutes;
         for _ in 0..32 {
@@ -155,7 +160,8 @@ impl Engine {
                 return ControlFlow::Continue(());
             }
         }
-        // The candidates are hidden, or other threads have evicted them. The next command tries again.
+        // No key was evicted: the chosen keys are in hidden slots, or other threads evicted them first. The next
+        // command will try again.
         ControlFlow::Break(EvictionOutcome::Proceed)
     }
 }

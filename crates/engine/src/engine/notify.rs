@@ -14,7 +14,7 @@ impl Engine {
         self.notify_flags().map_or(0, |n| n.classes)
     }
 
-    /// Returns `true` if `notify-keyspace-events` enables notifications that name hash fields.
+    /// Returns `true` if `notify-keyspace-events` enables subkey notifications, which list the affected hash fields.
     pub(super) fn wants_subkeys(&self) -> bool {
         let flags = self.config.int(Param::NotifyKeyspaceEvents);
         flags & events::SUBKEYS != 0 && flags & events::HASH != 0
@@ -51,7 +51,7 @@ impl Engine {
         }
     }
 
-    /// Publishes the notifications that name the hash fields affected by an event. Uses the formats of Redis 8.8.
+    /// Publishes an event's subkey notifications, in the formats of Redis 8.8. These list the affected hash fields.
     fn publish_subkeys(
         &self,
         KeyEvent {
@@ -75,7 +75,7 @@ impl Engine {
             let message = pair(&length_prefixed(key), &fields);
             self.pubsub.publish(&channel("subkeyevent", name), &message);
         }
-        // A newline separates the key from the field, so a key with a newline would be ambiguous.
+        // Skip keys that contain a newline, because the channel name uses a newline to separate the key from the field.
         if flags & events::SUBKEYSPACE_ITEM != 0 && !key.contains(&b'\n') {
             let prefix = channel("subkeyspaceitem", key);
             for field in subkeys {

@@ -9,13 +9,12 @@ use holdfast_config::{self as config, OutputLimit, Param};
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
 
-/// Threshold for the total pending output of all clients, in bytes. Above it, each client may buffer only a small
-/// amount.
+/// When all clients together have more than this many bytes of unsent output, each client is limited to a small buffer.
 pub const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
 
 impl Engine {
     fn output_limit(&self, client: &Client) -> OutputLimit {
-        // Monitors receive unsolicited output, so they use the pub/sub limit.
+        // MONITOR clients use the Pub/Sub limit, because like subscribers they receive output without sending commands.
         if client.has_flag(flag::MONITOR) {
             return self.config.client_output_limit(config::OutputClass::Pubsub);
         }

@@ -1,5 +1,5 @@
-//! Decides which commands must wait before admission, due to CLIENT PAUSE (<https://redis.io/commands/client-pause>),
-//! an internal write pause, or the throttle.
+//! Decides whether a command must wait before it is admitted. There are three reasons to wait: CLIENT PAUSE
+//! (<https://redis.io/commands/client-pause>), a write pause that the server started, and write throttling.
 //!
 //! Must not know: how a connection waits.
 
@@ -51,7 +51,7 @@ impl Engine {
         self.wake_all();
     }
 
-    /// Pauses or resumes writes for the given reason. CLIENT UNPAUSE does not end such a pause.
+    /// Starts or ends the write pause identified by `why`. CLIENT UNPAUSE has no effect on these pauses.
     pub fn set_write_pause(&self, why: WritePause, on: bool) {
         if on {
             self.holds.fetch_or(why as u8, Ordering::AcqRel);
@@ -100,7 +100,7 @@ impl Engine {
         self.is_paused_at(steady_ms) || has_no_lease()
     }
 
-    /// Returns `true` while commands may have to wait for a pause or the throttle.
+    /// Returns `true` if a pause is active or writers are being throttled.
     pub fn is_paused_or_throttled(&self) -> bool {
         self.is_paused() || self.throttle.is_on()
     }
@@ -118,10 +118,10 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the command must wait because of a pause or write throttling.
+    /// Returns `true` if the command must wait, either because of a pause or because writes are throttled.
     ///
-    /// Set `waited` if the client has just finished waiting. Such a client is exempt from throttling, unless the
-    /// throttle is blocking all writes.
+    /// Pass `true` for `waited` if the client has just finished waiting. The client is then not throttled again, unless
+    /// the throttle has stopped writes completely.
     #[inline]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.has_write_pause()
@@ -138,7 +138,7 @@ impl Engine {
         if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
             return !entry.is(Flags::ALLOW_PAUSED);
         }
-        // Queuing a command in MULTI is not throttled, because nothing is written until EXEC.
+        // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.
         (writes(entry) && (paused || multi.is_none()))
             || (entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
     }

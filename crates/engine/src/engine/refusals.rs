@@ -1,4 +1,5 @@
-//! Refuses commands based on server state: while loading, when persistence fails, or on a replica.
+//! Refuses commands that the server cannot run in its current state. For example, the server may be loading data, may
+//! be unable to write its files, or may be a replica.
 //!
 //! Must not know: reply encoding, user permissions.
 
@@ -13,7 +14,7 @@ use crate::client::Client;
 use crate::registry::CommandEntry;
 use crate::session::Multi;
 
-/// Why commands are refused: bits of `Engine::refusals`.
+/// The bit flags stored in `Engine::refusals`. Each flag is one reason to refuse commands.
 mod refuse {
     /// The data is being loaded.
     pub const LOADING: u8 = 1;
@@ -27,9 +28,9 @@ mod refuse {
     pub const REPLICA: u8 = 16;
     /// The append-only file cannot be written.
     pub const AOF: u8 = 8;
-    /// Sentinels say that another server is the primary.
+    /// Writes are refused because the sentinels report another server as the primary.
     pub const DEPOSED: u8 = 64;
-    /// This primary has restarted without the data that its replicas have.
+    /// This primary lost its data in a restart, but its replicas still have the data.
     pub const DATA_LOST: u8 = 128;
 }
 
@@ -135,8 +136,8 @@ impl Engine {
         self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
     }
 
-    /// Records a suspected data loss if this primary has no keys after loading its files. A server without persistence
-    /// is exempt, because it is expected to start empty.
+    /// Checks for data loss at startup. A primary that has no keys after loading its files is marked as suspect. A
+    /// server without persistence is not marked, because it is expected to start empty.
     pub fn check_empty_start(&self) {
         let persists = self.config.flag(Param::Appendonly) || !self.config.save_points().is_empty();
         if persists && !self.role.is_replica() && self.keyspace.is_empty() {
@@ -144,7 +145,8 @@ impl Engine {
         }
     }
 
-    /// Called when a replica connects that can be promoted and still has the data from before this server's restart.
+    /// Called when a replica connects and still has the data from before this server restarted. Only replicas that can
+    /// be promoted count.
     ///
     /// If this server has lost its data and is waiting for a failover, returns an error to send to the replica. A full
     /// sync must be refused, because it would erase the replica's data too.
@@ -228,8 +230,8 @@ impl Engine {
             .then_some(Cow::Borrowed("LOADING Redis is loading the dataset in memory"))
     }
 
-    /// Returns the error reply if client writes are currently refused. Used for commands that can only be checked as
-    /// they run, such as those in scripts.
+    /// Returns the error reply if the server currently refuses writes from clients. This check is for commands that are
+    /// not known in advance, such as the commands that a script calls.
     pub fn write_refusal(&self) -> Option<Cow<'static, str>> {
         match self.is_deposed() {
             true => Some(Cow::Borrowed(READONLY)),

@@ -9,8 +9,8 @@
 
 use std::time::{Duration, Instant};
 
-/// Minimum number of clients for a group commit. The next fsync is delayed only if the previous fsync released replies
-/// to at least this many clients.
+/// Minimum number of clients for a group commit. If fewer clients were waiting for the previous fsync, the next fsync
+/// starts without a delay.
 const MIN_CLIENTS: u32 = 4;
 /// Limits how many clients a group commit waits for. With a value of 8, the slowest 1/8 are ignored: the fsync starts
 /// once the other 7/8 have sent their next write.
@@ -18,7 +18,7 @@ const STRAGGLER_DIVISOR: u32 = 8;
 /// Group commit is suspended after this many failed attempts in a row. An attempt fails if fewer than half of the
 /// expected clients send a write while the fsync is delayed.
 const MAX_UNPRODUCTIVE_WAITS: u32 = 3;
-/// Number of fsyncs for which group commit is suspended after repeated failed attempts.
+/// Duration of a group commit suspension, counted in fsyncs. See [`MAX_UNPRODUCTIVE_WAITS`].
 const BACKOFF_ROUNDS: u32 = 200;
 
 /// A group of clients whose replies were sent after the same fsync.
@@ -34,14 +34,14 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Counts a client that has sent its next write. Only clients of the current group are counted. `released_in` is
-    /// the number of the client's group.
+    /// Records that a client has sent another write. `released_in` is the round in which the client got its previous
+    /// reply. The write is counted only if that is the current round.
     pub(super) fn record_write(&mut self, released_in: u32) {
         self.back += u32::from(released_in == self.number);
     }
 
-    /// Starts a new group. It consists of the `answered` clients that are receiving their replies now. Returns the
-    /// group's number, which is never 0.
+    /// Starts a new round for the clients whose replies are being sent now. `answered` is the number of those clients.
+    /// Returns the round's sequence number, which is never 0.
     pub(super) fn begin(&mut self, answered: usize, now: Instant) -> u32 {
         if self.waited {
             let pays = self.back >= self.answered / 2;
@@ -58,7 +58,7 @@ impl Round {
     }
 
     /// Returns `true` if the next fsync should wait for more writes from this group of clients. `longest` is the
-    /// maximum wait. It starts when the group receives its replies.
+    /// maximum delay, measured from when the group's replies were released.
     pub(super) fn waits(&mut self, now: Instant, longest: Duration) -> bool {
         let missing = self.answered.saturating_sub(self.back);
         let waits = self.rest == 0
@@ -112,7 +112,7 @@ mod tests {
         }
         let without = (0..1000).take_while(|_| !round(&mut r, 10, 4, now)).count();
         assert_eq!(without, BACKOFF_ROUNDS as usize);
-        // Delays stay enabled as long as half of the clients write again.
+        // Group commit must stay enabled if, in every other round, half of the clients send another write.
         for _ in 0..10 {
             assert!(round(&mut r, 10, 5, now));
             assert!(round(&mut r, 10, 4, now));

@@ -10,9 +10,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bucket precision, in bits.
+/// Precision of the histogram. Each range between two powers of two is divided into up to `2^BITS` buckets.
 const BITS: u32 = 6;
-/// Range of the histogram, in bits. Durations of 2^37 ns (137 s) or more go in the last bucket.
+/// The histogram covers durations below `2^END_BITS` ns (137 s). Longer durations go in the last bucket.
 const END_BITS: u32 = 37;
 const BUCKETS: usize = ((END_BITS - BITS) as usize + 1) << BITS;
 
@@ -79,7 +79,7 @@ impl Distribution {
         }
     }
 
-    /// Returns the number of samples of at most `nanos`. The limit is rounded up to the end of its bucket.
+    /// Counts the samples that took `nanos` or less. `nanos` is first rounded up to the end of its bucket.
     pub fn count_up_to(&self, nanos: u64) -> u64 {
         self.counts[..=bucket_of(nanos)].iter().sum()
     }

@@ -3,9 +3,9 @@
 //! Each metric has a table of keys and their costs. When a table grows too large, its cheapest keys are dropped. If the
 //! user asked for the top N keys, the table keeps N times [`TRACKED_PER_REQUESTED_KEY`].
 //!
-//! A key that enters the table may have been dropped earlier. As in the space-saving sketch, it therefore starts with
-//! the highest cost of any dropped key. This ensures that a hot key is found even if it appears late, but it makes the
-//! reported costs upper bounds.
+//! When a key is added to the table, its earlier cost is unknown, because the key may have been dropped before. As in
+//! the Space-Saving algorithm, its counter starts at the highest cost of any dropped key. This finds even the keys that
+//! become hot late. As a result, a reported cost can be too high, but never too low.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ pub struct Cost {
 #[derive(Debug, Default)]
 struct Top {
     costs: HashMap<Box<[u8]>, u64>,
-    /// The highest cost that an untracked key can have. A key that enters the table starts with this cost.
+    /// An upper bound on the cost of any key that is not in `costs`. It is the initial cost of each newly added key.
     floor: u64,
 }
 
@@ -63,8 +63,8 @@ impl Top {
             let mut costs: Vec<u64> = self.costs.values().copied().collect();
             let (_, least, _) = costs.select_nth_unstable_by(kept - 1, |a, b| b.cmp(a));
             let least = *least;
-            // Keys whose cost equals the cutoff (`least`) are kept only while there is room. If all of them were kept,
-            // a table in which every key has the same cost would never shrink.
+            // Several keys can tie at the cutoff cost, `least`. Keep only as many of them as fit. Otherwise the table
+            // would never shrink if all keys had the same cost.
             let mut room = kept - costs.iter().filter(|cost| **cost > least).count();
             let mut floor = 0;
             self.costs.retain(|_, cost| {

@@ -72,7 +72,7 @@ pub struct Sample {
 /// The samples of an event, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Series {
-    /// Up to 160 samples.
+    /// The most recent samples, at most `MAX_SAMPLES`.
     pub samples: VecDeque<Sample>,
     /// The highest latency ever recorded, in ms.
     pub worst: u64,

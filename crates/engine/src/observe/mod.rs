@@ -74,7 +74,7 @@ impl Observe {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Makes each worker reload its monitoring settings before its next commands.
+    /// Signals that the monitoring settings have changed. Each worker reloads them before it runs more commands.
     pub fn changed(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
@@ -100,14 +100,14 @@ impl Observe {
     }
 }
 
-/// The start time and threshold of an event.
+/// A latency event that is being timed. The event is recorded only if it takes at least `least_ms`.
 #[derive(Clone, Copy, Debug)]
 pub struct BeganEvent {
     at: Instant,
     least_ms: u64,
 }
 
-/// A worker's clock, and the thresholds for reporting a command.
+/// Times the commands of one worker. Also holds the thresholds above which a command is logged as slow or large.
 #[derive(Debug)]
 pub struct Meter {
     clock: TickClock,
@@ -122,12 +122,12 @@ pub struct Meter {
     notice_reply: usize,
     /// Whether histograms are recorded (`latency-tracking`).
     tracking: bool,
-    /// True if every command is recorded in detail, as MONITOR requires. Otherwise only slow or large commands are
-    /// passed to `record::notice`.
+    /// True if every command is passed to `record::notice`, for example because MONITOR is active. If false, only
+    /// commands over a time or size threshold are passed.
     watched: bool,
     /// Whether per-slot statistics are recorded.
     slots: bool,
-    /// True while running commands called by a script.
+    /// True if the current command was called by a script.
     pub in_script: bool,
 }
 
@@ -175,7 +175,7 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Reads the thresholds.
+    /// Loads the thresholds for SLOWLOG, COMMANDLOG and LATENCY from the configuration.
     pub fn configure(&mut self, c: &Config, observe: &Observe) {
         // A threshold of -1 logs no commands, and 0 logs all commands.
         let threshold = |param: Param| u64::try_from(c.int(param)).ok();
@@ -204,8 +204,7 @@ impl Meter {
         }
     }
 
-    /// Calls [`Self::skip`]. Returns `true` if the skipped interval was long enough to make the worker's cached clock
-    /// reading stale.
+    /// Calls [`Self::skip`]. Returns `true` if so much time has passed that the worker must refresh its cached time.
     fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();

@@ -59,16 +59,16 @@ pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
     }
 }
 
-/// Sends EVAL and similar commands to monitors before execution, so that EVAL appears before the commands that its
-/// script calls. As in Redis, other commands are sent after execution.
+/// If the command runs a script, as EVAL does, shows it to MONITOR clients before it executes. EVAL then appears before
+/// the commands that its script calls. All other commands are shown after they have executed, as in Redis.
 pub fn feed_monitors_early(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && runs_script(ended.entry) {
         show(w, ended);
     }
 }
 
-/// Returns `true` for commands that run a script, such as EVAL. Returns `false` for EXEC, because MONITOR shows EXEC
-/// after the queued commands.
+/// Returns `true` for commands that run a script, such as EVAL. MONITOR shows these before the commands that the script
+/// calls. EXEC is not included, because MONITOR shows it after its queued commands.
 pub fn runs_script(entry: &CommandEntry) -> bool {
     entry.is(Flags::SKIP_MONITOR)
 }
@@ -141,15 +141,16 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     }
 }
 
-/// Adds a command's cost to the statistics of its keys and their slot. Skips EXEC and scripts, because the commands
-/// that they run are counted individually.
+/// Adds a command's cost to the per-key and per-slot statistics. Does nothing for EXEC and scripts, because each
+/// command inside them is counted separately.
 fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     if ended.entry.is(Flags::RUNS_QUEUE) || runs_script(ended.entry) {
         return;
     }
     let frame = ended.args.frame();
     let mut found = KeyRefs::new();
-    // Ignore malformed arguments, because the command has already reported them.
+    // `find_keys` fails if the arguments are malformed. Ignore that, because the command has already replied with an
+    // error.
     let _malformed = find_keys(ended.entry.spec, &frame, &mut found);
     let keys: SmallVec<[(&[u8], u16); 8]> = found
         .iter()

@@ -17,7 +17,7 @@ pub enum Secrets {
     From(usize),
     /// The secret arguments of a HELLO or MIGRATE option, as a range of indexes. The end is exclusive.
     Span(usize, usize),
-    /// The values of secret directives in CONFIG SET.
+    /// The command is CONFIG SET. A value is secret if it belongs to a directive such as `requirepass`.
     Directives,
 }
 
@@ -50,7 +50,8 @@ impl Secrets {
     }
 }
 
-/// Finds the arguments of the AUTH option. `options` lists each option with its argument count.
+/// Finds the credentials that follow AUTH or AUTH2. `options` gives the argument count of each option, so that the
+/// search can skip the other options.
 fn option(frame: &Frame<'_>, first: usize, options: &[(&str, usize)]) -> Secrets {
     let mut at = first;
     while let Some(word) = frame.get(at) {

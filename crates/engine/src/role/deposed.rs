@@ -24,8 +24,8 @@ use parking_lot::Mutex;
 /// How long writes are refused after Sentinel announces another primary, in ms (five hello intervals). Each
 /// announcement restarts the timer. If the sentinels disappear, the timer expires and this server accepts writes again.
 const WRITE_REFUSAL_MS: i64 = 10_000;
-/// Maximum number of Sentinel primary names to remember. A server can have several names if different operators monitor
-/// it with their own sentinels.
+/// Maximum number of names, such as `mymaster`, that are remembered for this server. There can be several names if
+/// independent groups of sentinels monitor the server.
 const MAX_NAMES: usize = 16;
 
 /// The primary's details from a Sentinel hello message.
@@ -59,16 +59,17 @@ impl<'m> Hello<'m> {
 /// This server's status according to Sentinel hello messages.
 #[derive(Debug, Default)]
 pub struct Deposed {
-    /// Maps a Sentinel primary name, such as `mymaster`, to the latest configuration epoch in which this server was
-    /// announced as that primary.
+    /// The key is the name under which Sentinel monitors a primary, such as `mymaster`. The value is the latest
+    /// configuration epoch in which a sentinel announced this server under that name.
     primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
     /// Writes are refused until the monotonic clock reaches this time, in ms.
     until_ms: AtomicI64,
 }
 
 impl Deposed {
-    /// Processes a hello message received by this primary. `own` is the address at which the sentinel reaches this
-    /// server. Returns the new primary's address the first time a message shows that this server has been replaced.
+    /// Processes a hello message that a sentinel sent to this primary. `own` is this server's address as the sentinel
+    /// sees it. If the message shows that another server is now the primary, returns that server's address. Only the
+    /// first such message returns an address.
     pub fn handle_hello(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
         let hello = Hello::parse(message)?;
         let own = SocketAddr::new(own.ip().to_canonical(), own.port());
@@ -99,7 +100,7 @@ impl Deposed {
         now_ms < self.until_ms.load(Ordering::Relaxed)
     }
 
-    /// Forgets earlier messages, because an operator or a sentinel has assigned this server a role.
+    /// Forgets all hello messages received so far. Called when an operator or a sentinel assigns a role to this server.
     pub fn forget(&self) {
         self.primary_in.lock().clear();
         self.until_ms.store(0, Ordering::Relaxed);

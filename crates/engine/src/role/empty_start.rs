@@ -9,9 +9,8 @@
 
 use parking_lot::Mutex;
 
-/// Length of the period after startup in which a primary checks for data loss, in ms. It applies only to a primary that
-/// started with no data. If a replica that still has data reconnects in this period, a failover is triggered. The
-/// period is short, because the failover discards all writes accepted since startup.
+/// How long a primary that started empty watches for data loss, in ms. A failover starts if a replica with data
+/// reconnects during this time. The time is short, because that failover discards all writes since startup.
 const DETECTION_MS: i64 = 15_000;
 /// Longest wait for the failover, in ms: three times Sentinel's default `down-after-milliseconds`.
 const FAILOVER_WAIT_MS: i64 = 90_000;
@@ -40,8 +39,8 @@ impl EmptyStart {
         };
     }
 
-    /// Called when a replica reconnects with data that this primary lost in its restart. If the restart was recent,
-    /// starts waiting for a Sentinel failover and returns `true`.
+    /// Called when a reconnecting replica still has data that this primary lost by restarting. If the restart was
+    /// recent, the primary starts waiting for a Sentinel failover, and this function returns `true`.
     pub fn confirm(&self, now_ms: i64) -> bool {
         let mut phase = self.0.lock();
         let is_lost = matches!(*phase, EmptyStartPhase::Suspect { until_ms } if now_ms < until_ms);

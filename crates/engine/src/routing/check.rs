@@ -33,11 +33,12 @@ enum RoutedFor {
 pub const LATE: &str =
     "ERR The lease of this node expired while the command ran. The command may or may not have taken effect";
 
-/// Allows the current script to finish even if the cluster state changes while it runs. Called as soon as a script or
-/// transaction holds its locks. Has no effect if the cluster is down, or if writes to any slot are paused.
+/// Allows the current script to finish even if the cluster state changes while the script runs. Called as soon as a
+/// script or transaction holds its locks. The permission is not given if the cluster is already down, or if any slot is
+/// paused for writes.
 ///
-/// This is safe for two reasons. Cluster changes wait for the script's locks, and the lease is checked again when the
-/// script ends (see [`late`]).
+/// Finishing is safe for two reasons. A change to the cluster takes effect only after the script releases its locks.
+/// The lease is also checked again when the script ends (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
     let engine = &w.engine;
     if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
@@ -112,8 +113,8 @@ impl KeyLookup<'_, '_> {
         };
         match self.locked {
             Some(locked) if locked.holds(shard) => live(locked),
-            // The key cannot be looked up, because the caller has not locked its shard. Assume that it exists. If the
-            // command accesses the key, routing is repeated with that shard locked.
+            // The caller has not locked the key's shard, so assume that the key exists. If the command accesses the
+            // key, the command is routed again with that shard locked.
             Some(_) => true,
             None => self
                 .keyspace
@@ -162,7 +163,8 @@ pub fn command(
     decide(session, w, None, commands, *hash, RoutedFor::Client).map(drop)
 }
 
-/// Delays a keyless command during a slot handoff if it would modify all slots, as FLUSHALL does.
+/// Routes a command that has no keys. Some such commands, like FLUSHALL, modify all slots. They must wait while any
+/// slot is being handed over to another node.
 fn keyless_command(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
         Some(router) if router.slot_pause.blocks_keyless(entry) => Err(Redirect::Wait),
@@ -223,8 +225,8 @@ pub fn queue(
     decide(session, w, locked, commands, None, RoutedFor::Transaction).map(drop)
 }
 
-/// Verifies that a script may run this command on this node. If the script is limited to one slot, `slot` tracks the
-/// slot of the keys used so far.
+/// Verifies that a script may run this command on this node. `slot` is `Some` if all the script's keys must be in one
+/// slot. It then remembers which slot the script has used so far.
 ///
 /// # Errors
 /// Returns the error message for the script.
@@ -285,7 +287,7 @@ fn decide<'f>(
     if !ignores_changes {
         reader.view();
     }
-    // Borrow the cluster view instead of cloning its `Arc`. All threads would contend for the reference count.
+    // Borrow the cluster view. Cloning its `Arc` would make all threads contend for the reference count.
     let view = reader.seen();
     let mut routing = Routing::new(view);
     let mut writes = false;
@@ -298,8 +300,8 @@ fn decide<'f>(
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
-            // A reserved slot is already marked MIGRATING, but its migration has not started. The target has no keys
-            // yet, so an ASK redirect would be wrong. Prevent it by treating every key as present.
+            // A slot is "reserved" if it was marked MIGRATING before its migration started. The target has no keys yet,
+            // so an ASK redirect would be wrong. To prevent the redirect, treat every key as present.
             let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(view, hash.slot);
             routing.add(key, hash.slot, || is_reserved() || key_lookup.exists(key, hash))?;
         }
@@ -313,9 +315,9 @@ fn decide<'f>(
             && !rules.down
             && by != RoutedFor::Script
         {
-            // Redirect only if the slot is certain to stay MIGRATING; otherwise wait. A slot that was marked early, to
-            // speed up resharding, may be about to return to normal. If the client were redirected now, any key that it
-            // created on the target would be lost.
+            // Redirect the client only if the slot is certain to stay MIGRATING. Otherwise make the client wait.
+            // Resharding marks some slots as MIGRATING in advance, and may remove such a mark again. Any key that a
+            // redirected client had created on the target would then be lost.
             let is_source = routing.slot().is_some_and(|slot| view.group_owns(slot));
             if is_source && (cluster.reserved.is_unconfirmed() || !reader.is_current()) {
                 return Err(Redirect::Wait);
@@ -328,8 +330,8 @@ fn decide<'f>(
         }
         return Err(redirect);
     }
-    // Delay writes during a role change. There are two cases. On the old primary, a manual failover has stopped writes.
-    // On the new primary, the promotion is committed but the server is still running as a replica.
+    // Delay writes during a role change. The old primary delays them once a manual failover has blocked writes. The new
+    // primary delays them while its promotion is committed but it still runs as a replica.
     let is_changing =
         || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
     if writes && is_changing() {
@@ -341,8 +343,8 @@ fn decide<'f>(
     }
 }
 
-/// Verifies that a session that imports slots may run these commands. All keys must belong to those slots, and the
-/// import must still be active.
+/// Checks commands that arrive as part of a slot migration. The import must still be active, and every key must be in a
+/// slot that is being imported.
 fn import<'f>(
     engine: &Engine,
     importing: &Importing,

@@ -10,7 +10,7 @@ use holdfast_resp::Reply;
 
 use crate::client::{Client, flag};
 
-/// The properties of a connection that decide which addresses its client sees.
+/// How a client is connected. This determines which node addresses are advertised to the client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientNetwork {
     /// True if the connection uses TLS.
@@ -22,7 +22,7 @@ pub struct ClientNetwork {
 }
 
 impl ClientNetwork {
-    /// Returns the properties of a client's connection.
+    /// Describes how `client` is connected: whether it uses TLS, uses IPv6, and is on the local subnet.
     #[inline]
     pub fn of(client: &Client) -> Self {
         Self {
@@ -55,8 +55,8 @@ impl ClientNetwork {
     }
 }
 
-/// Returns this node's addresses from its configuration. The IP is left empty if neither `cluster-announce-ip` nor
-/// `bind` specifies an externally visible one. In that case, a peer discovers the IP when the two nodes meet.
+/// Returns this node's configured addresses. The IP address comes from `cluster-announce-ip` or `bind`. It is empty if
+/// neither gives an address that other hosts can use. A peer then learns the address when it first meets this node.
 pub fn own(config: &Config) -> Endpoint {
     let port = |announced: Param, real: Param| match config.int(announced) {
         0 => config.int(real) as u16,

@@ -23,13 +23,12 @@ pub struct Importing {
     over: Arc<AtomicBool>,
     /// The error that invalidated the imported data, if any.
     failed: Option<String>,
-    /// How many times this node's data had been flushed when the session started.
+    /// The value of this node's flush counter at the start of the session.
     pub flushes: u64,
 }
 
 impl Importing {
-    /// Creates the state of an import session. The session may modify `slots` until the `over` flag signals the end of
-    /// the import.
+    /// Creates the state of an import session. The session may modify keys in `slots` while the flag `over` is false.
     pub fn new(id: MigrationId, slots: SlotSet, over: Arc<AtomicBool>, flushes: u64) -> Self {
         Self {
             id,
@@ -45,8 +44,8 @@ impl Importing {
         self.failed.as_deref()
     }
 
-    /// Returns the protocol limits for a connection that imports slots. Command size is unlimited, because the source
-    /// node has already accepted the data. A command can be very large: an entire stream is sent as one command.
+    /// Returns the protocol limits for a connection that imports slots. The size limits are removed, because a whole
+    /// stream value arrives as one command. This is safe, because the source node already holds that data.
     pub fn decode_limits(of_clients: DecodeLimits) -> DecodeLimits {
         DecodeLimits {
             max_bulk_len: usize::MAX,

@@ -39,12 +39,13 @@ pub struct SlotRouting {
     has_dead_owner: AtomicBool,
     /// The time at which this primary noticed that its lease had expired, in monotonic ms. 0 if no expiry is recorded.
     down_since_ms: AtomicI64,
-    /// True if a blocked client was skipped during a brief write pause, and must be retried later.
+    /// True if a brief write pause prevented a blocked client from being served. The client's command must be retried
+    /// after the pause.
     pub passed_over: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
-    /// The slots that this node set to MIGRATING or IMPORTING early, to speed up resharding. CLUSTER SETSLOT has not
-    /// arrived for them yet.
+    /// The slots that this node has marked MIGRATING or IMPORTING before receiving CLUSTER SETSLOT for them. Marking
+    /// slots in advance speeds up resharding.
     pub reserved: ReservedMarks,
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
@@ -86,7 +87,7 @@ impl SlotRouting {
         self.is_up(config, view) && (self.is_covered() || !config.flag(Param::ClusterRequireFullCoverage))
     }
 
-    /// Returns `true` if every slot has an owner that is alive or was alive recently.
+    /// Returns `true` if every slot has an owner, and no owner has been dead for `cluster-node-timeout`.
     #[inline]
     fn is_covered(&self) -> bool {
         self.covered.load(Ordering::Relaxed) && !self.has_dead_owner.load(Ordering::Relaxed)
@@ -140,7 +141,7 @@ impl SlotRouting {
         now - since < failover_time(config).as_millis() as i64
     }
 
-    /// Records whether `view` assigns every slot.
+    /// Updates the cached flag that says whether every slot has an owner in `view`.
     pub fn note_coverage(&self, view: &View) {
         let covered = view.state.assigned() == usize::from(SLOTS);
         self.covered.store(covered, Ordering::Relaxed);
@@ -185,7 +186,8 @@ impl SlotRouting {
 /// Returns the time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
     let wanted = config.int(Param::ClusterFailoverTime);
-    // Cap the time at `cluster-node-timeout`, because Redis operators lower that setting to speed up failover.
+    // Administrators of Redis expect a lower `cluster-node-timeout` to make failovers faster, so use that
+    // directive as an upper limit.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
     Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
 }
@@ -208,8 +210,8 @@ impl OutgoingMessage {
     }
 }
 
-/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. Each message waits until the
-/// in-sync replicas have all earlier writes, because the message may tell subscribers about one of those writes.
+/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. A message may tell subscribers
+/// about an earlier write. It therefore stays queued until all earlier writes have reached the in-sync replicas.
 pub trait MessageOutbox: Send + Sync {
     /// Sends `message` to the other nodes once the in-sync replicas have reached the current end of the log.
     fn send(&self, message: OutgoingMessage);

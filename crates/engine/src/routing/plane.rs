@@ -132,7 +132,8 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Call this method before calling `report` with `ready` set to true.
     fn loaded(&self, kept: bool);
 
-    /// Asks this node's primary for a manual failover. `offset` is this node's log offset. Must be called repeatedly.
+    /// Asks this node's primary for a manual failover. `offset` is this node's log offset. One call is not enough: the
+    /// caller must repeat the request for as long as it wants the failover.
     fn manual_failover(&self, epoch: u64, offset: u64);
 
     /// Sends a message to subscribers on all other nodes. If `sharded` is set, it goes only to the nodes that serve the

@@ -1,7 +1,7 @@
-//! Tracks *reserved* slots (ADR 0037). To speed up a reshard, this node sets the slots that it expects to move next to
-//! MIGRATING or IMPORTING in advance.
+//! Tracks *reserved* slots (ADR 0037). To speed up a reshard, this node predicts which slots will move next. It
+//! reserves them by marking them as MIGRATING or IMPORTING in advance.
 //!
-//! Routing ignores that state until CLUSTER SETSLOT arrives for the slot, or until a restart or failover.
+//! Routing ignores such a mark until CLUSTER SETSLOT arrives for the slot, or until a restart or failover.
 //!
 //! Must not know: when slots are reserved and released.
 
@@ -11,8 +11,8 @@ use holdfast_consensus::SlotSet;
 use holdfast_consensus::state::{Fence, NodeGroup, View};
 use parking_lot::RwLock;
 
-/// The slots that this node set to MIGRATING or IMPORTING early, to speed up resharding. They are routed as normal
-/// slots until CLUSTER SETSLOT arrives.
+/// The slots that this node marked as MIGRATING or IMPORTING before CLUSTER SETSLOT asked for it, to speed up
+/// resharding. Routing ignores such a mark until the CLUSTER SETSLOT for that slot arrives.
 #[derive(Debug, Default)]
 pub struct ReservedMarks {
     /// The slots, and the epoch in which they were reserved.
@@ -38,13 +38,14 @@ impl ReservedMarks {
         change(slots)
     }
 
-    /// Returns `true` if it is not yet certain which of this node's slots are MIGRATING. This happens after a restart:
-    /// the node may have asked Raft to clear a MIGRATING state, and that request may still be committed.
+    /// Returns `true` if this node has restarted and cannot be sure yet which of its slots are MIGRATING. Before the
+    /// restart, the node may have proposed to clear the MIGRATING state of a slot. Raft could still commit that
+    /// proposal.
     pub fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Acquire)
     }
 
-    /// Sets the result of [`Self::is_unconfirmed`].
+    /// Sets the flag that [`Self::is_unconfirmed`] returns.
     pub fn set_unconfirmed(&self, on: bool) {
         self.is_unconfirmed.store(on, Ordering::Release);
     }

@@ -37,8 +37,8 @@ pub enum Redirect {
     Moved(u16, String),
     /// The key belongs on the migration target. Holds the slot and the target's address.
     Ask(u16, String),
-    /// The command can run here shortly: this node is about to get its lease, or the previous owner is about to stop
-    /// serving the slot. The client waits without receiving an error.
+    /// The client must wait briefly, and gets no error. Either this node is about to get its lease, or the slot's
+    /// previous owner is about to stop serving the slot.
     Wait,
     /// An import session touched a slot outside its migration, or the migration has ended.
     NotImported(u16),
@@ -123,8 +123,8 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
-    /// True if the slot is *reserved*. To speed up resharding, this node may mark a slot as MIGRATING or IMPORTING
-    /// before CLUSTER SETSLOT asks for it. The slot is reserved until that command arrives.
+    /// True if the slot is *reserved*: it is already marked as MIGRATING or IMPORTING, but its CLUSTER SETSLOT command
+    /// has not arrived yet. Nodes mark slots in advance to speed up resharding.
     is_reserved: bool,
 }
 
@@ -152,8 +152,8 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.map(|(slot, _)| slot)
     }
 
-    /// Adds a command. The caller adds its keys next. As in Redis, the special routing rules for shard channels do not
-    /// apply inside a transaction.
+    /// Records the flags of a command that affect routing. The caller must then add the command's keys. Inside a
+    /// transaction, shard channels are routed like ordinary keys, as in Redis.
     pub fn command(&mut self, entry: &CommandEntry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);
@@ -209,8 +209,9 @@ impl<'v, 'k> Routing<'v, 'k> {
     ///
     /// A reserved slot is marked IMPORTING before its migration starts, and has stricter rules.
     ///
-    /// ASKING is accepted only if the source has marked the slot as MIGRATING to this node. It must be accepted then,
-    /// because a failover or restart makes the source forget the reservation and redirect clients here.
+    /// For a reserved slot, ASKING is accepted only if the source has marked the slot as MIGRATING to this node.
+    /// Refusing that case would be wrong: after a failover or restart, the source no longer knows that the slot is only
+    /// reserved, and redirects clients here.
     ///
     /// RESTORE-ASKING is always refused, because the source may already have cancelled the migration.
     fn may_import(&self, slot: u16, client_mode: ClientMode) -> bool {
@@ -273,8 +274,8 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 Ok(())
             }
-            // This node is a replica of the slot's owner. A missing key may have been migrated. Only the primary can
-            // tell, so reads of such keys are redirected to it.
+            // This node is a replica of the slot's owner. If a key is missing, redirect the read to the primary. Only
+            // the primary knows whether the key has been migrated.
             Route::Mine { .. } => {
                 if self.pubsub || (client_mode.readonly && !self.writes && !self.missing) {
                     return Ok(());

@@ -14,8 +14,8 @@ pub struct Router {
     pub(super) slot_pause: Arc<SlotPause>,
     /// True if the last routing decision depended on which keys exist.
     pub(super) open: bool,
-    /// True if the running script may finish even if the cluster goes down or writes to its slot are paused. See
-    /// [`super::check::mark_admitted`].
+    /// True if the running script is allowed to finish. It then continues even if the cluster goes down or its slot is
+    /// paused for writes. See [`super::check::mark_admitted`].
     pub(super) is_admitted: bool,
 }
 
@@ -52,8 +52,8 @@ impl Router {
             || !self.holds_lease(engine)
     }
 
-    /// Returns `true` if this node still has its lease. Also returns `true` if it was a replica at the last routing
-    /// decision, because replicas need no lease.
+    /// Returns `true` if this node's lease is still valid or the node is a replica, which needs no lease. The role is
+    /// taken from the view that the last routing decision used.
     #[inline]
     pub(super) fn holds_lease(&self, engine: &Engine) -> bool {
         !self.reader.seen().is_primary()

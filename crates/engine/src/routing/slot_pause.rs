@@ -1,9 +1,9 @@
 //! Pauses writes to slots while they are handed off to a new owner, so that the new owner receives every change. Reads
 //! are not paused.
 //!
-//! A handoff may start between a writer's first check and the moment it gets its locks, so the writer checks again with
-//! the locks held. The thread that starts a handoff briefly takes every shard lock, to wait for running writes. After
-//! that, nothing can write to the slots.
+//! A write command checks for a pause twice: before and after locking its shards. The second check is needed because a
+//! handoff can start in between. The thread that starts a handoff briefly locks each shard, to wait for the commands
+//! that have passed both checks. After that, nothing can write to the slots.
 //!
 //! Must not know: the source and target of the handoff.
 
@@ -33,8 +33,8 @@ pub struct SlotPauseGuard {
 }
 
 impl SlotPause {
-    /// Returns `true` if writes to any slot are paused for a migration. The result is reliable while the caller holds a
-    /// shard lock.
+    /// Returns `true` if a migration has paused writes to at least one slot. The caller must hold a shard lock to rely
+    /// on the result.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.on.load(Ordering::Acquire)
@@ -45,8 +45,8 @@ impl SlotPause {
         self.is_on() && self.slots.read().iter().any(|slots| slots.contains(slot))
     }
 
-    /// Returns `true` if some slot is paused and the command writes to the whole keyspace, as FLUSHALL does. Such a
-    /// command must wait even though it names no keys.
+    /// Returns `true` if the command must wait although it has no key arguments. This applies to commands that modify
+    /// the whole keyspace, such as FLUSHALL, while any slot is paused.
     pub fn blocks_keyless(&self, entry: &CommandEntry) -> bool {
         self.is_on() && entry.keys == KeyPlan::All && entry.is(Flags::WRITE)
     }

@@ -1,4 +1,4 @@
-//! Decides whether blocked clients and subscribers of shard channels may stay on this node.
+//! Decides whether this node can still serve a blocked client or a shard channel's subscriber.
 
 use std::sync::atomic::Ordering;
 
@@ -20,9 +20,9 @@ pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
     redirection(engine, &view, is_ok, waiter)
 }
 
-/// Returns `true` if a blocked write, such as BLPOP, must keep waiting because its slot is being handed off. If the
-/// write ran now, the slot's new owner would not receive it. A periodic job retries later. The key's shard must be
-/// locked.
+/// Returns `true` if a blocked write command, such as BLPOP, must keep waiting because its slot is about to change
+/// owner. The new owner would miss a write that ran now. A periodic job retries the command later. The caller must have
+/// locked the key's shard.
 pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
         return false;

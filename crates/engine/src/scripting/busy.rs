@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Script or function. Each kind has its own kill command.
+/// Distinguishes EVAL scripts from functions. SCRIPT KILL stops only scripts, and FUNCTION KILL stops only functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptKind {
     /// EVAL and its variants.
@@ -72,8 +72,8 @@ pub struct Busy {
     /// One entry per thread. If the thread runs a slow script that is not in `running` yet, the entry is the script's
     /// [`ScriptKind`] plus 1. Otherwise the entry is 0.
     silent_on: Box<[AtomicU8]>,
-    /// True if SCRIPT KILL arrived for a slow script that is not in `running` yet. The next script that the Lua hook
-    /// adds to `running` is killed.
+    /// True if a SCRIPT KILL is waiting to take effect, because the slow script was not in `running` yet. When the Lua
+    /// hook next adds a script to `running`, that script is killed.
     kill_pending: AtomicBool,
 }
 
@@ -150,8 +150,8 @@ impl Busy {
         self.running.lock().iter().find(|r| r.row == row).cloned()
     }
 
-    /// Records that the script on thread `row` is over its time limit. Used for scripts that the Lua hook has not added
-    /// to `running` yet.
+    /// Records that the script on thread `row` has exceeded its time limit. Normally the Lua hook adds such a script to
+    /// `running`. This function covers the case in which the hook has not done so yet.
     pub fn mark_unresponsive(&self, row: usize, kind: ScriptKind) {
         if self.silent_on[row].swap(kind as u8 + 1, Ordering::AcqRel) == 0 {
             self.silent.fetch_add(1, Ordering::AcqRel);
@@ -189,7 +189,7 @@ impl Busy {
         }
     }
 
-    /// Marks a script as slow the first time it exceeds the threshold.
+    /// Marks a script as slow and logs a warning if it has run for at least `threshold_ms`. This happens once per run.
     pub fn note_slow(&self, running: &RunningScript, threshold_ms: u64) {
         let took = running.began.elapsed();
         if took < Duration::from_millis(threshold_ms) || running.slow.swap(true, Ordering::Relaxed) {

@@ -1,5 +1,5 @@
-//! Handles the calls that a running script makes to the server. Each command first goes through the checks for scripts,
-//! and then runs like any other command.
+//! Handles calls from a running script, such as `redis.call`. A command from a script must pass the admission checks
+//! for scripts. It then runs like any other command.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +31,7 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub(super) rules: ScriptRules<'a>,
     pub(super) seen: ScriptEffects,
     pub(super) state: ScriptState,
-    /// Set once the script has been registered as long-running.
+    /// `None` until the script is registered as long-running.
     pub(super) running: Option<Arc<RunningScript>>,
 }
 
@@ -46,12 +46,12 @@ pub(super) struct ScriptRules<'a> {
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
     pub(super) memory_limit: usize,
-    /// The argument indices of the declared keys. Set only if source analysis proves that the script uses no other
-    /// keys. If such a script is slow, it keeps only these keys locked instead of their whole shards.
+    /// The argument indices of the declared keys. `None` unless the script's source proves that it uses no other keys.
+    /// With this proof, a slow script can release its shards and keep only these keys locked.
     pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
-/// How to handle a script that needs a shard that is not locked.
+/// The action to take when a script uses a key outside its locked shards.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum UndeclaredKeys<'e, 'k> {
     /// All shards are already locked.
@@ -59,8 +59,8 @@ pub(super) enum UndeclaredKeys<'e, 'k> {
     /// Restart the script with all shards locked. If the script has already had side effects, lock the remaining shards
     /// instead, using the `Extender` permit.
     ///
-    /// The permit is `None` if it cannot be needed: the script is read-only, or is proven to use only its declared
-    /// keys.
+    /// The value is `None` if the script is read-only, or is proven to use only its declared keys. Such a script does
+    /// not need an `Extender`.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -221,8 +221,8 @@ impl ScriptHost<'_, '_> {
         let UndeclaredKeys::StartOver(extender) = self.rules.beyond else {
             return Ok(());
         };
-        // Restart the script if it has had no side effects yet. Restart a read-only script even if it has already
-        // published messages or written log lines. That output may then appear twice.
+        // A script can be restarted if it has had no side effects yet. A read-only script is always restarted, so its
+        // Pub/Sub messages and log lines may appear twice.
         if !self.state.wrote && (!self.seen.has_output || !self.state.may_write) {
             self.seen.must_restart = true;
             return Err(Refusal::Stop);
@@ -263,8 +263,8 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn memory_limit(&self) -> Option<usize> {
-        // Raise the Lua memory limit once the script has written data. An out-of-memory error would now leave the
-        // script's changes incomplete.
+        // Raise the Lua memory limit after the script's first write. If the script ran out of memory from here on, only
+        // some of its writes would be applied.
         let is_limited = self.state.wrote && self.rules.memory_limit != 0;
         is_limited.then(|| self.rules.memory_limit.max(memory_after_write()))
     }
@@ -320,9 +320,8 @@ impl Host for ScriptHost<'_, '_> {
             }
             return Tick::Stop;
         }
-        // Stop the script at shutdown, because its locks block the final save. The exception is a script that has
-        // written data while the AOF is on. That script keeps running, and the watchdog ends the process without
-        // saving.
+        // At shutdown, stop the script, because the final save needs the shards that the script has locked. Do not stop
+        // it if it has written data and the AOF is on. In that case, the watchdog ends the process without saving.
         let keeps_from_saving = !wrote || !engine.gate.counts(crate::gate::GateSource::AppendOnlyFile);
         if engine.shutdown_elapsed().is_some() && keeps_from_saving && has_had_time() {
             tracing::warn!("Stopping a script for shutdown. Its writes so far are kept.");
@@ -343,8 +342,8 @@ impl Drop for ScriptHost<'_, '_> {
 /// Grace period for a running script during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Returns the Lua memory limit that applies after a script's first write, in bytes. The limit is half of the available
-/// memory. If a script used more, the operating system would soon kill the server.
+/// Returns how many bytes Lua may use once a script has written data. This is half of the memory available to the
+/// process. With more, the operating system would soon kill the server.
 fn memory_after_write() -> usize {
     static HALF: OnceLock<usize> = OnceLock::new();
     *HALF.get_or_init(|| (memory::process_limit() / 2) as usize)
@@ -360,8 +359,8 @@ fn log_line(level: LogLevel, text: &[u8]) {
     }
 }
 
-/// The `Host` implementation used while loading a function library. Every thread loads its own copy of the library. To
-/// avoid duplicate log messages, only the thread that received the load command writes them.
+/// The `Host` for loading a function library. Every thread loads its own copy of the library, which would repeat each
+/// log message. All threads are therefore `quiet`, except the one that received the command.
 pub(super) struct LoadingHost {
     pub(super) quiet: bool,
 }

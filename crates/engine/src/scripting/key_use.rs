@@ -1,4 +1,4 @@
-//! Determines a command's key positions from its name alone.
+//! Tells the script analyzer which arguments of a command are keys, given only the command's name.
 
 use holdfast_commands::spec::{BeginSearch, Find, Flags};
 use holdfast_resp::OwnedFrame;

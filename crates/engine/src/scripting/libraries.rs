@@ -19,7 +19,7 @@ pub struct Function {
     pub description: Option<Vec<u8>>,
     /// The flags that the function declares.
     pub flags: ScriptFlags,
-    /// Whether the function uses only its declared keys.
+    /// Records whether the function is known to use only its declared keys. If so, a call locks only their shards.
     pub learned: Learned,
 }
 
@@ -103,7 +103,8 @@ impl LibrarySet {
         Ok(())
     }
 
-    /// Looks for a function in `library` that another library already defines, and returns that function's name.
+    /// Returns a function name that is defined both by `library` and by another library, or `None` if there is no
+    /// conflict.
     pub fn collision(&self, library: &Library) -> Option<Vec<u8>> {
         let own = self.libraries.get(&library.name);
         let is_own = |function: &Arc<Function>| {

@@ -16,7 +16,7 @@ use crate::REDIS_VERSION;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
-/// `Local::reply` is reused up to this size, in bytes. A larger buffer is freed after use.
+/// The buffer `Local::reply` is freed after use if it is larger than this many bytes.
 const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
 
 /// A thread's Lua state and compiled scripts.

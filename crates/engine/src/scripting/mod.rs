@@ -53,7 +53,8 @@ impl Scripts {
     }
 }
 
-/// Records whether a script is known to use only its declared keys. If so, only the shards of those keys are locked.
+/// What the server has learned about the keys that a script uses. A script that uses only its declared keys needs to
+/// lock only their shards.
 #[derive(Debug, Default)]
 pub struct Learned(std::sync::atomic::AtomicU8);
 
@@ -63,13 +64,13 @@ const UNDECLARED: u8 = 2;
 const CERTAIN: u8 = 3;
 
 impl Learned {
-    /// Returns the state for a script that is proven by source analysis to use only its declared keys.
+    /// Creates the state of a script that uses only its declared keys, as proven by static analysis.
     pub fn certain() -> Self {
         Self(CERTAIN.into())
     }
 
-    /// Returns `true` if the script is expected to use only its declared keys. Either source analysis has proven this,
-    /// or it has been true of every run so far.
+    /// Returns `true` if the script is expected to use only its declared keys. That is the case if static analysis has
+    /// proven it, or if no run so far has used an undeclared key.
     pub fn is_declared(&self) -> bool {
         matches!(
             self.0.load(std::sync::atomic::Ordering::Relaxed),

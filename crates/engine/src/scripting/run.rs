@@ -39,15 +39,15 @@ use crate::{Engine, execute};
 
 /// A script or function to run.
 pub struct ScriptJob<'j> {
-    /// Script or function.
+    /// Whether the job is an EVAL script or a function.
     pub kind: ScriptKind,
-    /// Digest or name, for errors.
+    /// The script's SHA1 digest or the function's name. Used in error messages.
     pub name: &'j str,
     /// The flags that the script declares.
     pub flags: ScriptFlags,
-    /// True if the calling command is read-only.
+    /// True if the script was started by a read-only command, such as EVAL_RO.
     pub read_only: bool,
-    /// Whether the script uses only its declared keys.
+    /// Records whether the script is known to use only its declared keys. This decides which shards are locked.
     pub learned: &'j Learned,
     /// The command that runs the script, such as EVAL or FCALL.
     pub command: Frame<'j>,
@@ -154,9 +154,9 @@ pub fn run(
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
-            // A script cannot be restarted once it has written. If it then uses an undeclared key, it has to lock more
-            // shards, which requires the `Extender` permit. Acquire the permit now, because it must not be acquired
-            // while any shard is locked.
+            // A script may write and then use an undeclared key. It is too late to restart the script at that point, so
+            // it must lock more shards while it runs. That requires the `Extender` permit. Acquire the permit now,
+            // because a thread must not wait for it while holding a shard lock.
             let mut extender = None;
             if few && state.may_write && !job.learned.is_certain() {
                 extender = engine.keyspace.extend_permit_unless(&busy.flag);

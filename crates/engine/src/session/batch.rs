@@ -13,7 +13,7 @@ use crate::worker::Worker;
 
 /// Maximum number of pipelined commands that are decoded and prefetched ahead of execution.
 pub(super) const LOOKAHEAD_COMMANDS: usize = 32;
-/// Number of prefetched keys in a batch after which the keys of multi-key commands are no longer added.
+/// Once a batch has this number of keys to prefetch, no more keys of multi-key commands are added.
 const MAX_PREFETCHED_KEYS: usize = 320;
 
 type Plans<'e> = SmallVec<[Plan<'e>; LOOKAHEAD_COMMANDS]>;
@@ -92,8 +92,8 @@ impl Session {
         }
     }
 
-    /// Prefetches fields or members when consecutive commands access the same collection. Otherwise each lookup in a
-    /// large hash would wait for two cache misses, one after the other.
+    /// Prefetches hash fields or set members if consecutive commands use the same key. Without this, each lookup in a
+    /// large hash would stall on two consecutive cache misses.
     fn prefetch_elements<'f>(&self, plans: &[Plan<'_>], frame: impl Fn(usize) -> Frame<'f> + Copy) {
         let mut at = 0;
         while let Some(plan) = plans.get(at) {

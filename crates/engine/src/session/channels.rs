@@ -1,7 +1,7 @@
-//! The channels and patterns that a connection is subscribed to.
+//! The channels and patterns that a connection is subscribed to. Also builds the notification that a client receives
+//! when the server cancels one of its subscriptions.
 //!
-//! Must not know: publishers, command replies. This module does build the unsolicited messages that tell a client it
-//! was unsubscribed.
+//! Must not know: publishers, command replies.
 
 use std::sync::atomic::Ordering;
 

@@ -11,12 +11,12 @@ use crate::registry::{CommandEntry, LookupError};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
-/// Maximum delay of a MOVED reply for a slot that this node may be about to own, in ms.
+/// Maximum time that a command waits for this node to become the owner of its slot, in ms. After that, the reply is
+/// MOVED.
 ///
-/// The delay applies while the slot is migrating here, or while this node has not yet applied all committed cluster
-/// changes. The former owner may already be redirecting clients to this node. Without the delay, the two nodes would
-/// send a client back and forth. Clients give up after a few redirections (go-redis after three, most others after
-/// five).
+/// A command waits if the slot is migrating to this node, or if this node has not yet applied all committed cluster
+/// changes. In both cases, the former owner may already be redirecting clients here. An immediate MOVED would send them
+/// back and forth. Clients give up after a few redirections (go-redis after three, most others after five).
 const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 
 /// Maximum length of client arguments echoed in an error, in bytes.
@@ -58,7 +58,7 @@ impl Session {
         self.run(entry, frame, plan, w)
     }
 
-    /// Answers or postpones a command that was not admitted.
+    /// Handles a command that failed the admission checks. Either replies to the client or makes the command wait.
     #[cold]
     pub(super) fn deny(
         &mut self,
@@ -123,8 +123,8 @@ impl Session {
         self.reject(w, redirect.text())
     }
 
-    /// Returns `true` if a command should wait for its slot to move to this node. Once one command has timed out, the
-    /// remaining commands in the pipeline are redirected immediately.
+    /// Returns `true` if a command should wait until its slot has migrated to this node. After one such wait times out,
+    /// later commands in the same pipeline are redirected without waiting.
     fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
         self.arrival = match self.arrival {
             Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),
@@ -135,7 +135,8 @@ impl Session {
     }
 }
 
-/// Returns `true` if the command name looks like HTTP, which suggests that a browser was directed to this port.
+/// Returns `true` if the command name is `POST` or `Host:`. This indicates an HTTP request, for example from a
+/// malicious web page that makes a browser connect to this port.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }

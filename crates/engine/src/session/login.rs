@@ -24,9 +24,9 @@ impl Session {
     /// Switches to this user. Returns `false` if the user has been removed in the meantime.
     pub fn log_in(&mut self, account: Arc<Account>) -> bool {
         self.client.set_account(Arc::clone(&account));
-        // Set the account first, and only then check whether it was deleted. ACL DELUSER flags the account as deleted
-        // and then disconnects its clients. With this order, either DELUSER finds this client or this check sees the
-        // flag.
+        // This check must come after `set_account`, because ACL DELUSER may run concurrently. DELUSER first marks the
+        // account as deleted, and then disconnects the account's clients. So either this check sees the mark, or
+        // DELUSER finds this client.
         if account.is_gone() {
             self.client.set_account(Arc::clone(self.login.account()));
             return false;

@@ -15,7 +15,8 @@ use crate::worker::Worker;
 
 /// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
 pub trait ServerCommands: Send + Sync {
-    /// Creates a runner. Each session keeps its own, so that threads do not contend for one reference count.
+    /// Creates a [`CommandRunner`] for one session. If all sessions shared one `Arc`, their threads would contend for
+    /// its reference count.
     fn runner(self: Arc<Self>) -> Arc<dyn CommandRunner>;
 }
 

@@ -127,10 +127,11 @@ impl Session {
 
     /// Updates `seen_to`, the log offset that this client's next WAIT will wait for. Called after each command.
     ///
-    /// After a write, the offset is the end of that write. After any other command, WAIT waits for the whole log. This
-    /// includes a command that blocked, because another thread logs its writes.
+    /// After a write command, WAIT waits for the offset at which that write ends. After any other command, WAIT waits
+    /// for the whole log. It also waits for the whole log after a command that blocked. Another thread logs the writes
+    /// of such a command, so their offset is not known here.
     ///
-    /// The offset can decrease, because the log may have been reset while this server was a replica.
+    /// `seen_to` can decrease, because the log may have been reset while this server was a replica.
     fn note_seen(&mut self, w: &Worker) {
         self.seen_to = if w.written_to == 0 {
             WHOLE_LOG
@@ -139,8 +140,9 @@ impl Session {
         };
     }
 
-    /// Executes a command from the source node of a slot migration. Only CLUSTER SYNCSLOTS gets a reply. After an
-    /// error, other commands are ignored, and the next CLUSTER SYNCSLOTS reports the error.
+    /// Executes a command that the source node of a slot migration has sent. No command gets a reply, except CLUSTER
+    /// SYNCSLOTS. If a command fails, the commands after it are ignored, and the error is sent as the reply to the next
+    /// CLUSTER SYNCSLOTS.
     fn import(&mut self, frame: Frame<'_>, plan: &mut Plan<'_>, w: &mut Worker) -> Flow {
         let asks = plan
             .found
@@ -273,8 +275,9 @@ impl Session {
         }
     }
 
-    /// Moves pending mailbox messages to the reply buffer before a command runs. Keys may just have been evicted to
-    /// make room for the command. Their tracking invalidations must reach the client before the reply.
+    /// Moves messages from the mailbox to the reply buffer before a command runs. The server may have just evicted keys
+    /// to make room for the command. If the client tracks those keys, it must receive their invalidation messages
+    /// before the command's reply.
     fn deliver_mail_early(&mut self, w: &mut Worker) {
         if self.replies == Replies::On && self.client.has_mail() {
             let mut mail = Vec::new();

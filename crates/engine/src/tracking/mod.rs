@@ -86,8 +86,8 @@ impl ChangeListener for Tracking {
 }
 
 impl Tracking {
-    /// Creates an empty tracking table. While any client uses tracking, the table registers with `key_interest`, so
-    /// that commands report the keys they change.
+    /// Creates an empty tracking table. The table uses `key_interest` to ask commands to report their changed keys. It
+    /// asks only while at least one client has tracking enabled.
     pub fn new(key_interest: KeyInterest) -> Self {
         Self {
             key_interest,
@@ -95,7 +95,7 @@ impl Tracking {
         }
     }
 
-    /// Returns `true` if any client has tracking enabled. When tracking is unused, this check is its only cost.
+    /// Returns `true` if any client has tracking enabled. If no client has, commands skip all other tracking work.
     ///
     /// The command's shards must be locked. Otherwise the check could miss a client that has just enabled tracking and
     /// read the command's keys.
@@ -133,8 +133,8 @@ impl Tracking {
         }
     }
 
-    /// Disables tracking for a client. The client's id stays in the tracking table, and is removed from each key when
-    /// that key next changes.
+    /// Disables tracking for a client. The tracking table is cleaned up lazily: a key's entry keeps the client's id
+    /// until the key changes.
     pub fn disable(&self, client: &Client) {
         if !client.has_flag(flag::TRACKING) {
             return;
@@ -231,8 +231,8 @@ impl Tracking {
     }
 }
 
-/// Sends an invalidation to the clients that have read a key. `by` is the client that changed the key. It is `None` if
-/// the key is unchanged and was only evicted from the tracking table.
+/// Sends an invalidation to the clients that have read `key`. `by` is the id of the client that changed the key. Pass
+/// `None` if the key did not change, but was evicted from the tracking table.
 fn notify_readers(clients: &Clients, key: &[u8], ids: &[u64], by: Option<u64>) {
     for client in ids.iter().filter_map(|&id| clients.get(id)) {
         let own = client.has_flag(flag::TRACKING_NOLOOP) && by == Some(client.id);

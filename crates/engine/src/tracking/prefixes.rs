@@ -99,8 +99,8 @@ impl Prefixes {
 
     /// Implements [`super::Tracking::check_prefixes`].
     ///
-    /// As in Redis, the error names the first prefix in `new` that overlaps another. If that prefix overlaps both an
-    /// existing and a new prefix, the existing one is reported.
+    /// As in Redis, the error names two overlapping prefixes. One is the first prefix in `new` that has an overlap. The
+    /// other is a prefix that the client already tracks, or else another prefix in `new`.
     pub fn check(&self, client: &Client, new: &[&[u8]]) -> Result<(), Collision> {
         let own = self.of(client);
         let own: BTreeSet<&[u8]> = own.iter().map(|p| &**p).collect();
@@ -132,8 +132,8 @@ impl Prefixes {
         })
     }
 
-    /// Groups the keys by matching prefix. For each prefix, calls `notify` once per registered client, with the matching
-    /// keys. Prefixes and keys are in sorted order.
+    /// Calls `notify` once for each pair of a matching prefix and a client that tracks it. `notify` receives the keys
+    /// that start with the prefix. Prefixes and keys are in sorted order.
     pub fn each_group(&self, keys: &[(u32, Box<[u8]>)], mut notify: impl FnMut(&Arc<Client>, &[&[u8]])) {
         if self.count() == 0 {
             return;
@@ -177,8 +177,8 @@ fn overlaps_any(set: &BTreeSet<&[u8]>, prefix: &[u8]) -> bool {
         match set.range::<[u8], _>(below).next_back() {
             None => return false,
             Some(other) if prefix.starts_with(other) => return true,
-            // `other` is not a prefix, so retry with the part that it shares with `upto`. For example, if the search
-            // for "abd" finds "abc", only "ab" or a shorter string can still match.
+            // `other` is not a prefix of `prefix`. Search again with the bytes that `other` and `upto` both start with.
+            // For example, if the search for "abd" finds "abc", only "ab" or a shorter string can still match.
             Some(other) => {
                 let common = other.iter().zip(upto).take_while(|(a, b)| a == b).count();
                 upto = &upto[..common];

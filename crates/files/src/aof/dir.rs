@@ -1,5 +1,5 @@
-//! The AOF directory: its files ("parts") and the operations that change them. An operation interrupted at any point
-//! leaves a loadable AOF that contains every acknowledged write.
+//! Manages the files in the AOF directory, which are called parts. Every operation is crash-safe: if it is interrupted,
+//! the AOF can still be loaded and contains every acknowledged write.
 
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -30,8 +30,7 @@ pub struct AofDir {
     manifest: Manifest,
     /// True if [`AofDir::mark_obsolete`] has been called and the new base file is not complete yet.
     unsaved: bool,
-    /// True if this process created the last incremental file. A file from an earlier process is loaded but never
-    /// truncated.
+    /// True if this process created the last incremental file. Only then may [`AofDir::cut_off`] truncate that file.
     begun: bool,
     /// True to keep obsolete files (`aof-disable-auto-gc`).
     keep_history: bool,
@@ -46,8 +45,8 @@ pub struct AofDir {
 pub struct Unnamed {
     /// The file's path.
     pub path: PathBuf,
-    /// The line that an operator can add to the manifest to load this file. Set only for an incremental file that is
-    /// newer than all listed files.
+    /// A manifest line for this file. An operator can add the line to make the server load the file. `None` unless this
+    /// is an incremental file that is newer than every file in the manifest.
     pub line: Option<String>,
 }
 
@@ -85,8 +84,9 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> AofDirError + '_ {
 }
 
 impl AofDir {
-    /// Opens the directory and checks that all files in the manifest exist. A legacy `dir/appendfilename` file becomes
-    /// the base file, as in Redis 7. Nothing else on disk is changed.
+    /// Opens the directory and checks that all files in the manifest exist. If `dir` has a single-file AOF from before
+    /// Redis 7, that file is moved into the directory as the base file. This is the only change that `open` makes on
+    /// disk.
     pub fn open(
         fs: Arc<dyn Fs>,
         dir: &Path,
@@ -130,8 +130,8 @@ impl AofDir {
         Ok(this)
     }
 
-    /// Finds AOF files that the manifest does not list. They may hold data, because the manifest may be missing,
-    /// truncated or outdated. They are left untouched, and their sequence numbers are not reused.
+    /// Finds AOF files that the manifest does not list. Such files may hold valid data if the manifest is missing,
+    /// truncated or outdated. The server therefore keeps the files and does not reuse their sequence numbers.
     fn find_unlisted(&mut self) -> Result<(), AofDirError> {
         let files = match self.fs.list(&self.dir) {
             Ok(files) => files,
@@ -251,7 +251,8 @@ impl AofDir {
         Some(self.dir.join(&part.name))
     }
 
-    /// Returns the path of the last incremental file if an earlier server process wrote it.
+    /// Returns the path of the last incremental file. Returns `None` if there is no such file, or if this process
+    /// created it.
     pub fn inherited_path(&self) -> Option<PathBuf> {
         self.last_path().filter(|_| !self.begun)
     }
@@ -289,7 +290,7 @@ impl AofDir {
         self.unsaved
     }
 
-    /// Sets whether obsolete files are kept or removed from now on.
+    /// If `keep` is true, obsolete files are kept from now on. Otherwise they are removed.
     pub fn set_keep_history(&mut self, keep: bool) {
         self.keep_history = keep;
     }
@@ -301,8 +302,9 @@ impl AofDir {
             && !self.unsaved
             && let Some((path, _)) = self.parts().last()
         {
-            // Sync the last file before adding another, because the previous process may have been killed before
-            // syncing it. The loader tolerates a partial write only at the end of the last file.
+            // Sync the last file before adding a new one. If the previous process was killed, the file may have
+            // unsynced data, which a power failure could truncate. The loader rejects a truncated file unless it is the
+            // last one.
             self.fs.sync(&path).map_err(at(&path))?;
         }
         if let Some(path) = self.last_path()
@@ -316,11 +318,11 @@ impl AofDir {
         self.next_increment()
     }
 
-    /// Merges the newest incremental files if there are many small files. Small files accumulate because each restart
-    /// can add a file.
+    /// Merges the newest incremental files if there are many small ones. They accumulate because each restart can add a
+    /// file.
     ///
-    /// Call this only after loading all files. Loading removes any partial write at the end, which must not be copied
-    /// into the merged file.
+    /// Call this only after loading the AOF. Until then, the last file may end in a partial write, and merging would
+    /// copy those bytes.
     pub fn merge_increments(&mut self) -> Result<(), AofDirError> {
         if self.begun || self.unsaved {
             return Ok(());
@@ -329,8 +331,8 @@ impl AofDir {
         for part in self.manifest.increments.iter().rev() {
             let path = self.dir.join(&part.name);
             bytes += self.fs.len(&path).map_err(at(&path))?;
-            // Do not merge a file that ends in preallocated padding. The loader treats padding in mid-file as lost
-            // data.
+            // Do not merge a file that ends in preallocated padding. The padding would end up in the middle of the
+            // merged file, where the loader would take it for lost data.
             if bytes > MAX_MERGE_BYTES || ending(&*self.fs, &path).map_err(at(&path))?.is_some() {
                 break;
             }
@@ -439,20 +441,23 @@ impl AofDir {
         self.begun
     }
 
-    /// Creates a new file to replace the damaged end of the last incremental file after a disk error. The new file
-    /// becomes part of the AOF only when [`AofDir::finish_successor`] is called. `begin_successor` can be retried.
+    /// Starts the recovery from a disk error that damaged the end of the last incremental file. Returns a new file,
+    /// which will replace the damaged part. [`AofDir::finish_successor`] later adds the new file to the AOF. It is safe
+    /// to call `begin_successor` again.
     pub fn begin_successor(&mut self) -> Result<Box<dyn WriteFile>, AofDirError> {
         let path = self.temporary_increment();
         self.fs.create(&path).map_err(at(&path))
     }
 
-    /// Completes the recovery from a disk error by adding the replacement file from `begin_successor` to the manifest.
-    /// That file must already be synced. The damaged file is truncated to `good` bytes, or removed if `good` is 0.
+    /// Completes the recovery from a disk error. Adds the file that `begin_successor` created to the manifest. The
+    /// caller must sync that file first. `good` is the number of bytes to keep in the damaged file. If it is 0, the
+    /// damaged file is removed.
     pub fn finish_successor(&mut self, good: u64) -> Result<(), AofDirError> {
         let part = self.unused_increment()?;
         let (temporary, path) = (self.temporary_increment(), self.dir.join(&part.name));
         self.fs.rename(&temporary, &path).map_err(at(&path))?;
-        // Never reuse this sequence number. Even a manifest update that reports an error may have reached the disk.
+        // Never reuse this sequence number, even if saving the manifest fails below. The manifest may reach the disk
+        // despite the error.
         self.manifest.skip(&part);
         self.abandoned.push(part.clone());
         self.fs.sync_dir(&self.dir).map_err(at(&self.dir))?;
@@ -495,8 +500,8 @@ impl AofDir {
         self.remove_unlisted(&self.manifest.increments);
     }
 
-    /// Removes the files in `parts`, except those listed in the manifest on disk. Errors are ignored, because a
-    /// leftover file is overwritten when its sequence number is reused.
+    /// Removes each file in `parts` unless the on-disk manifest lists it. Errors are ignored, because a leftover file
+    /// is harmless: a new file with the same sequence number overwrites it.
     fn remove_unlisted(&self, parts: &[AofPart]) {
         let path = self.manifest_path();
         let mut text = Vec::new();
@@ -560,8 +565,8 @@ impl AofDir {
         }
     }
 
-    /// Gives incremental files their final names. A file has a temporary prefix if it was created before its base file
-    /// existed.
+    /// Removes `TEMP_PREFIX` from the names of the incremental files. They get this prefix if they are created before
+    /// the base file exists.
     fn name_increments(&mut self) -> Result<(), AofDirError> {
         for part in &mut self.manifest.increments {
             if let Some(name) = part.name.strip_prefix(TEMP_PREFIX) {

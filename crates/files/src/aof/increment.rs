@@ -34,14 +34,14 @@ use crate::fs::{Fs, SyncFile, WriteFile};
 
 /// Number of bytes preallocated at a time.
 const ROOM: u64 = 1 << 20;
-/// Space is preallocated only while the average write is at most this size, in bytes. Larger writes gain little,
-/// because syncing their data costs more than syncing the file length.
+/// Preallocation is turned off while the average write is larger than this many bytes. Preallocation only saves syncing
+/// the file length, which is a small part of the cost of a large write.
 const MAX_AVERAGE_GROUP_BYTES: u64 = 8 << 10;
 /// Maximum size of one write to preallocated space, in bytes.
 const MAX_GROUP_BYTES: u64 = 64 << 10;
 /// Average write size assumed for a new file, in bytes.
 const INITIAL_AVERAGE_BYTES: u64 = MAX_AVERAGE_GROUP_BYTES * 5 / 4;
-/// Smoothing divisor for the moving average of the write size. The latest write has a weight of 1/8.
+/// Controls how fast the moving average of write sizes adapts. Each new write contributes 1/8 of the average.
 const SMOOTHING_DIVISOR: u64 = 8;
 /// Length of a padding line, in bytes. Each line ends at a file offset that is a multiple of this length.
 const PADDING_LINE_BYTES: u64 = 64;
@@ -51,7 +51,8 @@ const BLOCK: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
 /// Maximum length of the `#SUM:` line that precedes a group of commands, in bytes.
 const MAX_HEADER_BYTES: u64 = 64;
-/// Maximum length of the trailing zeros in a file that are treated as a write lost in a crash, in bytes.
+/// A write that is lost in a crash can leave zeros at the end of a file. At most this many zero bytes are accepted as
+/// such a lost write.
 const MAX_ZERO_BYTES: u64 = 256 << 20;
 const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
@@ -74,8 +75,8 @@ pub(super) struct LineTracker {
 }
 
 impl LineTracker {
-    /// Checks the next line, which is an annotation or the start of a command. `line` excludes the terminator. Returns
-    /// `false` if data is missing before this line.
+    /// Returns `false` if data is missing between the previous line and `line`, which starts at file offset `at`.
+    /// `line` is an annotation or the first line of a command, without the line ending.
     pub fn follows(&mut self, line: &[u8], at: u64) -> bool {
         if at == 0 {
             self.is_ours = line.starts_with(FIRST_LINE.as_bytes());
@@ -157,8 +158,8 @@ impl Increment {
         Ok(())
     }
 
-    /// Writes complete commands and flushes them to the OS. A command may be split across `pieces`. Set `waits` if
-    /// [`Self::sync`] will be called next and a client is waiting for that sync.
+    /// Writes `pieces` and flushes them to the OS. Together, the pieces must form whole commands, but one command may
+    /// span several pieces. Set `waits` if a client is waiting for a [`Self::sync`] that follows this write.
     ///
     /// # Errors
     /// Returns an error if the disk fails. Everything written since the last sync is then unusable.
@@ -238,7 +239,8 @@ impl Increment {
         Ok(())
     }
 
-    /// Extends the preallocated space if necessary. Returns `true` if a write of size `bytes` now fits.
+    /// Returns `true` if a write of `bytes` bytes fits in the preallocated space. If there is too little space, first
+    /// tries to preallocate more.
     fn has_room(&mut self, bytes: u64) -> io::Result<bool> {
         let to = self.len + MAX_HEADER_BYTES + bytes + PADDING_LINE_BYTES;
         if self.room_to.is_some_and(|end| to <= end) {
@@ -251,8 +253,8 @@ impl Increment {
         }
     }
 
-    /// Preallocates space and syncs the file, so that the space is ready for use. All earlier data must already be
-    /// synced.
+    /// Preallocates space at the end of the file and syncs it. Returns `false` if the disk is too full. The caller must
+    /// have synced all earlier writes.
     fn make_room(&mut self) -> io::Result<bool> {
         let end = (self.len + ROOM).next_multiple_of(BLOCK);
         let made = self.file.write_at(self.len, &room(self.len, end, self.id));
@@ -267,8 +269,8 @@ impl Increment {
             }
             // The disk is too full for preallocation. Fall back to a normal append, which needs less space.
             Err(error) if NO_SPACE.contains(&error.kind()) => {
-                // Disable preallocation for the next few hundred writes. Only small writes use it, so set the average
-                // write size to a huge value.
+                // Disable preallocation for the next few hundred writes. Space is preallocated only while the average
+                // write is small, so a huge average turns it off.
                 self.average_write_bytes = u64::MAX / SMOOTHING_DIVISOR;
                 self.cut()?;
                 // Sync the truncation. Otherwise pieces of the removed padding could reappear after a machine crash.
@@ -312,9 +314,9 @@ fn sum(id: u64, at: u64, pieces: &[impl AsRef<[u8]>]) -> u64 {
     sum.get()
 }
 
-/// Returns the number of line-ending bytes left over when a write overwrites padding up to offset `at`. The result is 2
-/// if only CRLF remains of the padding line, 1 if only LF remains, and 0 otherwise. Such leftover bytes are not a valid
-/// annotation, because they have no leading `#`.
+/// Returns how many bytes of a padding line's CRLF would stand alone after a write that ends at offset `at`. The result
+/// is 2 if the write overwrites everything but CRLF, 1 if it leaves only LF, and 0 otherwise. Without a leading `#`,
+/// these bytes are not a valid AOF annotation.
 fn torn_line(at: u64) -> usize {
     match PADDING_LINE_BYTES - at % PADDING_LINE_BYTES {
         left @ 1..=2 => left as usize,
@@ -322,7 +324,7 @@ fn torn_line(at: u64) -> usize {
     }
 }
 
-/// Returns the padding from offset `start` to `end`, which is the end of the file.
+/// Returns the padding bytes that fill the file offsets `start..end`. The file must end at `end`.
 fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
     let mut bytes = vec![b'#'; (end - start) as usize];
     let first = (PADDING_LINE_BYTES - start % PADDING_LINE_BYTES) as usize;
@@ -344,9 +346,10 @@ fn room(start: u64, end: u64, id: u64) -> Vec<u8> {
 pub enum IncrementTail {
     /// The data ends at this offset. The rest of the file is unused preallocated space.
     Room(u64),
-    /// An incomplete write follows this offset. The machine crashed, or the file was copied while being written.
+    /// The valid data ends at this offset, and the bytes after it are a partial write. Either the machine crashed, or
+    /// the file was copied during the write.
     Torn(u64),
-    /// Previously synced data is corrupt at this offset.
+    /// The data at this offset is corrupt. It had already been synced, so a crash does not explain the damage.
     Damaged(u64),
 }
 
@@ -361,8 +364,8 @@ pub fn ending(fs: &dyn Fs, path: &Path) -> io::Result<Option<IncrementTail>> {
         return Ok(None);
     };
     let line = fs.read_at(path, last, PADDING_LINE_BYTES as usize)?;
-    // Trailing zeros indicate a lost write only in a plaintext file of commands, which starts with `#` or `*`. RDB
-    // files and encrypted files can legitimately end with a zero.
+    // If a plaintext file of commands ends with zeros, a write was lost. Such a file starts with `#` or `*`. The rule
+    // does not apply to RDB files or encrypted files, whose last byte may well be zero.
     if line.last() == Some(&0) && matches!(fs.read_at(path, 0, 1)?[..], [b'#' | b'*' | 0]) {
         return Ok(trailing_zeros_start(fs, path, len)?.map(IncrementTail::Torn));
     }

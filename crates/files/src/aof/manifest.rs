@@ -187,8 +187,8 @@ impl Manifest {
         self.increments.push(part);
     }
 
-    /// Records a completed rewrite. The new `base` contains all changes made before incremental file number `first`.
-    /// The files that it replaces move to `history`.
+    /// Records a completed rewrite. `base` replaces the old base and all incremental files with a sequence number below
+    /// `first`. The replaced files move to `history`.
     pub fn rebase(&mut self, base: AofPart, first: u64) {
         let old = self.base.replace(base);
         let at = self.increments.partition_point(|part| part.seq < first);

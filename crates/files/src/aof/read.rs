@@ -44,12 +44,13 @@ const LINE_MAX: usize = 128;
 /// Maximum number of arguments per command. It matches the protocol limit, so every acknowledged command can be read
 /// back.
 const MAX_ARGS: u64 = i32::MAX as u64;
-/// Maximum argument length, in bytes. It is huge because `proto-max-bulk-len` can be. A corrupt length cannot exhaust
-/// memory, because the buffer grows only as bytes are read.
+/// Maximum argument length, in bytes. The limit is huge because `proto-max-bulk-len` can be set very high. A corrupt
+/// length cannot exhaust memory, because the buffer grows only as bytes are read.
 const ARG_MAX: u64 = 1 << 40;
 /// Maximum number of commands decoded per batch.
 const MAX_BATCH_COMMANDS: usize = 256;
-/// Decoder limits for files written by this server. Only argument and line lengths are restricted.
+/// The limits used when decoding an AOF. They restrict the length of an argument and of a line, but not the total size
+/// of a command.
 const LIMITS: DecodeLimits = DecodeLimits {
     max_bulk_len: ARG_MAX as usize,
     max_inline_len: LINE_MAX,

@@ -61,8 +61,8 @@ impl EncryptedFs {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the keys for reading a file. These are the currently configured keys. If this instance wrote the file,
-    /// the key used for writing is included too.
+    /// Returns the keys to try when decrypting a file: all configured keys, plus the file's original key if this
+    /// `EncryptedFs` wrote the file.
     fn keys_for(&self, path: &Path) -> Option<Arc<KeyRing>> {
         let keys = self.keys();
         match self.written().get(path) {
@@ -137,8 +137,8 @@ impl Read for CutOff {
 
 type Shared = Arc<Mutex<EncryptWriter<Box<dyn WriteFile>>>>;
 
-/// An encrypted file that is open for writing. The writer is shared with the handles used for syncing, because a sync
-/// must include data that the writer has not flushed yet.
+/// An encrypted file that is open for writing. Its sync handles share the `EncryptWriter`, because they must flush the
+/// writer's buffer before they sync.
 struct EncryptedFile(Shared);
 
 fn lock(file: &Shared) -> MutexGuard<'_, EncryptWriter<Box<dyn WriteFile>>> {

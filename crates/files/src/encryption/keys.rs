@@ -39,7 +39,7 @@ pub enum KeyFileError {
         /// Description of the expected format.
         what: &'static str,
     },
-    /// An existing ID now refers to a different key.
+    /// The key file assigns a different key to an ID that is already in use.
     #[error(
         "the encryption-key-file gives the key \"{0}\" a different value: files encrypted with it would become unreadable; give the new key an id of its own"
     )]
@@ -154,7 +154,7 @@ impl KeyRing {
         all
     }
 
-    /// Returns the ID of the encryption key.
+    /// Returns the ID of the first key, which is used to encrypt new data.
     pub fn first_id(&self) -> &str {
         &self.keys[0].0
     }

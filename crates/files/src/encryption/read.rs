@@ -56,7 +56,8 @@ impl<R: Read> DecryptReader<R> {
         Self::with_segment(file, Some(keys), end, BLOCKS_PER_SEGMENT)
     }
 
-    /// Creates a reader with an optional key ring. The derived key changes every `segment` blocks.
+    /// Creates a reader that derives a new decryption key after every `segment` blocks. The key ring `keys` is
+    /// optional.
     pub(super) fn with_segment(
         mut file: R,
         keys: Option<&KeyRing>,
@@ -186,10 +187,10 @@ impl<R: Read> DecryptReader<R> {
         Ok(Ok(true))
     }
 
-    /// Checks a block that appears to be truncated. Returns `true` if the block is actually complete, but one byte of
-    /// its length field is corrupt. `got` is the number of bytes available.
+    /// Distinguishes a truncated block from a complete block that has one corrupt byte in its length field. Returns
+    /// `true` in the second case. `got` is the number of bytes that could be read.
     ///
-    /// Without this check, recovery would truncate the log at this block and lose all later data.
+    /// Without this check, recovery would treat the corrupt block as the end of the file and discard all later data.
     fn has_other_length(&self, word: u32, got: usize) -> bool {
         let own = word.to_le_bytes();
         let words = (0..own.len()).flat_map(|place| {
@@ -219,7 +220,8 @@ impl<R: Read> DecryptReader<R> {
 
     /// Decrypts the current block. Returns `false` if authentication fails.
     fn decrypt(&mut self, last: bool) -> bool {
-        // Switch to the next key every `segment` blocks. Like the writer, never switch for the file's last block.
+        // Switch to the next key after every `segment` blocks. The file's last block is an exception: the writer
+        // encrypts it with the current key, so the reader must not switch either.
         if self.blocks == self.segment && !last {
             self.cipher = Some(DecryptorBE32::from_aead(
                 self.segments.next(),

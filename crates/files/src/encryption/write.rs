@@ -47,7 +47,7 @@ impl<W: Write> EncryptWriter<W> {
         Self::with_segment(file, keys, salt, BLOCKS_PER_SEGMENT)
     }
 
-    /// Starts a file whose derived key changes every `segment` blocks.
+    /// Starts an encrypted file. A new encryption key is derived after every `segment` blocks.
     pub(super) fn with_segment(
         mut file: W,
         keys: &KeyRing,

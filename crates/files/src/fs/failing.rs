@@ -41,8 +41,8 @@ enum Takes {
 }
 
 impl FaultPlan {
-    /// Counts an operation and decides its outcome. Returns `Ok(false)` if the operation runs normally, `Ok(true)` if
-    /// it must stop halfway, and an error if it must fail without effect.
+    /// Counts a file operation and decides whether to inject the fault. `Ok(false)` means that the operation runs
+    /// normally. `Ok(true)` means that it stops halfway. An error means that it fails without changing anything.
     fn count(&self, takes: Takes) -> io::Result<bool> {
         let number = self.count.fetch_add(1, Ordering::Relaxed);
         let at = self.at.load(Ordering::Relaxed);
@@ -59,7 +59,7 @@ impl FaultPlan {
         }
     }
 
-    /// Counts an atomic operation, which cannot stop halfway.
+    /// Counts one operation, and fails if a fault is due. Use this for operations that cannot be partly completed.
     fn whole(&self, takes: Takes) -> io::Result<()> {
         if self.count(takes)? {
             return Err(stopped());

@@ -1,6 +1,5 @@
-//! An in-memory file system that models power loss. After a power loss, each file has the contents from its last sync,
-//! and each directory has the entries from its last sync. This loses more than most real file systems do, but POSIX
-//! allows it.
+//! An in-memory file system that models power loss. A power loss resets every file and directory to its state at its
+//! last sync. Most real file systems lose less data, but POSIX allows this worst case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -15,7 +14,7 @@ pub struct MemoryFs(Arc<Mutex<Disk>>);
 
 #[derive(Clone, Debug, Default)]
 struct Disk {
-    /// Files by number.
+    /// The contents of each file, indexed by a number that acts like an inode number.
     files: BTreeMap<u64, FileContent>,
     next: u64,
     names: BTreeMap<PathBuf, u64>,
@@ -64,11 +63,11 @@ pub enum Survives {
     Everything,
     /// Only synced data survives.
     Synced,
-    /// Synced data and the first half of the unsynced changes survive. So do all directory changes (created, renamed
-    /// and removed files).
+    /// All synced data survives, plus the first half of the unsynced changes. Creating, renaming and removing files
+    /// always takes effect.
     HalfOfTheRest,
-    /// Synced data survives. Where data was overwritten without a sync, only the second half of the new data survives,
-    /// as when a disk reorders writes. All directory changes (created, renamed and removed files) survive.
+    /// Simulates a disk that reorders writes: an unsynced overwrite keeps its second half and loses its first half.
+    /// Synced data survives. Creating, renaming and removing files always takes effect.
     OtherHalf,
 }
 
@@ -82,7 +81,8 @@ impl MemoryFs {
     pub fn after_crash(&self, survives: Survives) -> Self {
         let mut disk = self.disk().clone();
         match survives {
-            // The machine keeps running, and unsynced data stays unsynced.
+            // Only the process crashed, so the disk is unchanged. Its unsynced data is still at risk from a later power
+            // loss.
             Survives::Everything => return Self(Arc::new(Mutex::new(disk))),
             Survives::Synced => disk.names.clone_from(&disk.synced_names),
             Survives::HalfOfTheRest | Survives::OtherHalf => disk.synced_names.clone_from(&disk.names),

@@ -94,7 +94,8 @@ impl Fs for RealFs {
 
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(path)?;
-        // Sync first, so that a crash cannot leave the new length with unwritten data.
+        // Sync the data before changing the length. Otherwise, after a crash, the file could have its new length but
+        // lack some of its data.
         file.sync_data()?;
         file.set_len(len)?;
         file.sync_all()

@@ -1,4 +1,4 @@
-//! Tests that the implementations behave alike and that file replacement is atomic.
+//! Checks that the implementations of `Fs` behave alike, and that `replace` replaces a file atomically.
 
 use std::io::{self, Read, Write};
 use std::path::Path;

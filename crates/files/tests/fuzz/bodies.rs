@@ -36,8 +36,8 @@ pub fn log(data: &[u8]) {
     assert!(items.starts_with(&kept));
 }
 
-/// Fuzzes `ending`, which finds the end of the valid data in an unfinished incremental file. Any reported offset must
-/// lie within the file.
+/// Fuzzes the function `ending`, which finds where the valid data ends in an incremental AOF file after a crash. Checks
+/// that the returned offset is within the file.
 pub fn log_end(data: &[u8]) {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let written = fs.create(path).and_then(|mut file| file.write_all(data));
@@ -50,7 +50,7 @@ pub fn log_end(data: &[u8]) {
     }
 }
 
-/// Returns an incremental file with preallocated space, as left by a killed server.
+/// Returns an incremental AOF file that ends with unused, preallocated space. A killed server leaves such a file.
 pub fn unfinished() -> Vec<u8> {
     let (fs, path) = (MemoryFs::new(), Path::new("increment"));
     let mut increment = Increment::new(fs.create(path).expect("memory has room"));
@@ -89,7 +89,7 @@ pub fn plain() -> Vec<u8> {
     (0..70_000_u32).map(|i| (i % 251) as u8).collect()
 }
 
-/// Returns the sample file's key.
+/// Returns a key ring with the encryption key of the sample file.
 pub fn keys() -> KeyRing {
     KeyRing::parse("one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f").expect("a key")
 }
@@ -119,7 +119,7 @@ pub fn encrypted(data: &[u8]) {
         if whole && end == AllowedEnd::Marked {
             assert!(data == file);
         }
-        // Check that reading again after an error also fails, and yields no wrong data.
+        // After a failed read, the next read must fail too, and must not return wrong data.
         if !whole {
             assert!(reader.read_to_end(&mut out).is_err());
             assert!(plain.starts_with(&out));

@@ -13,8 +13,8 @@ use tikv_jemalloc_ctl::thread;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Runs `read` and asserts that it allocates at most 1 MiB plus 100 times the input size. The factor is large because a
-/// one-byte argument takes 40 bytes on the heap, and growing buffers allocate more.
+/// Runs `read` and asserts that it allocates at most `1 MiB + 100 * input.len()` bytes. The factor is large because a
+/// one-byte argument takes 40 bytes on the heap, and because a buffer is counted again each time it grows.
 fn measured(input: &[u8], read: impl FnOnce()) {
     let allocated = || thread::allocatedp::read().expect("jemalloc counts").get();
     let before = allocated();
@@ -69,7 +69,8 @@ fn run(target: &str, rounds: usize, seeds: &[Vec<u8>], words: &[&str], body: fn(
     }
 }
 
-/// Mutates only the regions that matter: the checksummed commands and the last padding line.
+/// Checks that the reported end of the valid data lies within the file. The test mutates only the checksummed commands
+/// and the last padding line, because they determine that result.
 #[test]
 fn end_of_unfinished_log_is_within_the_file() {
     let seed = bodies::unfinished();
@@ -98,7 +99,8 @@ fn end_of_unfinished_log_is_within_the_file() {
         if rng.random_bool(0.3) {
             mutate(&mut last, &words, &mut rng);
         }
-        // Preserve the file's length where possible.
+        // The mutations may have resized `front` and `last`. Resize the part between them so that the file keeps its
+        // original length, if possible.
         let middle = (seed.len() - front.len()).saturating_sub(last.len());
         front.extend_from_slice(&seed[seed.len() - line - middle..seed.len() - line]);
         front.extend_from_slice(&last);

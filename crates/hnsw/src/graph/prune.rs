@@ -6,12 +6,13 @@ use super::{Graph, Neighbor, PairDistance};
 const SCAN_LIMIT: usize = 32;
 
 impl Graph {
-    /// Returns the smallest number of links that the graph tries to give each node.
+    /// Returns the desired minimum number of links per node on `layer`. The minimum is not guaranteed.
     pub(super) fn min_links(&self, layer: usize) -> usize {
         (self.capacity(layer) / 4).max(2)
     }
 
-    /// Removes one link of `node` if it has too many. The node keeps the extra link if none can be removed safely.
+    /// Removes one link if `node` exceeds its link capacity on `layer`. Does nothing if no link is safe to remove, so
+    /// the node can remain over capacity.
     pub(super) fn prune(&mut self, node: u32, layer: usize, distance: PairDistance<'_>) {
         if self.links(node, layer).len() <= self.capacity(layer) {
             return;
@@ -50,8 +51,8 @@ impl Graph {
             })
     }
 
-    /// Finds a link that the node can hand over to a neighbor. Returns two nodes, `(far, target)`. The caller can
-    /// unlink `far` from this node and link it to `target` instead.
+    /// Finds a link that can be moved from this node to one of its neighbors. Returns `(far, target)`. The caller can
+    /// then replace the link between this node and `far` with a link between `target` and `far`.
     fn movable_link(
         &self,
         neighbors: &[Neighbor],

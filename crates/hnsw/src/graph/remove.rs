@@ -6,8 +6,8 @@ use super::{Graph, PairDistance};
 const PARTNER_LIMIT: usize = 32;
 
 impl Graph {
-    /// Removes a node. The last node takes over the freed ID. `distance` is called with the IDs from before the
-    /// removal.
+    /// Removes node `id`, and gives its ID to the node with the highest ID. The `distance` callback still receives the
+    /// old IDs.
     pub fn swap_remove(&mut self, id: u32, distance: PairDistance<'_>) {
         for layer in 0..=self.level(id) {
             let neighbors: Vec<_> = self
@@ -59,7 +59,8 @@ impl Graph {
                 grown.extend([nodes[a], nodes[b]]);
             }
         }
-        // Limit the pruning work, because a graph loaded from a file can have far more than `m` links per node.
+        // Prune only a limited number of nodes. `grown` can be very long if the graph was loaded from a file, because
+        // the removed node may then have had far more than `m` links.
         for &node in grown.iter().take(4 * self.capacity(layer)) {
             self.prune(node, layer, distance);
         }

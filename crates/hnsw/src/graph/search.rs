@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use super::{Graph, QueryDistance};
 
-/// A node and its distance from a query. Neighbors are ordered by distance, and then by descending ID.
+/// A node and its distance from a query. Nearer neighbors sort first. At equal distance, the higher ID sorts first.
 #[derive(Clone, Copy, Debug)]
 pub struct Neighbor {
     /// The node.
@@ -17,10 +17,10 @@ pub struct Neighbor {
 /// Restricts the results of a search. The search still follows the links of rejected nodes.
 #[derive(Clone, Copy)]
 pub struct GraphFilter<'a> {
-    /// Returns `true` if a node may be a result.
+    /// Returns `true` if the search is allowed to return the node with this ID.
     pub accepts: &'a dyn Fn(u32) -> bool,
-    /// Maximum number of nodes whose links are followed. This limit stops an approximate search if the filter rejects
-    /// most nodes.
+    /// The search stops after it has followed the links of this many nodes. Without the limit, a filter that rejects
+    /// most nodes could make the search visit the whole graph.
     pub max_expansions: usize,
 }
 
@@ -57,7 +57,8 @@ impl Graph {
 
     /// Searches from the top layer down, and returns the starting nodes for a search in layer `target`.
     pub(super) fn descend(&self, distance: QueryDistance<'_>, target: usize) -> Vec<Neighbor> {
-        /// Number of candidates kept in the upper layers. With only one, the search often ends in a local minimum.
+        /// Number of candidates that the search keeps in each upper layer. A search with a single candidate often gets
+        /// stuck in a local minimum.
         const UPPER_EF: usize = 4;
         let entry = Vec::from_iter(self.entry.map(|id| Neighbor {
             id,
@@ -109,7 +110,7 @@ impl Graph {
     }
 }
 
-/// The nearest accepted nodes found so far.
+/// The results so far: the nearest nodes that have passed the filter.
 struct NearestNodes<'a> {
     heap: BinaryHeap<Neighbor>,
     limit: usize,
@@ -130,9 +131,11 @@ impl<'a> NearestNodes<'a> {
         self.heap.len() < self.limit || self.heap.peek().is_some_and(|farthest| node <= *farthest)
     }
 
-    /// Adds `node` to the results if it is near enough and passes the filter. Returns `true` if it is near enough,
-    /// regardless of the filter. A node never replaces a result at the same distance. Otherwise the search would visit
-    /// every copy of a duplicated vector.
+    /// Returns `true` if `node` is near enough to be a result. If it also passes the filter, it is added to the
+    /// results.
+    ///
+    /// Once the results are full, a node must be strictly nearer than the farthest result. If ties were accepted, the
+    /// search would visit every copy of a duplicated vector.
     fn offer(&mut self, node: Neighbor) -> bool {
         let is_full = self.heap.len() == self.limit;
         if is_full

@@ -101,8 +101,8 @@ impl PointCloud {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Checks the graph's invariants under random insertions and removals. The case of 0 dimensions covers a graph in
-    /// which all points are equal.
+    /// Checks that random insertions and removals preserve the graph's invariants. `dimensions` may be 0, which makes
+    /// all points equal.
     #[test]
     fn changes_preserve_the_invariants(seed: u64, m in 4..8usize, dimensions in 0..8usize) {
         let mut cloud = PointCloud::new(m, dimensions, seed);

@@ -64,7 +64,7 @@ impl Extent {
     }
 }
 
-/// Block size, in bytes. Blocks are small so that the log stays in the CPU cache when it has no readers.
+/// Size of a block of the log, in bytes. The size is small so that a log without readers fits in the CPU cache.
 const BLOCK: usize = 16 << 10;
 /// Size threshold for large appends, in bytes. Data of at least this size is copied into its own block before the log
 /// is locked.
@@ -76,7 +76,8 @@ pub struct ReplicationLog {
     inner: Mutex<LogBlocks>,
     /// True once [`Self::start_recording`] has been called. Written only while `inner` is locked.
     is_recording: AtomicBool,
-    /// True from the first skipped write until recording starts. Written only while `inner` is locked.
+    /// True if the log is not recording yet and has already discarded at least one write. This flag changes only while
+    /// `inner` is locked.
     is_skipping: AtomicBool,
     end: AtomicU64,
     /// Offset just past the last data change.
@@ -103,8 +104,8 @@ struct LogBlocks {
     tail_at: u64,
     keep: usize,
     selected: Option<u32>,
-    /// The database selected at the end of the log. Set only while the log is a copy of another server's replication
-    /// stream.
+    /// The database that is selected after the last command in the log. `None` unless the log is a copy of another
+    /// server's replication stream.
     mirrored: Option<u32>,
     /// Changes of the selected database, as (offset, new database). The database is `None` if it is unknown.
     selections: VecDeque<(u64, Option<u32>)>,
@@ -117,8 +118,8 @@ struct LogBlocks {
 }
 
 impl ReplicationLog {
-    /// Creates an empty log that retains the newest `keep` bytes, plus up to one block. `keep` is raised to at least 16
-    /// KiB, the minimum of `repl-backlog-size`.
+    /// Creates an empty log. The log retains its newest `keep` bytes, and may exceed that size by one block. A `keep`
+    /// below 16 KiB is treated as 16 KiB, the minimum of `repl-backlog-size`.
     pub fn new(keep: usize) -> Self {
         Self {
             inner: Mutex::new(LogBlocks {
@@ -437,8 +438,8 @@ impl LogBlocks {
         }
     }
 
-    /// Appends data that is larger than the backlog, copying only the last `keep` bytes. Used when there are no
-    /// readers.
+    /// Appends `bytes` when they are larger than the whole backlog and the log has no readers. Only the last `keep`
+    /// bytes are copied, because the rest would be dropped immediately.
     fn write_end(&mut self, bytes: &[u8]) {
         let gone = bytes.len() - self.keep;
         self.tail_at = self.end() + gone as u64;
@@ -480,7 +481,8 @@ impl LogBlocks {
 
     /// Returns up to `max` bytes starting at `offset`, which must still be retained.
     fn pieces(&mut self, mut offset: u64, max: usize) -> Vec<Bytes> {
-        // Copy small reads out of `tail`. Sharing the bytes instead would create a tiny block for every read.
+        // If a reader needs only a few bytes from `tail`, it gets a copy. To share the bytes, `tail` would have to
+        // become a block, so every small read would create a tiny block.
         const COPY_THRESHOLD_BYTES: usize = 4 << 10;
         let mut pieces = Vec::new();
         let mut left = max;

@@ -18,8 +18,8 @@ pub struct OffsetGone;
 /// The result of a read: consecutive slices that share the log's memory.
 #[derive(Clone, Debug, Default)]
 pub struct LogChunk {
-    /// The bytes that were read. They cover only part of the offset range if control commands such as PING were
-    /// skipped.
+    /// The bytes that were read. Control commands such as PING may have been skipped, so there can be fewer bytes than
+    /// the offsets suggest.
     pub pieces: Vec<Bytes>,
     /// Offset just past the chunk.
     pub end: u64,
@@ -63,8 +63,8 @@ impl LogReader {
         self.read_from(place, max)
     }
 
-    /// Returns up to `max` bytes from `offset`, which may be ahead of the reader's position. This lets the caller keep
-    /// reading before it has safely stored the earlier data. The log retains that data until the position advances.
+    /// Returns up to `max` bytes starting at `offset`, without moving the reader. `offset` may be ahead of the reader's
+    /// position. The caller can therefore read ahead, and move the reader only when it has safely stored the data.
     ///
     /// # Errors
     /// Returns [`OffsetGone`] if the log was reset.
@@ -111,8 +111,8 @@ impl LogReader {
         }
     }
 
-    /// Registers `waker` to be woken when there is data after `offset`. Returns `true` if such data already exists or
-    /// the log was reset. The caller must not wait in that case.
+    /// Arranges for `waker` to be woken when the log grows past `offset`. Returns `true` if the caller must not wait,
+    /// because the log is already past `offset` or has been reset.
     pub fn register(&self, offset: u64, waker: &Waker) -> bool {
         self.log.register(offset, waker)
     }

@@ -1,23 +1,25 @@
-//! Lets writers bypass a log that has never been needed, so that they do not contend for its lock.
+//! Lets writers skip the replication log until it is first needed, so that they do not contend for its lock.
 //!
-//! A writer decides while it holds its shard locks. The first reader starts at a snapshot point, which is fixed while
-//! all shards are locked and recording is on. Each write is therefore either in the snapshot or in the log after it.
+//! No reader misses a write. A writer decides whether to skip the log while holding its shard locks. The log's first
+//! reader starts from a snapshot. That snapshot begins with all shards locked and with skipping turned off. Each write
+//! is therefore either in the snapshot, or logged after the snapshot began.
 
 use std::sync::atomic::Ordering::{Acquire, Release};
 
 use super::ReplicationLog;
 
 impl ReplicationLog {
-    /// Returns `true` if the caller need not append its write.
+    /// Returns `true` if the caller may skip appending its write to the log.
     ///
-    /// All skipped writes together advance the offset by one. Offset 0 therefore still means that nothing was written,
-    /// and no reader can start before the skipped writes.
+    /// The first skipped write advances the offset by one, and the following ones leave it unchanged. This ensures that
+    /// offset 0 still means "nothing was written". It also prevents a reader from starting at an offset before the
+    /// skipped writes.
     #[inline]
     pub fn try_skip(&self) -> bool {
         self.is_skipping() || (!self.is_recording.load(Acquire) && self.start_skipping())
     }
 
-    /// Returns `true` if a write has been skipped and further writes may be skipped, too.
+    /// Returns `true` if writes are currently left out of the log. This starts with the first skipped write.
     #[inline]
     pub fn is_skipping(&self) -> bool {
         self.is_skipping.load(Acquire)

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub enum AttemptFailure {
     /// The connection failed, or the primary rejected it.
     Link,
-    /// A full synchronization started and then failed, which is expensive for the primary.
+    /// The attempt failed during a full synchronization. Such attempts are expensive for the primary.
     Sync,
 }
 

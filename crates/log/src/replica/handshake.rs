@@ -70,7 +70,7 @@ pub enum HandshakeStep {
     Wait,
     /// Send these bytes, then wait for another line.
     Send(Vec<u8>),
-    /// A snapshot follows, then the stream from `offset`.
+    /// The primary will send a snapshot, and then the replication stream starting at `offset`.
     Full {
         /// The primary's replication ID.
         id: ReplId,
@@ -84,7 +84,8 @@ pub enum HandshakeStep {
     },
 }
 
-/// The reason a handshake failed. The messages are meant for the log, and every failure is retried later.
+/// The reason why a handshake failed. The error messages are written to the server log. The replica retries the
+/// handshake after any of these errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeRefusal {
     /// The primary sent a bad reply to PING.
@@ -236,8 +237,8 @@ impl ReplicaHandshake {
         if self.greeting.promotable {
             conf(&[b"capa", b"promotable"]);
         }
-        // Announce a version that supports hash field expiry. Otherwise a Valkey primary with expiring hash fields
-        // aborts the synchronization.
+        // Announce a Valkey version in which hash fields can expire. If a Valkey primary has such fields, it refuses to
+        // send its snapshot to a replica with an older version.
         out.extend(command(&[b"REPLCONF", b"version", VALKEY_VERSION]));
         self.awaited.push(ExpectedReply::Version);
         out
@@ -266,7 +267,7 @@ impl ReplicaHandshake {
                 let offset = std::str::from_utf8(offset)
                     .ok()
                     .and_then(|o| o.parse::<i64>().ok());
-                // Leave enough headroom that the offset can never overflow.
+                // Reject offsets of 2^62 or more, so that the offset cannot overflow as the log grows.
                 let offset = offset
                     .and_then(|o| u64::try_from(o).ok())
                     .filter(|o| *o < 1 << 62);

@@ -9,7 +9,7 @@ pub const MARK: usize = 40;
 pub enum PayloadHeader {
     /// The snapshot has this length, in bytes.
     Length(u64),
-    /// The snapshot ends with this mark.
+    /// The length is not known in advance. The primary sends these marker bytes again after the snapshot.
     Marked([u8; MARK]),
 }
 

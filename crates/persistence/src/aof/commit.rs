@@ -32,7 +32,7 @@ use crate::Persistence;
 const MAX_INLINE_SYNC_TIME: Duration = Duration::from_micros(300);
 /// Measured durations are capped at this value, so that one disk stall distorts the average for only a few syncs.
 const MAX_SAMPLE_TIME: Duration = Duration::from_millis(8);
-/// Divisor of the moving average: the latest sample has a weight of one eighth.
+/// Controls how fast the moving average adapts. Each new sample contributes 1/8 of the average.
 const AVERAGE_DIVISOR: u32 = 8;
 /// Maximum time that a worker waits for another thread's sync.
 const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
@@ -40,8 +40,8 @@ const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 pub const MAX_INLINE_WRITE_BYTES: u64 = 1 << 20;
 /// If the average write (without its sync) takes longer than this, workers leave writing to the writer thread.
 const MAX_INLINE_WRITE_TIME: Duration = Duration::from_millis(1);
-/// Number of waiting clients that makes a worker write the AOF immediately. With fewer clients, the worker writes the
-/// AOF when it becomes idle.
+/// A worker writes the AOF immediately once this many of its clients are waiting for that write. With fewer clients,
+/// the worker writes when it becomes idle.
 pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 
 /// Moving average of the duration of a disk operation.
@@ -49,12 +49,14 @@ pub const COMMIT_THRESHOLD_CLIENTS: u32 = 64;
 pub struct DiskLatency(Duration);
 
 impl DiskLatency {
-    /// Returns the initial average sync time. Syncing is assumed to be slow until the writer thread has measured it.
+    /// Creates the moving average for sync times. It starts high, so syncs count as slow until the writer thread has
+    /// measured fast ones.
     pub fn for_syncs() -> Self {
         Self(MAX_INLINE_SYNC_TIME)
     }
 
-    /// Returns the initial average write time. Writing is assumed to be fast until a slow write is measured.
+    /// Creates the moving average for write times. It starts at zero, so the disk counts as fast until slow writes are
+    /// measured.
     pub fn for_writes() -> Self {
         Self(Duration::ZERO)
     }
@@ -105,7 +107,8 @@ impl Commits {
         self.quick.store(pace.is_fast(), Ordering::Release);
     }
 
-    /// Stores whether writes (excluding fsync) are slow on average. If so, workers leave them to the writer thread.
+    /// Decides from the average write time `pace`, which excludes fsync, whether the disk is slow. If it is, workers
+    /// leave all writing to the writer thread.
     pub fn set_write_time(&self, pace: DiskLatency) {
         let is_slow = pace.usual() > MAX_INLINE_WRITE_TIME;
         if self.slow_writes.load(Ordering::Relaxed) != is_slow {
@@ -143,7 +146,8 @@ impl Aof {
             .wait_while_for(&mut guard, |()| is_behind(), timeout);
     }
 
-    /// Returns the average fsync time if workers currently call fsync directly, and zero otherwise.
+    /// Returns the average duration of an fsync. Returns zero unless the workers currently sync the AOF on their own
+    /// threads.
     pub fn average_sync_time(&self, persistence: &Persistence) -> Duration {
         let always = persistence.engine.config.appendfsync() == Appendfsync::Always;
         match always && self.commits.quick.load(Ordering::Acquire) {
@@ -152,8 +156,8 @@ impl Aof {
         }
     }
 
-    /// Writes the pending log to the AOF and syncs it if required, or asks the writer thread to do so. A worker calls
-    /// this when it cannot reply to its clients until the AOF reaches `offset`.
+    /// Brings the AOF up to the log offset `offset`. A worker calls this when its replies are waiting for that offset.
+    /// The write and any required sync either happen in this call or are left to the writer thread.
     pub fn commit(&self, persistence: &Persistence, offset: u64) {
         let in_place = match persistence.engine.config.appendfsync() {
             // Leave slow syncs to the writer thread. There is no need to wake that thread here, because every batch of
@@ -187,7 +191,8 @@ impl Aof {
 }
 
 impl Writer {
-    /// Writes the pending log and syncs it if the policy requires. Returns `false` if the writer thread has to do it.
+    /// Writes the new part of the log to the AOF, and syncs the file if `appendfsync` requires it. Returns `false` if
+    /// this work must be left to the writer thread.
     fn commit(&mut self, offset: u64) -> bool {
         let aof = &self.persistence.aof;
         if aof.open_to(&self.persistence) >= offset {
@@ -197,7 +202,7 @@ impl Writer {
         if !is_simple || self.file.is_none() {
             return false;
         }
-        // Read to the end of the log, which is always a record boundary.
+        // Read all the way to the end of the log, so that the chunk never ends in the middle of a record.
         let Ok(chunk) = self.reader.read_changes(self.written.offset, usize::MAX) else {
             return false;
         };

@@ -25,8 +25,8 @@ pub fn write(place: LogPosition, before: u64) -> String {
     format!("#{NAME}{id}:{offset}:{db}:{before}\r\n")
 }
 
-/// Parses a file's last annotation. Returns `None` if it is not a `#HISTORY` line or its byte count is wrong. `before`
-/// is the size of the preceding AOF files, in bytes.
+/// Parses the log position from `note`, the last annotation in an AOF file. `before` is the total size of the earlier
+/// AOF files, in bytes. Returns `None` if `note` is not a `#HISTORY` line, or if the byte count in that line is wrong.
 pub fn read(note: &Note, before: u64) -> Option<LogPosition> {
     let text = std::str::from_utf8(&note.text).ok()?.strip_prefix(NAME)?;
     let mut fields = text.split(':');

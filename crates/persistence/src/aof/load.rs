@@ -31,8 +31,8 @@ const RDB_MAGICS: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the longest RDB magic, in bytes.
 const MAX_MAGIC_BYTES: u64 = 6;
 
-/// An error that prevents loading the data and makes the server exit. The failed load may have cut off an incomplete
-/// final write, but has not changed the files in any other way.
+/// The reason why the data could not be loaded at startup. The server then exits. A failed load leaves the files
+/// unchanged, except that it may have truncated an incomplete write at the end of the AOF.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The AOF directory could not be opened.
@@ -411,8 +411,8 @@ impl Loader<'_, '_> {
     }
 }
 
-/// Adjusts the repair hint for a truncated file in the middle of the AOF. Removing the incomplete command is not a
-/// valid repair there, because later files depend on the missing data.
+/// Replaces the repair hint when a truncated file is not the last file of the AOF. The usual hint is to remove the
+/// incomplete command. That would be wrong here, because later files depend on the missing data.
 fn not_last(error: StartError) -> StartError {
     match error {
         StartError::Part {

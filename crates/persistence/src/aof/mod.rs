@@ -99,12 +99,11 @@ pub struct Aof {
     rotates: AtomicBool,
     /// True if a full sync has replaced the data, so the files are stale until a new base is written.
     needs_new_base: AtomicBool,
-    /// The log is considered safe up to this offset. "Safe" means synced to disk, except with `appendfsync no`, where
-    /// it means written.
+    /// The log offset up to which the AOF is synced to disk. With `appendfsync no`, this is the written offset instead.
     safe: AtomicU64,
     /// The log has been written to the operating system up to this offset. That data survives a process crash.
     written: AtomicU64,
-    /// Writes up to this offset may have been acknowledged to clients before they were synced.
+    /// The log offset up to which clients may have received replies without waiting for an fsync.
     relied_on: AtomicU64,
     /// Total size of the base file and the finished incremental files, in bytes. The current incremental file is
     /// counted separately, in `len`.
@@ -197,9 +196,9 @@ impl Aof {
             .map_or_else(Vec::new, |dir| dir.lock().parts().map(|(path, _)| path).collect())
     }
 
-    /// Starts the writer thread, which copies the log from `reader` to the incremental file in `dir`. If creating that
-    /// file failed, `file` holds the error and writing starts once the disk recovers. The thread is stopped immediately
-    /// if the AOF has been turned off in the meantime.
+    /// Starts the writer thread, which copies the log from `reader` to the incremental file in `dir`. `file` is the
+    /// result of creating that file. If it is an error, the thread starts writing once the disk recovers. If the AOF
+    /// has already been turned off again, the thread is stopped immediately.
     fn start(
         &self,
         persistence: &Arc<Persistence>,
@@ -251,8 +250,8 @@ impl Aof {
         });
         self.set_state(state);
         self.apply_policy(persistence);
-        // Check `appendonly` again. A client may have turned it off while the writer was starting, when there was no
-        // writer to stop yet.
+        // A client may have run `CONFIG SET appendonly no` while the writer thread was starting. That command found no
+        // writer to stop, so apply the setting again.
         self.apply_appendonly(persistence, false)
             .map_err(std::io::Error::other)
     }
@@ -325,8 +324,8 @@ impl Aof {
         }
     }
 
-    /// Updates which replies must wait for the AOF, and wakes the writer. Call after `appendfsync` or the state
-    /// changes.
+    /// Configures the reply gate for the current `appendfsync` and AOF state, and wakes the writer thread. Call this
+    /// after either one changes.
     pub fn apply_policy(&self, persistence: &Persistence) {
         if self.state() == AofState::On {
             persistence
@@ -354,10 +353,12 @@ impl Aof {
         reached.load(Ordering::Acquire)
     }
 
-    /// Returns the log offset that the AOF has reached: the synced offset with `appendfsync always`, and the written
-    /// offset otherwise.
+    /// Returns how much of the log the AOF has stored, as an offset. The first matching case applies:
     ///
-    /// Returns `Some(0)` if a full sync has made the files outdated. Otherwise returns `None` if the AOF is not on.
+    /// - `Some(0)` if the files still hold the data from before a full sync
+    /// - `None` if the AOF is not on
+    /// - the synced offset with `appendfsync always`
+    /// - the written offset otherwise
     pub fn stored_offset(&self, persistence: &Persistence) -> Option<u64> {
         if self.is_outdated() {
             return Some(0);
@@ -370,8 +371,8 @@ impl Aof {
         self.needs_new_base.load(Ordering::Acquire)
     }
 
-    /// Marks the files as outdated after a full synchronization. Without this call, the writer thread would not notice
-    /// until its next read of the log.
+    /// Marks the files as outdated right after a full synchronization. The writer thread also detects the
+    /// synchronization, but only when it next reads the log.
     pub fn mark_outdated(&self) {
         if self.state() == AofState::On {
             self.needs_new_base.store(true, Ordering::Release);
@@ -475,7 +476,7 @@ impl Aof {
         self.wake();
         let refused = {
             let mut asked = self.rotation.lock();
-            // This check can race with the writer stopping. That is safe, because the writer fails any pending request
+            // The writer thread may stop right after this check. That is safe, because it rejects any pending request
             // when it exits.
             (self.state() == AofState::Off).then(|| asked.take()).flatten()
         };
@@ -499,8 +500,8 @@ impl Aof {
     /// Records that the log has been written up to `offset`. Releases the waiting replies unless `appendfsync` is
     /// `always`.
     ///
-    /// `appendfsync` must be read after the write, because a client may have just set it to `always`. With the old
-    /// value, that client's next write would be acknowledged without an fsync.
+    /// This function checks the current `appendfsync`, because a client may have just set the directive to `always`. If
+    /// it used a value from before the disk write, that client's next command could be acknowledged without an fsync.
     fn note_written(&self, persistence: &Persistence, offset: u64) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if self.state() == AofState::On && persistence.engine.config.appendfsync() != Appendfsync::Always {
@@ -517,8 +518,8 @@ impl Aof {
         self.len.store(len, Ordering::Relaxed);
     }
 
-    /// Updates the total size of all AOF files except the current one. The value is informational, so errors are
-    /// harmless.
+    /// Recomputes the total size of all AOF files except the current one. The size is informational, so a failure is
+    /// only logged.
     fn note_finished(&self, dir: &AofDir) {
         match dir.finished_len() {
             Ok(len) => self.finished.store(len, Ordering::Relaxed),
@@ -538,8 +539,9 @@ impl Aof {
         self.balance(persistence);
     }
 
-    /// Records that the AOF has no valid base file, so a restart could not load the data. If the AOF was working
-    /// before, clients still expect durability. In that case, the server refuses writes until a new base file exists.
+    /// Handles a failure to write the base file, without which a restart cannot load the data. If a full sync has made
+    /// the previous files outdated, clients still expect durability. The server then refuses writes until a new base
+    /// file exists.
     fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
         if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
             self.report_error(persistence, Some(error));

@@ -48,8 +48,7 @@ pub struct Rewriting {
     not_before_ms: AtomicI64,
     /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
-    /// A handle to the rewrite that `CONFIG SET appendonly yes` started. CONFIG SET waits on this handle until the
-    /// rewrite has started its snapshot.
+    /// Lets `CONFIG SET appendonly yes` wait until the snapshot for its AOF rewrite has started.
     begun: Mutex<Option<Begun>>,
 }
 
@@ -94,8 +93,8 @@ impl Rewriting {
         self.base_size.store(bytes, Ordering::Relaxed);
     }
 
-    /// Records the outcome of a rewrite. After repeated failures, the next automatic attempt is delayed by up to `most`
-    /// minutes.
+    /// Records the outcome of a rewrite. Repeated failures delay the next automatic attempt. The parameter `most` is
+    /// the maximum delay, in minutes.
     fn note_end(&self, now_ms: i64, began: Instant, failed: bool, most: u64) {
         self.last_failed.store(failed, Ordering::Relaxed);
         self.last_duration_s
@@ -201,8 +200,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
         .scheduled
         .store(false, Ordering::Relaxed);
     let began = Instant::now();
-    // Tuple order matters: `claim` must be dropped before the channel `cut`. If the rewrite fails, dropping the channel
-    // wakes the caller. The caller may start another snapshot at once, which requires that `claim` is already released.
+    // `claim` must precede `cut` in this tuple, so that `claim` is dropped first. If the rewrite fails, dropping the
+    // `cut` sender wakes the caller. The caller may then start another snapshot, and needs the claim to be free.
     crash::spawn_job(
         "aofrewrite",
         (Arc::clone(persistence), claim, cut),
@@ -223,7 +222,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
                 ),
                 Err(error) => tracing::warn!("Background AOF rewrite terminated with error: {error}"),
             }
-            // Use a shorter backoff if client writes are blocked until a rewrite succeeds.
+            // If the AOF needs a new base file, clients cannot write until a rewrite succeeds. Retry sooner in that
+            // case.
             let needs_new_base = persistence.aof.needs_new_base.load(Ordering::Acquire);
             let most = if needs_new_base { 1 } else { MAX_BACKOFF_MINUTES };
             rewriting.note_end(persistence.engine.steady_ms(), began, result.is_err(), most);
@@ -319,8 +319,8 @@ fn begin(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce())
             // The new incremental file is useless without a base file. Stop the AOF, so that the next attempt starts
             // over.
             let _of_no_use = persistence.aof.stop(persistence);
-            // Remove the temporary base. If another thread stopped the AOF, that file may still exist and be as large
-            // as the dataset.
+            // Remove the temporary base file, because it can be as large as the dataset. It is normally gone by now,
+            // but may remain if another thread stopped the AOF.
             let _mostly_gone = persistence.saving.fs.remove(&temporary);
             Err(error)
         }

@@ -1,4 +1,4 @@
-//! The thread that syncs under `appendfsync everysec`, so that the writer thread can keep writing.
+//! The `aof-sync` thread. With `appendfsync everysec`, it calls fsync, so that the AOF writer does not block.
 
 use std::io;
 use std::sync::mpsc::{Sender, SyncSender, sync_channel};
@@ -16,7 +16,7 @@ use super::writer::Message;
 pub struct Syncer {
     jobs: SyncSender<SyncJob>,
     handle: Option<Box<dyn SyncFile>>,
-    /// Number of the incremental file that `handle` belongs to.
+    /// Identifies the AOF file that `handle` refers to. Incremented whenever the writer switches files.
     file: u64,
 }
 
@@ -74,7 +74,7 @@ impl Syncer {
             .map_err(|_| io::Error::other("the fsync thread has exited"))
     }
 
-    /// Returns the result of a sync, or `None` if it was for a previous file.
+    /// Returns the result of a finished fsync. Returns `None` if the writer has since switched to another AOF file.
     pub fn take_result(&mut self, done: Done) -> Option<(AofPosition, io::Result<()>)> {
         if done.job.file != self.file {
             return None;
@@ -83,7 +83,7 @@ impl Syncer {
         Some((done.job.place, done.result))
     }
 
-    /// Drops the cached handle because the writer has moved to another file.
+    /// Drops the cached file handle. Call this when the AOF writer switches to another file.
     pub fn forget_handle(&mut self) {
         self.handle = None;
         self.file += 1;

@@ -53,9 +53,9 @@ fn rotation_after_stop_is_refused() {
     );
 }
 
-/// Scenario: a PING to replicas is logged in the middle of starting an AOF rewrite. The rewrite has chosen its snapshot
-/// offset, but has not requested a new incremental file yet. This is possible because logging a PING needs no shard
-/// lock.
+/// Scenario: an AOF rewrite has chosen its snapshot offset, but has not requested a new incremental file yet. At that
+/// moment, a PING for the replicas is appended to the log. The rewrite's shard locks do not prevent this, because
+/// appending a PING needs no shard lock.
 #[test]
 fn control_command_at_rotation_adds_no_write_to_the_old_increment() {
     let disk = MemoryFs::new();

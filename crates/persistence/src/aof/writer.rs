@@ -39,9 +39,9 @@ use super::sync::{Done, Syncer};
 use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
 
-/// How long the writer thread collects changes before writing them. The delay applies with `appendfsync everysec` or
-/// `no`, when no client is waiting. It avoids waking the thread for every batch of commands, which would slow clients
-/// down more than the write does.
+/// How long the writer thread collects changes before it writes them. The delay applies only if `appendfsync` is
+/// `everysec` or `no`, and no client is waiting. Without the delay, every batch of commands would wake the thread.
+/// Those wake-ups would cost the clients more time than the writes do.
 pub(super) const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Maximum time that the thread sleeps.
 const MAX_IDLE_SLEEP: Duration = Duration::from_millis(500);
@@ -105,7 +105,8 @@ pub struct Writer {
     pub(super) safe: AofPosition,
     /// True if some data was written under `appendfsync no` and has not been synced since.
     is_unsynced: bool,
-    /// Start time of the running background sync, and whether it has been counted as late.
+    /// `Some` while a background sync runs. Holds the time when the sync started, and a flag that is true once the sync
+    /// has been counted as late.
     pub(super) syncing: Option<(Instant, bool)>,
     last_sync: Instant,
     /// Average duration of a sync.
@@ -115,11 +116,11 @@ pub struct Writer {
     pub(super) retry_state: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
-    /// Counts the fsync attempts that workers had made when [`Self::workers_are_syncing`] last ran.
+    /// The number of fsync attempts by workers, as read by the last call to [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The value of `written.offset` when the writer thread last went to sleep.
     offset_at_last_sleep: u64,
-    /// Reply channel of the pending stop request.
+    /// `Some` once the writer has been asked to stop. The writer sends its final result through this channel.
     pub(super) ending: Option<Sender<Result<(), String>>>,
     waker: Waker,
 }
@@ -176,8 +177,8 @@ impl Writer {
         })
     }
 
-    /// Starts a new incremental file, with a SELECT if needed. If the file could not be created or written, the writer
-    /// retries later with a new file.
+    /// Starts writing to a new incremental file. If `select` is given, the file begins with a SELECT of that database.
+    /// If `file` is an error or the write fails, the writer retries later with another file.
     pub fn open(&mut self, file: Result<Box<dyn WriteFile>, AofDirError>, select: Option<u32>) {
         let begun = file.map_err(WriteFailure::from).and_then(|file| {
             self.begin(file, self.written.offset);
@@ -248,7 +249,8 @@ impl Writer {
         Ok(self.sleep_duration(sleep))
     }
 
-    /// Writes new data and syncs if a sync is due. Returns how long to sleep.
+    /// Writes the new log data to the file. Also syncs the file if it is time to do so. Returns how long the thread
+    /// should sleep.
     fn turn(&mut self) -> Result<Duration, WriteFailure> {
         if let Some(retry_state) = &self.retry_state {
             let left = retry_state.retry_at.saturating_duration_since(Instant::now());
@@ -274,9 +276,9 @@ impl Writer {
         // file.
         let rotation = self.persistence.aof.take_rotation();
         if let Some(rotation) = rotation {
-            // The old file must end at offset `rotation.at`, so read the log only up to there. If the writer is already
-            // past that offset, the read returns nothing. This is harmless: the writer gets past that offset only by
-            // skipping commands that the AOF omits, such as PING.
+            // The old file must end at offset `rotation.at`, so read the log only up to there. The writer may already
+            // be past that offset, in which case nothing is read. Even then, the old file contains nothing that belongs
+            // in the new file: past that offset, the writer has only skipped commands that the AOF omits, such as PING.
             let before = rotation.at.saturating_sub(self.written.offset) as usize;
             let chunk = self.reader.read_changes(self.written.offset, before)?;
             let written = self.write_chunk(&chunk.pieces, chunk.end);
@@ -324,8 +326,8 @@ impl Writer {
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))
     }
 
-    /// Writes `pieces` to the current file. Set `waits` if a client is waiting for this data to be synced right
-    /// afterwards.
+    /// Writes `pieces` to the current file. `waits` is true if a sync will directly follow this write and a client is
+    /// waiting for that sync.
     fn write(&mut self, pieces: &[impl AsRef<[u8]>], waits: bool) -> Result<(), WriteFailure> {
         let file = self.file()?;
         file.write(pieces, waits)?;
@@ -333,7 +335,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns a timestamp annotation for the next write if `aof-timestamp-enabled` is set and one is due.
+    /// Returns the timestamp annotation to put before the next write. Returns `None` if `aof-timestamp-enabled` is off,
+    /// or if the file already has a timestamp for the current second.
     fn stamp(&mut self) -> Option<Bytes> {
         let now_s = self.persistence.engine.now_ms() / 1000;
         if !self.persistence.engine.config.aof_timestamp_enabled() || now_s <= self.stamped_s {
@@ -381,7 +384,8 @@ impl Writer {
     }
 
     pub(super) fn fail(&mut self, failure: &WriteFailure) {
-        // After an I/O error, the file's contents past `self.safe` cannot be trusted. Recovery writes them again.
+        // After an I/O error, the part of the file after `self.safe` may be damaged. `recover` will write that data
+        // again.
         self.file = None;
         let now = Instant::now();
         let last_logged = self.retry_state.as_ref().map(|retry_state| retry_state.logged_at);
@@ -423,8 +427,8 @@ impl Writer {
         let mut file = Increment::new(self.dir.lock().begin_successor()?);
         let from = self.safe.offset;
         let mut chunk = self.reader.read_changes(from, usize::MAX)?;
-        // Stop at the offset where the next incremental file must start. As in `write_new`, check this only after
-        // reading the log.
+        // If a switch to a new incremental file is pending, shorten the chunk so that it ends at the offset of the
+        // switch. `rotation_at` must be called after the log is read, for the same reason as in `write_new`.
         if let Some(at) = self.persistence.aof.rotation_at() {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
@@ -495,15 +499,16 @@ impl Writer {
         self.persistence.aof.balance(&self.persistence);
     }
 
-    /// Returns `true` if workers have synced the AOF directly since the last call and will keep doing so.
+    /// Returns `true` if the worker threads currently sync the AOF themselves. A worker must have committed since the
+    /// last call, the policy must be `always`, and the disk must be fast and working.
     fn workers_are_syncing(&mut self) -> bool {
         let visits = self.persistence.aof.commits.visits();
         let came = std::mem::replace(&mut self.seen_visits, visits) != visits;
         came && self.policy() == Appendfsync::Always && self.pace.is_fast() && self.retry_state.is_none()
     }
 
-    /// Returns how long the thread should sleep, up to `most`. Normally, new log data will wake the thread early. This
-    /// does not apply when the thread sleeps for `BATCH_DELAY` to collect changes.
+    /// Returns how long the thread should sleep, at most `most`. New data in the log normally interrupts the sleep. The
+    /// exception is a sleep of `BATCH_DELAY`, whose purpose is to let changes accumulate.
     fn sleep_duration(&mut self, most: Duration) -> Duration {
         if self.retry_state.is_some() || most.is_zero() {
             return most;

@@ -1,4 +1,4 @@
-//! Load progress for INFO and the server log, and cancellation of a load.
+//! Tracks how far loading has progressed, for INFO and the server log. Also allows loading to be cancelled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -9,7 +9,7 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum sleep time. Shorter delays are added up until they reach this value, because a very short sleep always takes
 /// longer than requested.
 const MIN_SLEEP: Duration = Duration::from_micros(200);
-/// How often the loader rereads `key-load-delay` while it sleeps for that delay.
+/// A loader that sleeps because of `key-load-delay` wakes at this interval to see if the setting has changed.
 const DELAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Progress counters and the cancellation flag of one load.
@@ -42,8 +42,8 @@ impl LoadProgress {
         }
     }
 
-    /// Cancels loading. The loader returns [`super::LoadError::Cancelled`] when it reaches its next batch. If it is
-    /// blocked reading a socket, the caller must also wake it.
+    /// Cancels loading. The loader returns [`super::LoadError::Cancelled`] before its next batch. This call does not
+    /// interrupt a blocked socket read, so the caller must do that.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
     }
@@ -105,20 +105,20 @@ impl LoadProgress {
     }
 }
 
-/// Slows a load down, for tests (`key-load-delay`).
+/// Implements `key-load-delay`, which tests use to make loading slower.
 #[derive(Debug, Default)]
 pub(crate) struct LoadDelay {
     pending_delay: Duration,
 }
 
 impl LoadDelay {
-    /// Applies the delay for one loaded key or AOF command. Returns `true` if a delay is configured, in which case
-    /// progress should be published after every key.
+    /// Applies `key-load-delay` after one key or AOF command has been loaded. Returns `true` if a delay is configured.
+    /// The caller should then publish its progress after every key.
     pub(crate) fn key(&mut self, progress: &LoadProgress) -> bool {
         let wait = match progress.key_delay.load(Ordering::Relaxed) {
             0 => return false,
             us @ 1.. => Duration::from_micros(us as u64),
-            // As in Redis, `-n` means one microsecond per `n` keys.
+            // As in Redis, a negative `key-load-delay` is a fraction: -10 means 1/10 microsecond per key.
             keys => Duration::from_nanos(1000 / keys.unsigned_abs()),
         };
         self.pending_delay += wait;

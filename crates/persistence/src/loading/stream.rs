@@ -49,10 +49,10 @@ pub struct LoadOptions {
     pub existing: Existing,
     /// Whether to load expired keys too. A replica does so, because its primary decides when they are deleted.
     pub keep_expired: bool,
-    /// The replication log. It is `Some` when a primary loads its file at startup.
+    /// The replication log, if a primary is loading its file at startup.
     ///
-    /// If the file records a replication position, the log resumes from there. Replicas at that position still have
-    /// every key in the file, so a DEL is logged for each key that is skipped during loading.
+    /// If the file records a replication position, the log resumes from there. Loading may skip a key, for example
+    /// because it has expired. Replicas still have that key, so a DEL for it is added to the log.
     pub log: Option<Arc<ReplicationLog>>,
     /// The current Unix time in milliseconds.
     pub now_ms: i64,
@@ -100,7 +100,7 @@ pub struct Loaded {
     pub repl_stream_db: Option<i32>,
     /// The `aof-base` aux field: true if this RDB is the base of an append-only file.
     pub aof_base: bool,
-    /// Any bytes after the end of the RDB that were already read from the stream.
+    /// The loader may read past the end of the RDB. This field holds those extra bytes.
     pub rest: Vec<u8>,
 }
 
@@ -250,7 +250,8 @@ fn read_all<R: Read>(
                 own.logs = shared.logs.load(Ordering::Relaxed);
                 if let Err(failure) = own.record(LockMode::Free, &mut effects, offset, record) {
                     shared.fail(failure);
-                    // Decode the pending batch too. It comes earlier in the file, so it may contain the first error.
+                    // Decode the pending batch despite this failure. The batch precedes this record in the file, and
+                    // the earliest error is the one to report.
                     shared.send(std::mem::take(&mut batch), alone, &mut own, &mut effects);
                     break;
                 }
@@ -297,7 +298,8 @@ impl Shared<'_> {
         if alone {
             self.take(&batch, own, effects);
         } else {
-            // If the queue is already closed, a decoder has panicked, and that panic will be propagated.
+            // `push` fails only if a decoder thread has panicked and closed the queue. Ignore the failure, because the
+            // panic is propagated later.
             let _taken = self.queue.push(batch);
         }
     }

@@ -168,7 +168,7 @@ fn keys_skipped_by_a_primary_are_logged_after_the_file_offset() {
         assert_eq!(logged.matches("\r\nDEL\r\n").count(), 100);
         assert!(logged.starts_with("*2\r\n$6\r\nSELECT\r\n"), "{logged:.40}");
         assert!(logged.contains("$7\r\nkey:495\r\n") && !logged.contains("key:505"));
-        // A file without a replication ID, from which no replica could resume.
+        // Scenario: the file has no replication ID, so no replica can resume after the file is loaded.
         let bare = Arc::new(ReplicationLog::new(1 << 20));
         let options = LoadOptions {
             log: Some(Arc::clone(&bare)),
@@ -219,7 +219,7 @@ fn first_error_in_the_file_is_reported() {
     let mut file = b"REDIS0010".to_vec();
     for i in 0..50_000 {
         let bad = matches!(i, 30_000 | 40_000);
-        // A compressed string whose decompressed length differs from the declared one.
+        // The bad value is an LZF string that declares a length of 5 bytes but decompresses to 1 byte.
         let value: &[u8] = if bad { b"\xc3\x02\x05\x00a" } else { b"\x04text" };
         let key = format!("{i:05}");
         file.extend_from_slice(&[&[0, 5], key.as_bytes(), value].concat());
@@ -308,7 +308,7 @@ fn a_panic_where_the_file_is_read_ends_the_load() {
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(load)).is_err());
 }
 
-/// One day in microseconds, used as the delay per key.
+/// One day, in microseconds. A load that sleeps this long after each key ends only if it is cancelled.
 const DAY_US: i64 = 86_400_000_000;
 
 #[test]

@@ -11,7 +11,7 @@ pub(super) struct LogOutput {
     /// True if standard error is redirected to the log file. A daemon needs this, because the Rust runtime reports
     /// stack overflows and failed allocations only on standard error.
     captures_stderr: bool,
-    /// The number of lines lost since the last successful write, and the latest error.
+    /// `None` unless writing is failing. Holds the number of lost lines and the most recent error.
     lost: Option<(u64, io::Error)>,
     /// True if the last write stopped in the middle of a line.
     is_mid_line: bool,
@@ -32,8 +32,8 @@ impl LogOutput {
         Ok(output)
     }
 
-    /// Writes a line, including its line ending. If earlier lines were lost, a warning comes first. `format_warning`
-    /// turns the text of that warning into a line.
+    /// Writes `line`, which must include its line ending. If earlier lines could not be written, first writes a warning
+    /// about them. `format_warning` formats that warning as a log line.
     pub fn write(&mut self, line: &str, format_warning: impl FnOnce(String) -> String) {
         if let Err(error) = self.report_gap(format_warning).and_then(|()| self.append(line)) {
             let count = self.lost.as_ref().map_or(0, |(count, _)| *count);

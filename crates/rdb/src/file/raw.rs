@@ -23,8 +23,8 @@ pub enum Raw {
     End,
     /// A key was added to the batch.
     Kept,
-    /// An item that was decoded directly instead of being added to the batch. This applies to keys with large values
-    /// and to all items that are not keys.
+    /// A decoded item. Keys with large values are decoded immediately and never join a batch. So are items other than
+    /// keys.
     Item(RdbItem),
 }
 

@@ -292,7 +292,7 @@ impl<R: Read> FileReader<R> {
     }
 }
 
-/// The result of one read step.
+/// The next thing in the RDB file: the end marker, a complete item, or the start of a key.
 pub(super) enum ItemHead {
     End,
     Item(RdbItem),

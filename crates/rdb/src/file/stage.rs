@@ -34,7 +34,7 @@ enum Form {
     Intset(usize),
     HashListpack(usize),
     ZsetListpack(usize),
-    /// A list of one packed node.
+    /// A list whose elements are all in one listpack.
     Node(usize),
 }
 
@@ -129,7 +129,7 @@ impl StagedKeys {
 
     /// Discards all staged keys.
     pub(super) fn clear(&mut self) {
-        /// Capacity retained by each buffer, in bytes.
+        /// Each buffer is shrunk to at most this many bytes when it is cleared.
         const RETAINED_BYTES: usize = 1 << 20;
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_BYTES);

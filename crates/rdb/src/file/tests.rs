@@ -205,7 +205,8 @@ fn pieces_give_the_same_file_as_the_whole() {
     assert!(read(&pieces).is_ok());
 }
 
-/// Reads all items using raw batches and formats them as text. Batched keys come after the other items.
+/// Reads the file with `next_raw` and returns each item as text. Keys that the reader puts into the `RawBatch` are
+/// listed last.
 fn read_raw(bytes: &[u8]) -> Result<Vec<String>, String> {
     let mut reader = FileReader::new(bytes, &EncodingLimits::default(), true).map_err(|e| e.to_string())?;
     let (mut seen, mut batch) = (vec![reader.version().to_string()], RawBatch::default());

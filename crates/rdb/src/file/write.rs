@@ -15,7 +15,8 @@ use crate::types::{Dialect, Type};
 use crate::value::{type_of, write_value};
 use crate::write::RdbWriter;
 
-/// Settings for converting a key's LRU/LFU clock to the idle time or access frequency that the RDB stores.
+/// An RDB stores an idle time or an access frequency for a key. These settings are needed to compute that number from
+/// the key's LRU/LFU clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clocks {
     /// Current time in milliseconds, from the clock used to record key accesses.
@@ -38,8 +39,8 @@ pub struct FileWriter {
     db: Option<u32>,
     taken: usize,
     keys: u64,
-    /// Keys that have been copied but not yet encoded. This buffer is empty while a collection is being written element
-    /// by element.
+    /// Copies of keys that are waiting to be encoded. No keys wait here while the writer is in the middle of a
+    /// collection that it receives element by element.
     stage: StagedKeys,
 }
 
@@ -120,8 +121,8 @@ impl FileWriter {
         result
     }
 
-    /// Returns the number of bytes waiting for [`FileWriter::drain`]. Keys that are not encoded yet count with their
-    /// uncompressed size.
+    /// Returns the number of buffered bytes that [`FileWriter::drain`] has not taken yet. For keys that are not encoded
+    /// yet, the uncompressed size is used.
     pub fn pending(&self) -> usize {
         self.w.get_ref().len() + self.stage.len()
     }
@@ -214,7 +215,7 @@ impl SnapshotSink for FileWriter {
                 .format
                 .field_expiry()
                 .map_or(Type::Hash, Dialect::field_expiry_hash_type),
-            // Written uncompressed, because compression would need the whole string in one piece.
+            // The string is written uncompressed, because it arrives in pieces and compression needs all of it at once.
             Kind::String => Type::String,
             Kind::List | Kind::Stream | Kind::Extension(_) => {
                 unreachable!("lists and streams do not come in elements")
@@ -223,8 +224,8 @@ impl SnapshotSink for FileWriter {
         self.key(meta, ty);
         self.put(|w| {
             if ty == Type::HashMetadata {
-                // Field expiry times are stored as offsets from a base time. Redis uses the earliest expiry as the
-                // base. That time is not known until the fields have been read, so use Unix time 1 ms instead.
+                // Write the base time, to which the fields' expiry times are relative. Redis uses the earliest expiry
+                // as the base. This writer has not seen the fields yet, so it uses 1 ms after the Unix epoch.
                 w.millis(1)?;
             }
             w.len(len as u64)

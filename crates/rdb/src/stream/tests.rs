@@ -78,8 +78,8 @@ fn released_entries_keep_their_order_and_are_validated() {
     assert!(again.has_released_entries());
     assert_eq!(again.group(b"group").unwrap().in_claim_order(|_| true)[..2], ids);
     assert_eq!(written_as(&again, ty), bytes);
-    // Corrupt the list of IDs that XNACK released. Loading must fail if an ID in this list is a duplicate, belongs to a
-    // consumer, or is not pending.
+    // The RDB lists the entries that XNACK has released. Replace one ID in that list with a duplicate ID, an ID that a
+    // consumer owns, or an ID that is not pending. Loading must fail in each case.
     let at = bytes.windows(16).rposition(|id| id == ids[1].to_bytes()).unwrap();
     for id in [ids[0], StreamId::new(2, 4), StreamId::MAX] {
         let mut bytes = bytes.clone();

@@ -161,7 +161,7 @@ fn every_encoding_is_written_and_read() {
 
 #[test]
 fn redis_reads_what_is_written() {
-    // DUMP of redis-server 7.0.15 with rdbcompression no.
+    // The expected bytes are the output of DUMP on redis-server 7.0.15 with `rdbcompression no`.
     let mut hash = Hash::new();
     hash.set(b"f", b"1", &limits().hash);
     let payload = payload::dump(entry(Value::Hash(hash)).value(), false, Dialect::Redis);
@@ -500,8 +500,8 @@ proptest! {
         prop_assert_eq!(seen(again.value()), seen(value.value()));
     }
 
-    /// Checks that validation is complete: any damaged value that still decodes can be inspected and written without a
-    /// panic.
+    /// Checks that the decoder's validation has no gaps. If the decoder accepts a damaged value, then reading that
+    /// value and encoding it again must not panic.
     #[test]
     fn damaged_values_never_panic(payload in any_value(), changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4), cut in any::<Option<prop::sample::Index>>()) {
         let mut body = payload[..payload.len() - 10].to_vec();

@@ -15,7 +15,7 @@ pub enum ReplicaStage {
     Waiting,
     /// The primary is sending a snapshot to the replica.
     Sending,
-    /// Streaming the log.
+    /// The primary is streaming its log to the replica.
     Online,
     /// The replica asked only for a snapshot (`rdb-only`) and has received it.
     Sent,

@@ -50,8 +50,8 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     }
 }
 
-/// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. Replicas that are still catching up in
-/// a full sync are exempt, because writers are throttled for them instead.
+/// Disconnects replicas whose lag exceeds `client-output-buffer-limit replica`. The limit does not apply while a
+/// replica catches up after starting a full sync. During that time, the primary throttles writers instead.
 fn limit_lag(replication: &Replication, steady_ms: i64) {
     let primary = &replication.primary;
     for replica in primary.replicas() {
@@ -97,7 +97,8 @@ fn disconnect_lagging(replication: &Replication, replica: &AttachedReplica, lag:
     replica.client.kill();
 }
 
-/// Disconnects replicas that have gone silent or stopped reading their snapshot.
+/// Enforces `repl-timeout`. Disconnects a replica if it has sent nothing for that long, or if its snapshot transfer has
+/// been stuck for that long.
 fn end_silent(replication: &Replication, steady_ms: i64) {
     let timeout_ms = replication.engine.config.int(Param::ReplTimeout) * 1000;
     let primary = &replication.primary;
@@ -119,9 +120,9 @@ fn end_silent(replication: &Replication, steady_ms: i64) {
     }
 }
 
-/// Backoff state for replicas that were disconnected for lagging. Starting with the second disconnect, the replica's
-/// next full sync is delayed, and the delay grows each time. This prevents back-to-back full syncs for a replica that
-/// can never keep up.
+/// Tracks the replicas that were disconnected because they lagged. If that happens to a replica twice, its next full
+/// sync is delayed. Each further disconnect increases the delay. Otherwise, a replica that is too slow would cause one
+/// full sync after another.
 #[derive(Debug, Default)]
 pub struct Lagged(HashMap<String, (u32, i64)>);
 
@@ -166,12 +167,12 @@ impl Lagged {
 const BASE_BUDGET_BYTES: u64 = 64 << 20;
 /// How long a replica may stall while writers are throttled, in ms. After that, the replica is disconnected.
 const STALL_TIMEOUT_MS: i64 = 10_000;
-/// Minimum and maximum interval between updates of the throttle, in ms. The minimum applies while full syncs use more
-/// than a quarter of their memory budget.
+/// Minimum and maximum time between throttle updates, in ms. The minimum is used once more than a quarter of the memory
+/// budget for full syncs is taken.
 const MIN_PACING_INTERVAL_MS: u64 = 2;
 const MAX_PACING_INTERVAL_MS: u64 = 20;
-/// Assumed peak write rate, in bytes per ms. Used to choose the interval between throttle updates. At this rate, the
-/// writes of one interval should fill at most a quarter of `repl-full-sync-buffer`.
+/// Assumed peak write rate, in bytes per ms. It determines how often the throttle is updated. Between two updates,
+/// clients that write at this rate should fill at most a quarter of `repl-full-sync-buffer`.
 const PEAK_WRITE_BYTES_PER_MS: u64 = 800_000;
 
 /// Starts a thread that throttles writers while replicas are catching up. The thread exits once no replica is catching
@@ -208,8 +209,8 @@ fn pace(replication: &Arc<Replication>) {
                 .throttle
                 .set(&replication.engine.clients, Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
-            // Check again before exiting. A replica may have just attached while this thread was still marked as
-            // running, in which case no new thread was started for it.
+            // Check for work once more before exiting. If a replica attached just before `pacing` was cleared,
+            // `begin_pacing` did not start a new thread, so this thread must keep running.
             if (primary.replicas().iter().any(|r| r.is_catching_up())
                 || oldest_migration_offset(replication).is_some())
                 && !replication.engine.shutdown.is_cancelled()
@@ -234,9 +235,9 @@ fn pace(replication: &Arc<Replication>) {
         if sample.is_full() {
             drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }
-        // Disconnect stalled replicas whenever client writes are blocked, because a replica can be the indirect cause.
-        // A stalled replica stops the snapshot scan. The snapshot then accumulates old values of changed keys until it
-        // reaches its memory limit and blocks writes.
+        // If writes are blocked for any reason, disconnect stalled replicas, because they may be the indirect cause.
+        // While a replica is stalled, the snapshot scan cannot advance. The snapshot must then keep the old value of
+        // each unscanned key that changes. Once those values reach the memory limit, writes are blocked.
         if replication.engine.throttle.stops() {
             drop_stalled(replication, &replicas);
         }
@@ -251,13 +252,14 @@ fn pace(replication: &Arc<Replication>) {
     }
 }
 
-/// Returns the oldest log offset that a slot migration still needs. The migration's target is treated like a replica
-/// that is catching up.
+/// Returns the oldest log offset that a slot migration still needs. Writers are throttled if a migration's target lags,
+/// just as they are for a replica that is catching up.
 fn oldest_migration_offset(replication: &Replication) -> Option<u64> {
     replication.hooks()?.migration_offset()
 }
 
-/// Disconnects the syncing replicas that are furthest behind. `place` is their log offset.
+/// Disconnects each replica that is still catching up and is at log offset `place`. The caller passes the offset of the
+/// slowest replica.
 fn drop_most_lagging(replication: &Replication, replicas: &[Arc<AttachedReplica>], place: u64, lag: u64) {
     for replica in replicas {
         if replica.is_catching_up() && replica.place() == place && !replica.client.is_killed() {

@@ -54,8 +54,8 @@ enum TransferPhase {
     Writing(Box<Start>),
     /// A part of the file is being read.
     Reading(Box<Start>, u64, JoinHandle<io::Result<(File, Vec<u8>)>>),
-    /// The snapshot has been sent, and the task is waiting for the replica's first acknowledgement. The log cannot be
-    /// sent yet, because the replica detects the end of the snapshot only if no data follows it.
+    /// The snapshot has been sent, and the task is waiting for the replica's first acknowledgement. Sending the log now
+    /// would hide the snapshot's EOF marker, because the replica looks for it only at the end of the received data.
     Ack(LogReader),
     /// The task is streaming the log. All data before the given offset has been sent or is queued in `out`.
     Log(LogReader, u64),
@@ -244,7 +244,7 @@ impl<'a> ReplicaLink<'a> {
         });
     }
 
-    /// Looks for more data once everything queued has been sent.
+    /// Fetches more data to send. Called when all data in `out` has been sent.
     fn next(&mut self, cx: &mut Context<'_>) -> Next {
         match std::mem::replace(&mut self.phase, TransferPhase::Over) {
             TransferPhase::Waiting(mut started) => match Pin::new(&mut started).poll(cx) {
@@ -325,8 +325,8 @@ impl<'a> ReplicaLink<'a> {
                     return Next::End("the replication log was reset");
                 };
                 if self.session.client.is_killed() {
-                    // Send nothing on a killed connection. It may have been killed because the replication id changed,
-                    // and the replica would then store new data under the old id.
+                    // Do not send more data if the connection was killed. A change of the replication id kills the
+                    // connection, and the replica must not store newer data under the old id.
                     return Next::End("");
                 }
                 if !chunk.pieces.is_empty() {
@@ -345,7 +345,7 @@ impl<'a> ReplicaLink<'a> {
         }
     }
 
-    /// Waits, sending the replica periodic keepalives.
+    /// Stays in `phase`, and queues a keepalive for the replica if one is due.
     fn wait(&mut self, cx: &mut Context<'_>, phase: TransferPhase) -> Next {
         self.phase = phase;
         if self.alive.poll_tick(cx).is_pending() {

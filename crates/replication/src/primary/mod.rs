@@ -43,7 +43,7 @@ pub struct SyncCounts {
     pub lagged: AtomicU64,
     /// Number of replicas dropped because they went silent or stopped reading.
     pub timed_out: AtomicU64,
-    /// Number of full syncs delayed because the replica had been dropped for lagging.
+    /// Number of times that a replica had to wait for its full sync because it was earlier disconnected for lagging.
     pub put_off: AtomicU64,
     /// Bytes sent to replicas.
     pub sent: AtomicU64,
@@ -66,7 +66,7 @@ pub struct Primary {
     /// Cached number of replicas that count toward `min-replicas-to-write`.
     good: AtomicU64,
     clock: Mutex<cron::CronTimes>,
-    /// True while the writer throttling thread is running.
+    /// True while the `sync-pace` thread is running. That thread throttles writers.
     pacing: AtomicBool,
     /// Memory that full syncs are using, in bytes, as last measured by the throttling thread.
     pub held: AtomicU64,
@@ -77,7 +77,7 @@ pub struct Primary {
 pub struct Attachment {
     /// The replica.
     pub replica: Arc<AttachedReplica>,
-    /// The data to send first.
+    /// What the replica receives first: the log or a snapshot.
     pub start: Begin,
 }
 
@@ -86,7 +86,7 @@ pub struct Attachment {
 pub enum Begin {
     /// The log, starting at the replica's offset.
     Log(LogReader),
-    /// A snapshot, once one is available.
+    /// A snapshot. The channel delivers it when the full sync starts.
     Snapshot(tokio::sync::oneshot::Receiver<sync::Start>),
 }
 
@@ -123,12 +123,14 @@ impl Primary {
 
     /// Starts keeping a backlog for reconnecting replicas.
     pub fn keep_backlog(&self, replication: &Replication) {
-        // Record first, because a snapshot stores a resumable offset as soon as there is a backlog.
+        // Start recording writes in the log before enabling the backlog. Once the backlog is enabled, a snapshot saves
+        // the log offset so that replicas can resume from it. No write may be missing from the log by then.
         replication.engine.log.start_recording();
         self.prepare_backlog(replication);
     }
 
-    /// Sets up the backlog for loading a file. The log starts recording only if the file has a replication offset.
+    /// Enables the backlog before a data file is loaded. This does not start the replication log. The loader starts it
+    /// if the file contains a replication offset.
     pub(crate) fn prepare_backlog(&self, replication: &Replication) {
         let _prevents_drop = self.replicas.read();
         replication.engine.role.set_backlog(true);
@@ -180,7 +182,7 @@ impl Primary {
         is_over
     }
 
-    /// Registers a client as a replica after it has sent PSYNC or SYNC. `is_old` is `true` for SYNC.
+    /// Registers a client that has sent PSYNC or SYNC as a replica. `is_old` is `true` if the command was SYNC.
     pub fn attach(
         &self,
         replication: &Arc<Replication>,
@@ -218,8 +220,9 @@ impl Primary {
             Ok(reader) => {
                 self.counts.partial.fetch_add(1, Ordering::Relaxed);
                 replica.set_position(reader.place());
-                // Treat the requested offset as acknowledged, unless the replica is a cluster node. A cluster node may
-                // have writes in memory that are not in its AOF yet, so it must acknowledge explicitly.
+                // The replica has the log up to its PSYNC offset, so count that offset as acknowledged. This is not
+                // safe for a cluster node, which may not have written all of it to its AOF yet. A cluster node must
+                // acknowledge explicitly.
                 if replica.node.is_none() {
                     replica.note_ack(Some(reader.place()), None);
                 }
@@ -269,8 +272,8 @@ impl Primary {
         if let ReplconfOutcome::Received(offset) | ReplconfOutcome::Synced(offset) = replconf_outcome
             && offset > replication.engine.log.end_offset()
         {
-            // The replica claims data that this server never logged. Its data must come from another replication
-            // history, so none of its acknowledgements can be trusted.
+            // The replica has acknowledged an offset beyond the end of this server's log. It must have data from
+            // another replication history, so none of its acknowledgements can be trusted.
             tracing::warn!(
                 "Closing the connection of replica {}: it acknowledges offset {offset}, which is beyond the end of the log",
                 replica.name()
@@ -307,7 +310,7 @@ impl Primary {
 
     /// Asks all replicas for an acknowledgement. `offset` is the log offset that the caller is waiting for.
     pub fn request_acks(&self, replication: &Replication, offset: u64) {
-        // Skip the request if the log already has a GETACK after this offset.
+        // If the log already has a GETACK after `offset`, the replies to that GETACK are enough. Do not add another.
         if self.count() == 0 || self.asked_at.load(Ordering::Acquire) > offset {
             return;
         }
@@ -317,7 +320,8 @@ impl Primary {
         }
     }
 
-    /// Recounts the good replicas and refuses writes if there are fewer than `min-replicas-to-write`.
+    /// Counts the replicas whose lag is within `min-replicas-max-lag`. If the count is below `min-replicas-to-write`,
+    /// the server starts refusing writes.
     pub fn refresh_good(&self, replication: &Replication) {
         let (least, max_lag_s) = (
             replication.engine.config.int(Param::MinReplicasToWrite),
@@ -392,18 +396,18 @@ pub fn has_lagging_replicas(replication: &Replication) -> bool {
         && behind(replication, replication.engine.log.end_offset()) > 0
 }
 
-/// Returns `true` if an in-sync replica requests writes that it has already acknowledged. This means that the replica
-/// restarted from an older file and lost those writes.
+/// Returns `true` if an in-sync replica has lost writes, for example by restarting from an older file. Its PSYNC then
+/// asks for a part of the log that it has already acknowledged.
 ///
-/// Such a replica needs a full sync. With a partial resync, it could be promoted before it has received the lost writes
-/// again.
+/// Such a replica needs a full sync. During a partial resync, it could be promoted while it still lacks those writes.
 fn has_lost_writes(replication: &Replication, replica: &AttachedReplica, ask: PsyncRequest) -> bool {
     let (Some(cluster), Some(node), PsyncRequest::Rest { offset, .. }) =
         (replication.hooks(), replica.node, ask)
     else {
         return false;
     };
-    // PSYNC numbers bytes from 1, so `offset == acked` requests the last acknowledged byte again.
+    // PSYNC offsets start at 1. If `offset == acked`, the replica is asking for the last byte that it has already
+    // acknowledged.
     cluster
         .acknowledged_by(node)
         .is_some_and(|acked| offset.unsigned_abs() <= acked)

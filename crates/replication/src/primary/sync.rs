@@ -95,8 +95,8 @@ struct WaitingReplica {
     replica: Arc<AttachedReplica>,
     kind: SyncKind,
     since: Instant,
-    /// The earliest time at which the sync may start. It includes a delay if the replica was previously disconnected
-    /// for lagging.
+    /// The sync must not start before this time. The time is set later for a replica that was previously disconnected
+    /// because it fell too far behind.
     not_before: Instant,
     start: oneshot::Sender<Start>,
 }
@@ -177,8 +177,8 @@ pub fn start_if_due(replication: &Arc<Replication>) -> bool {
     true
 }
 
-/// Returns the kind of snapshot to start now, if any. A snapshot is due once its replicas have waited long enough, or
-/// once enough replicas are waiting for it.
+/// Returns the kind of snapshot to start now, or `None` if it is too early. A snapshot starts when a replica has waited
+/// long enough, or when enough replicas are waiting for the same kind.
 fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind> {
     let config = &replication.engine.config;
     let now = Instant::now();
@@ -200,8 +200,8 @@ fn make(
     group: Vec<WaitingReplica>,
 ) -> Result<(), String> {
     let began = Instant::now();
-    // Pin the log with a temporary reader. It keeps the writes made after the snapshot in memory until every replica
-    // has its own reader.
+    // The replicas will need all writes that follow the snapshot. Until each replica has its own log reader, this
+    // temporary reader prevents the log from discarding those writes.
     let pin = replication.engine.log.reader(replication.engine.log.end_offset());
     let notes = HeaderOptions {
         content: kind.content,
@@ -277,7 +277,8 @@ fn mark() -> [u8; 40] {
     let text = holdfast_engine::role::new_id();
     let mut mark = [0; 40];
     mark.copy_from_slice(text.as_str().as_bytes());
-    // Insert a non-hex character, so that the EOF marker cannot match the replication id inside the snapshot.
+    // The EOF marker must not occur inside the snapshot, which contains a replication id of 40 hex digits. Replace one
+    // digit of the marker with `x`, so that the two can never be equal.
     mark[rand::rng().random_range(0..40)] = b'x';
     mark
 }
@@ -419,7 +420,7 @@ fn into_file(
             }
         }
     }
-    // The file can be unlinked because its readers already have it open.
+    // Delete the file now. The replica connections have already opened it, so they can still read it.
     if let Err(error) = replication.persistence.saving.fs.remove(&path) {
         tracing::warn!(%error, "The snapshot for replicas was left on disk as {}", path.display());
     }

@@ -66,7 +66,7 @@ impl LinkState {
     }
 }
 
-/// The link to one primary. It lasts from one REPLICAOF to the next.
+/// This replica's link to one primary. REPLICAOF creates the link, and a later REPLICAOF ends it.
 #[derive(Debug)]
 pub struct PrimaryLink {
     /// The primary's host name or address, as given.
@@ -83,15 +83,15 @@ pub struct PrimaryLink {
     connecting: Mutex<Option<Thread>>,
     /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
-    /// The time when the replication stream went down, in monotonic ms. The value carries over when the primary
-    /// changes. It is 0 if the stream is up or has never been up.
+    /// The time when the replication stream was interrupted, in ms on the monotonic clock. A link to a new primary
+    /// inherits this value from the previous link. It is 0 while the stream is up, or if it has never been up.
     down_since_ms: AtomicI64,
     /// Total size of the incoming snapshot (0 if unknown), and the amount received so far, in bytes.
     sync_total: AtomicU64,
     sync_read: AtomicU64,
     /// Bytes of the stream that were received and not applied yet.
     waiting: AtomicU64,
-    /// True if the primary has refused a partial resync and the full sync has not finished yet.
+    /// True from the moment that the primary refuses a partial resync until the full sync finishes.
     needs_full_sync: AtomicBool,
     /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
@@ -128,7 +128,8 @@ impl PrimaryLink {
         self.state() == LinkState::Connected
     }
 
-    /// Returns when data was last received from the primary's stream, in monotonic ms.
+    /// Returns the time at which data last arrived from the primary, in ms on the monotonic clock. Returns `None` if no
+    /// data has arrived yet.
     pub fn last_io_ms(&self) -> Option<i64> {
         let at = self.last_io_ms.load(Ordering::Relaxed);
         (at > 0).then_some(at)
@@ -162,8 +163,8 @@ impl PrimaryLink {
         self.needs_full_sync.load(Ordering::Acquire)
     }
 
-    /// Records that a sentinel monitors this replica. The call is ignored while the link to the primary is down,
-    /// because the replica may still hold a previous primary's data.
+    /// Records that a sentinel is monitoring this replica. Does nothing while the link to the primary is down, because
+    /// the replica's data may then still come from an earlier primary.
     pub fn note_sentinel(&self) {
         self.has_sentinel.fetch_or(self.is_up(), Ordering::Relaxed);
     }
@@ -210,8 +211,8 @@ pub struct Follower {
     is_whole: AtomicBool,
     /// The database that is selected at the current end of the replication stream.
     stream_db: AtomicU32,
-    /// True if this server has synced with a primary or has had replicas. It can then request a partial resync even at
-    /// offset 0.
+    /// True if this server has ever synced with a primary or had a replica. Such a server can request a partial resync
+    /// even if its replication offset is 0.
     pub has_synced: AtomicBool,
     /// Number of replicated commands that failed on this server.
     pub failed_commands: AtomicU64,
@@ -227,7 +228,7 @@ impl Follower {
         self.link.lock().clone()
     }
 
-    /// Sets the database that is selected in the replication stream. The value comes from a loaded file.
+    /// Restores the replication stream's selected database from the value saved in a data file.
     pub fn set_stream_db(&self, db: u32) {
         self.stream_db.store(db, Ordering::Relaxed);
     }
@@ -320,10 +321,10 @@ impl Follower {
     }
 }
 
-/// Starts replicating from another server. `node` is that server's id in cluster mode.
+/// Starts replicating from another server. In cluster mode, `node` is that server's node id.
 ///
-/// `all` must hold every shard lock. The guard `_functions` is needed as well, because function libraries can be
-/// changed and logged without a shard lock.
+/// The caller must block all writes. `all` must lock every shard. `_functions` locks the function libraries, because
+/// commands such as FUNCTION LOAD write to the log without locking a shard.
 pub fn follow(
     replication: &Arc<Replication>,
     all: &mut Locked<'_>,
@@ -364,8 +365,9 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
     if !replication.become_primary(all) {
         return false;
     }
-    // Other replicas may still lack the old primary's last writes. Record the final offset on every shard, so that
-    // replies for any key wait until those writes are replicated.
+    // This server may have writes from the old primary that the other replicas do not have yet. Treat every shard as if
+    // it had been changed at the offset of the last such write. A reply that involves any key then waits until the
+    // replicas have those writes.
     all.note_logged(replication.engine.log.last_change_offset());
     let history = replication.history();
     if let Some(second) = history.second() {
@@ -393,8 +395,8 @@ fn store_in_config(replication: &Replication, words: &[&[u8]]) {
     }
 }
 
-/// Unblocks and disconnects clients waiting for keys or acknowledgements, because their commands can complete only on a
-/// primary.
+/// Unblocks and disconnects the clients that are blocked in commands such as BLPOP or WAIT. This server is becoming a
+/// replica, and those commands can complete only on a primary.
 fn unblock_all(replication: &Replication, all: &mut Locked<'_>) {
     const TEXT: &str =
         "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";

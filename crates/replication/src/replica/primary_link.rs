@@ -25,9 +25,9 @@ use super::sync::full_sync;
 use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
-/// Maximum wait for an AOF write before the replica resumes reading the primary's stream.
+/// Maximum time that the replica waits for an AOF write. After that, it continues to read the primary's stream.
 const AOF_WRITE_TIMEOUT: Duration = Duration::from_millis(100);
-/// Interval at which the idle thread checks for shutdown.
+/// How often the replica thread checks for shutdown while it is idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between acknowledgements sent to the primary, as in Redis.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,8 +41,8 @@ pub fn run(replication: &Arc<Replication>) {
     let follower = &replication.follower;
     let (mut pace, mut served): (ReconnectBackoff, Option<Arc<PrimaryLink>>) =
         (ReconnectBackoff::default(), None);
-    // Set to the current replication id when this replica fails to apply the stream. The replica's data may then differ
-    // from the primary's. The replica therefore keeps requesting a full sync until the replication id changes.
+    // The replication id of a stream that this replica failed to apply. After such a failure, the replica's data may
+    // differ from the primary's. The replica requests a full sync for as long as it has this id.
     let mut diverged_id = None;
     while !replication.engine.shutdown.is_cancelled() {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
@@ -188,7 +188,7 @@ fn follow(
     end
 }
 
-/// Performs the handshake. Returns the PSYNC reply and whether a full sync was requested.
+/// Performs the handshake. Returns the PSYNC reply, and a flag that is `true` if this replica asked for a full sync.
 fn perform_handshake(
     replication: &Replication,
     link: &PrimaryLink,
@@ -307,7 +307,7 @@ struct Mirror<'l> {
     scan: Scan,
     decoder: CommandDecoder,
     scratch: DecodeScratch,
-    /// The log's end offset when the stream started.
+    /// The log offset at which this replication stream started.
     begin: u64,
     /// Number of stream bytes consumed since `begin`.
     taken: u64,
@@ -322,8 +322,8 @@ impl Mirror<'_> {
     fn run(&mut self, pace: &mut ReconnectBackoff) -> Result<std::convert::Infallible, LinkError> {
         let (mut acked, mut held) = (Instant::now(), false);
         loop {
-            // If writers are throttled because of the disk or a snapshot, throttle the primary's stream too. The
-            // replica must not accept data faster than it can store it.
+            // A slow disk or a running snapshot can turn on the write throttle. Apply it to the primary's stream too,
+            // so that data does not arrive faster than the replica can store it.
             let throttle = &self.replication.engine.throttle;
             held = throttle.stops() || (throttle.is_on() && !held);
             if !held {
@@ -338,8 +338,8 @@ impl Mirror<'_> {
                 pace.succeeded();
                 self.ack_wanted = true;
             }
-            // In a cluster, the primary delays its replies until this acknowledgement arrives. Send one acknowledgement
-            // for all commands from one socket read.
+            // In a cluster, acknowledge without being asked, because the primary's clients get no replies until then.
+            // One acknowledgement covers all commands that were read from the socket together.
             let is_awaited = self.replication.engine.routing.get().is_some()
                 && self.replication.offset_to_acknowledge() != self.acked_offset;
             let is_wanted = std::mem::take(&mut self.ack_wanted);
@@ -362,8 +362,8 @@ impl Mirror<'_> {
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.offset_to_acknowledge();
         self.acked_offset = end;
-        // After a full sync, the offset of the last AOF fsync may still refer to the old log. Report 0 in that case,
-        // because no part of the current log has been fsynced yet.
+        // Just after a full sync, `local_synced` can still be an offset in the old log. Report 0 in that case, because
+        // nothing in the new log has been fsynced yet.
         let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
         let (offset, synced) = (end.to_string(), synced.unwrap_or(0).to_string());
         let mut argv: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
@@ -393,8 +393,8 @@ impl Mirror<'_> {
         result?;
         let agrees = self.replication.engine.log.end_offset() == self.begin + self.taken;
         if taken > 0 && !agrees && !self.applier.in_transaction() {
-            // The log does not end at the expected offset. This can happen if the server has just become a primary and
-            // logged its own writes. Otherwise it is a bug.
+            // The log does not end at the expected offset. If the link was stopped, the server may have become a
+            // primary and logged its own writes. If the link is still active, the mismatch is a bug.
             return Err(if self.link.is_stopped() {
                 LinkError::Stopped
             } else {

@@ -33,7 +33,7 @@ const MAX_ARGUMENTS: i64 = i32::MAX as i64;
 pub enum StreamItem {
     /// A command, with its length in bytes.
     Command(usize),
-    /// Bytes that are not a command, such as a keepalive newline. Holds their length.
+    /// The stream has this many bytes that are not a command, such as a newline sent as a keepalive.
     Nothing(usize),
 }
 
@@ -41,7 +41,8 @@ pub enum StreamItem {
 #[derive(Debug, Default)]
 pub struct Scan {
     at: usize,
-    /// Number of remaining arguments, once the count is known.
+    /// Number of arguments of the current command that are still to be scanned. `None` until its `*` line has been
+    /// read.
     left: Option<i64>,
 }
 

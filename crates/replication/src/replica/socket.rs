@@ -33,7 +33,7 @@ pub enum LinkError {
     /// The primary closed the connection.
     #[error("Connection with master lost.")]
     Closed,
-    /// Nothing was received for `repl-timeout`.
+    /// The primary has sent nothing within the last `repl-timeout` seconds.
     #[error("MASTER timeout: no data nor PING received...")]
     Silence,
     /// The handshake failed.
@@ -63,7 +63,7 @@ pub enum LinkError {
 }
 
 impl LinkError {
-    /// Returns `true` if, after this error, the replica's data may no longer match the stream that the primary sent.
+    /// Returns `true` if this error means that the replica's data may have diverged from the primary's.
     pub fn invalidates_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
     }
@@ -168,8 +168,8 @@ impl<'l> Socket<'l> {
         self.stream.tcp().as_raw_fd()
     }
 
-    /// Sends bytes to the primary. A write error is reported only after all incoming data has been read. Even if the
-    /// primary has died, the replica must still apply the commands that were already sent.
+    /// Sends bytes to the primary. If the write fails, the error is stored and reported after all incoming data has
+    /// been read. This lets the replica apply the last commands from a primary that has died.
     pub fn send(&mut self, bytes: &[u8]) {
         if self.write_error.is_some() {
             return;
@@ -198,8 +198,7 @@ impl<'l> Socket<'l> {
         Ok(count > 0)
     }
 
-    /// Returns `true` if the last [`Self::fill`] filled the whole read buffer, which suggests that the socket has more
-    /// data.
+    /// Returns `true` if the socket probably has more data, because the last [`Self::fill`] used the whole read buffer.
     pub fn has_backlog(&self) -> bool {
         self.has_backlog
     }
@@ -255,7 +254,8 @@ impl<'l> Socket<'l> {
         }
     }
 
-    /// Returns the reason why the link is down. Called when there is nothing left to read.
+    /// Chooses the error to report once nothing more can be read. A stop request takes precedence, then an earlier
+    /// write error, and then the read error `seen`.
     fn ended(&mut self, seen: LinkError) -> LinkError {
         let first = self.write_error.take().map(LinkError::Io);
         self.check().err().or(first).unwrap_or(seen)

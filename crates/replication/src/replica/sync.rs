@@ -81,8 +81,8 @@ pub fn full_sync(
     let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
     let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
 
-    // Cancel any running snapshot, because its data is about to be replaced. Do not cancel it if replication has been
-    // stopped: the server may be shutting down, and the snapshot may be its final save.
+    // Cancel any running snapshot, because the keyspace is about to be replaced. The exception is when replication has
+    // been stopped. The running snapshot may then be the final save of a shutdown.
     let claim = replication
         .persistence
         .snapshots
@@ -168,8 +168,9 @@ impl Transfer<'_, '_> {
         Ok(n)
     }
 
-    /// Consumes the data after the RDB: the EOF marker, or the remainder of the announced length. `rest` holds the
-    /// bytes already read past the RDB.
+    /// Reads the part of the transfer that follows the RDB. If the transfer ends with an EOF marker, this is the
+    /// marker. If the primary announced a length, it is any bytes left up to that length. `rest` holds the bytes that
+    /// the loader has already read past the RDB.
     fn end(&mut self, payload: PayloadHeader, mut rest: Vec<u8>) -> Result<(), LinkError> {
         let mut buf = [0; 4096];
         match payload {

@@ -24,8 +24,8 @@ use crate::number::parse_i64;
 pub(super) const BIG_ARG_BYTES: usize = 32 << 10;
 /// Initial buffer capacity for a big argument, in bytes. The capacity quadruples whenever the buffer is full.
 const BIG_ARG_INITIAL_BYTES: usize = 1 << 20;
-/// If at least this many bytes of a big argument are still missing, the socket is read directly into the argument's
-/// buffer. Otherwise the shared read buffer is used.
+/// Threshold for bypassing the shared read buffer, in bytes. While at least this much of a big argument is missing,
+/// data goes from the socket directly into the argument's own buffer.
 const MIN_DIRECT_READ_BYTES: usize = 16 << 10;
 /// Maximum capacity that each buffer retains between commands, in bytes.
 const MAX_RETAINED_BYTES: usize = 64 << 10;
@@ -59,7 +59,7 @@ enum DecodeStage {
     Complete,
 }
 
-/// A command under construction.
+/// A command that has been only partly received.
 #[derive(Debug, Default)]
 pub(super) struct Partial {
     stage: DecodeStage,
@@ -77,7 +77,7 @@ pub(super) struct Partial {
     arg_len: usize,
     /// Number of bytes still to be received for the current small argument, including its CRLF.
     missing_bytes: usize,
-    /// Wire size of the command up to the end of the current argument, in bytes.
+    /// Number of protocol bytes from the start of the command to the end of the current argument.
     wire_len: usize,
 }
 

@@ -6,7 +6,7 @@ mod bodies;
 use holdfast_resp::encode_command;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-/// Returns seed inputs of each kind for mutation.
+/// Returns examples of each kind of input. The tests mutate them randomly.
 fn seeds() -> Vec<Vec<u8>> {
     let mut big = Vec::new();
     encode_command(&mut big, &[b"SET", b"key", &[b'v'; 70_000], b"PX", b"1"]);
@@ -67,8 +67,8 @@ fn run(seed: u64, rounds: usize, body: fn(&[u8])) {
 #[test]
 fn commands() {
     run(1, 4000, |stream| {
-        // `bodies::commands` reads its decoder limits and read sizes from the first five bytes. Set those bytes
-        // explicitly, because random mutation rarely changes them.
+        // The first five bytes of the input configure `bodies::commands`: they set the decoder's limits and the size of
+        // each read. Vary those bytes explicitly, because a random mutation rarely changes them.
         let seed = stream.len() as u8;
         for flags in [0, 1, 6, 14, 15] {
             bodies::commands(&[&[flags, seed, seed ^ 0x55, flags, 7], stream].concat());

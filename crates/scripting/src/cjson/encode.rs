@@ -16,7 +16,7 @@ use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 /// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
 /// values, and mlua limits the total number of references.
 const MAX_NESTING: usize = 3000;
-/// Size limit for reusing the output buffer in the next call, in bytes. A larger buffer is freed.
+/// The output buffer is kept for the next call if it is no larger than this many bytes. Otherwise it is freed.
 const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
 /// State of `cjson.encode` for one library instance.
@@ -143,7 +143,7 @@ impl JsonEncoder<'_> {
         Ok(())
     }
 
-    /// Writes a scalar, or begins a table.
+    /// Writes `value` if it is a scalar. If it is a table, starts encoding the table.
     fn value(&mut self, value: &Value) -> Result<()> {
         if self.out.len() > MAX_OUTPUT_BYTES {
             return Err(too_long());

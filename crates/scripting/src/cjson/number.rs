@@ -79,8 +79,8 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
             mantissa = mantissa << 4 | digit;
             exponent_of_mantissa -= if is_fraction { 4 } else { 0 };
         } else {
-            // The mantissa has no space for this digit. Record whether the digit is nonzero, because that can affect
-            // rounding.
+            // The mantissa is full, so this digit is dropped. A nonzero digit sets the lowest bit, to keep the rounding
+            // correct.
             mantissa |= u64::from(digit != 0);
             exponent_of_mantissa += if is_fraction { 0 } else { 4 };
         }

@@ -82,9 +82,9 @@ impl Packer<'_> {
         })
     }
 
-    /// Writes an array or map header. The parameters `narrow` and `wide` are MessagePack type tags. A count of up to 15
-    /// is packed into the same byte as `narrow`. A 16-bit count follows the tag `wide`, and a 32-bit count follows the
-    /// tag `wide + 1`.
+    /// Writes the header of an array or map with `entries` elements. `narrow` and `wide` are MessagePack type tags. For
+    /// up to 15 elements, the header is the single byte `narrow | entries`. Otherwise it is `wide` and a 16-bit count,
+    /// or `wide + 1` and a 32-bit count.
     fn header(&mut self, entries: usize, narrow: u8, wide: u8) {
         match entries {
             0..=15 => self.out.push(narrow | entries as u8),

@@ -62,7 +62,7 @@ fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue
         match reader.value() {
             Ok(value) => results.push(value),
             Err(UnpackError::Malformed(reason @ MalformedMsgpack::BadKey(_))) => {
-                // Report an invalid table key without a script location, as Lua's own table assignment does.
+                // Leave the script's name and line out of this error. Lua also omits them when a table key is invalid.
                 return Err(mlua::Error::RuntimeError(reason.text().to_owned()));
             }
             Err(UnpackError::Malformed(reason)) => return Err(args.raise(reason.text())),

@@ -1,4 +1,4 @@
-//! A `redis-server` that evaluates scripts.
+//! Runs scripts on a real `redis-server`, so that tests can compare the results with Holdfast's.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

@@ -25,7 +25,7 @@ pub struct ServerCommand {
     pub run: Action,
 }
 
-/// The way a server command runs.
+/// Tells whether a server command has its own handler or only has subcommands.
 #[derive(Clone, Copy, Debug)]
 pub enum Action {
     /// The command has this handler.
@@ -43,7 +43,7 @@ pub struct Call<'a, 'k> {
     pub session: &'a mut Session,
     /// The worker thread's state, which holds the reply buffer.
     pub w: &'a mut Worker,
-    /// The command or subcommand itself.
+    /// The registry entry of the command or subcommand that is running.
     pub entry: &'static CommandEntry,
     /// The locks on all shards, when running inside EXEC.
     pub locked: Option<&'a mut Locked<'k>>,
@@ -94,9 +94,9 @@ impl<'k> Call<'_, 'k> {
         Ok(Flow::Continue)
     }
 
-    /// Inserts the messages from the client's mailbox into the reply buffer at byte offset `at`. Pending Pub/Sub
-    /// messages must precede the reply that ends the subscription. Otherwise the client would mistake them for replies
-    /// to later commands.
+    /// Inserts the messages from the client's mailbox into the reply buffer at byte offset `at`. For example, queued
+    /// Pub/Sub messages must come before the reply to UNSUBSCRIBE. If they came after it, the client would mistake them
+    /// for replies to its next commands.
     pub fn deliver_mail(&mut self, at: usize) {
         if self.session.client.has_mail() && self.session.replies == Replies::On {
             let mut reply = self.w.reply.take();

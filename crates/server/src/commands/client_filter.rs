@@ -100,7 +100,7 @@ enum Wanted<'a> {
     Text(&'a [u8]),
     Class(ClientClass),
     Db(u32),
-    /// Minimum connection age, in seconds.
+    /// The MAXAGE filter, in seconds. Despite its name, it matches connections that have reached this age.
     MaxAge(i64),
     /// Minimum idle time, in seconds.
     Idle(i64),

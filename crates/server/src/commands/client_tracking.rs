@@ -137,7 +137,8 @@ fn tracking(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         session.engine.tracking.disable(&session.client);
     }
     call.session.tracks = on;
-    // Update the worker's tracking state now, so that the client's next read is tracked even inside the same EXEC.
+    // Update the worker's tracking state immediately. This command may be part of a transaction, and keys that are read
+    // later in that transaction must be tracked too.
     call.session.note_tracker(call.w);
     call.ok()
 }

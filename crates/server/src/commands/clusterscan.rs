@@ -81,7 +81,7 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Returns a cursor for the start of a range.
+    /// Returns a cursor that starts scanning a new range of slots at `slot`.
     fn begin(slot: u16) -> Self {
         Self {
             fingerprint: 0,
@@ -218,7 +218,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         match visited {
             Ok(Visited::More) => {}
             Ok(Visited::Enough(next)) => break next,
-            // Return the keys found so far. The next call reports the error.
+            // Reply with the keys found so far. The client gets the error when it continues the scan.
             Err(_) if walk.found > 0 => break Some(walk.at),
             Err(error) => return Err(error),
         }
@@ -254,7 +254,7 @@ struct Walk<'a> {
     steps: usize,
 }
 
-/// The next step after scanning a shard.
+/// What CLUSTERSCAN does after it has scanned a shard.
 enum Visited {
     /// Continue with the next shard.
     More,
@@ -263,7 +263,8 @@ enum Visited {
 }
 
 impl Walk<'_> {
-    /// Scans the shard at the cursor. The shard must be locked, and this node must own the first slot of the range.
+    /// Scans the shard that the cursor points to. The caller must lock that shard, and check that this node owns the
+    /// first slot being scanned.
     fn visit(
         &mut self,
         view: &View,

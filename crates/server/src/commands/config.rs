@@ -230,8 +230,8 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     params.into_iter().map(value).collect()
 }
 
-/// Performs the side effects of CONFIG SET that can fail, such as starting the AOF. On failure, the configuration is
-/// left unchanged.
+/// Applies the changed directives whose effects can fail. For example, `appendonly yes` may fail to start the AOF. If
+/// this function fails, CONFIG SET keeps the old configuration.
 fn apply_fallible(
     server: &Arc<Server>,
     changed: &[Param],
@@ -296,8 +296,8 @@ fn rebind(server: &Server, param: Param) -> Result<(), (Param, String)> {
     })
 }
 
-/// Puts a changed directive into effect. Side effects that can fail are in `apply_fallible` instead. Settings that
-/// workers cache need no action here, because workers reload them automatically.
+/// Applies a changed directive to the running server. `apply_fallible` handles the actions that can fail. Nothing needs
+/// to be done for the workers' cached settings, because each worker reloads them.
 fn apply(server: &Server, param: Param) {
     if let Some(reason) = server.engine.config.why_ignored(param) {
         tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());

@@ -62,7 +62,7 @@ fn line(text: &mut String, samples: &[Sample], mark: impl Fn(&Sample) -> char) {
     text.push('\n');
 }
 
-/// Formats a duration in its largest whole unit.
+/// Formats a duration in seconds, minutes, hours or days, rounding down. For example, 150 seconds become `2m`.
 fn age(seconds: i64) -> String {
     match seconds.max(0) {
         s @ 0..60 => format!("{s}s"),

@@ -292,7 +292,7 @@ fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         f.resident,
     );
     share(reply, "fragmentation", "fragmentation.bytes", s.rss, s.used);
-    // Add the fields not counted above: two floats, and four ratios with two fields each.
+    // The map also has 2 float fields and 8 fields written by `share` (two per call). `pairs` does not include them.
     reply.finish_map(map, pairs + databases + 2 + 8);
     Ok(Flow::Continue)
 }

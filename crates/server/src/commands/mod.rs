@@ -79,7 +79,7 @@ impl ServerCommands for Server {
     }
 }
 
-/// One session's reference to the server.
+/// A handle to the server. Each session has its own.
 #[derive(Debug)]
 struct LocalServer(Arc<Server>);
 

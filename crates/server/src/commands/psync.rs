@@ -86,8 +86,8 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > to_psync_offset(has))
         {
-            // This replica has not received the old primary's whole stream yet. Postpone the promotion and retry the
-            // command later.
+            // This node is a replica and must catch up with its primary before it is promoted. Pause the PSYNC command,
+            // so that it is retried later.
             return Ok(Flow::Paused(args.frame().to_owned()));
         }
         take_over(call, args.get(1))?;

@@ -47,8 +47,8 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
             ));
         }
         let flow = subscribe(call, args, &SHARD_CHANNELS);
-        // If the cluster state changed during this command, the channel's slot may have just moved away. Make this
-        // client drop any subscriptions that this node no longer serves.
+        // If the cluster state changed during this command, the channel's slot may now belong to another node.
+        // Unsubscribe the client from all shard channels whose slots this node no longer serves.
         if call.w.router.as_ref().is_some_and(|router| !router.is_current()) {
             react::request_shard_unsubscribe(&call.session.client);
         }

@@ -228,8 +228,8 @@ fn is_saving(server: &Server) -> bool {
     server.persistence.snapshots.running_for(&purposes).is_some()
 }
 
-/// Adds this worker's count of changes to the server's total before a save. Otherwise, earlier writes in the same
-/// pipeline would be counted after the save and appear to be unsaved.
+/// Adds this worker's local change counter to the server's total. Call this before a save. Otherwise, a write that
+/// precedes SAVE in a pipeline would be counted too late, and would be reported as unsaved.
 fn count_changes(call: &mut Call<'_, '_>) {
     let server = Arc::clone(call.server);
     server.engine.stats.add(call.w.id, &mut call.w.counters);

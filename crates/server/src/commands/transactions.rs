@@ -234,8 +234,9 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .iter()
         .any(|(entry, _)| entry.is(Flags::CHANGES_DELIVERY))
     {
-        // Deliver pending push messages before the EXEC reply, unless the client uses CLIENT TRACKING. A pending
-        // invalidation must arrive after the values that EXEC read. Otherwise the client would cache stale values.
+        // Deliver pending push messages before the EXEC reply. Skip this with CLIENT TRACKING, because a message may
+        // invalidate a key that EXEC has read. If that message arrived first, the client would cache the stale value
+        // from the reply.
         if !call.session.tracks {
             call.deliver_mail(begin);
         }

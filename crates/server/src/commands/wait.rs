@@ -135,8 +135,8 @@ fn wait_for(
         muted: session.replies != Replies::On,
     };
     let waiter = engine.blocking.block_on_acks(&engine, &session.client, &blocked);
-    // Check the role and `appendonly` again. A change to either one wakes the clients blocked in WAIT or WAITAOF. If
-    // the change came just before this client blocked, the client has missed that wakeup.
+    // Changing the role or `appendonly` wakes the clients that are blocked in WAIT or WAITAOF. This client would miss a
+    // change that happened just before it blocked, so check both again.
     let gone = if engine.role.is_replica() {
         Some(WAIT_ON_REPLICA_ERROR)
     } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {

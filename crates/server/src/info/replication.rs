@@ -1,4 +1,5 @@
-//! `# Replication`: this server's role, replicas and replication history. Replica-only fields come after the role.
+//! The `# Replication` section of INFO: this server's role, replicas and replication history. A replica adds its own
+//! fields after the `role` field.
 
 use holdfast_config::Param;
 

@@ -89,7 +89,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     pending_shutdown(s, out);
 }
 
-/// If a shutdown is waiting for replicas, adds the field that shows the remaining time.
+/// Adds the `shutdown_in_milliseconds` field while a shutdown is waiting for replicas.
 fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
     if let Some(left) = s.server.shutdown.time_left() {
         out.extend([gauge("shutdown_in_milliseconds", Milliseconds, left.as_millis())

@@ -90,7 +90,8 @@ impl<'a> Snapshot<'a> {
         })
     }
 
-    /// Collects the statistics on a thread that is not a worker. Omits the databases if a busy script holds a lock.
+    /// Collects the statistics for the metrics endpoint, which does not run on a worker thread. If a busy script holds
+    /// a shard lock, the per-database statistics are left out.
     pub fn for_metrics(server: &'a Server) -> Self {
         let engine = &server.engine;
         let mut is_complete = true;

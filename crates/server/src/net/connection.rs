@@ -34,9 +34,9 @@ use crate::net::output::Output;
 use crate::server::Server;
 use waiting::Waiting;
 
-/// Replies are sent in the middle of a batch once they total this many bytes.
+/// When the buffered replies reach this many bytes, they are sent without waiting for the end of the batch.
 const BATCH_REPLY_BYTES: usize = 512 << 10;
-/// Bytes of buffered input to execute before yielding to other connections.
+/// A connection yields to other connections after it has executed this many bytes of buffered commands.
 const BACKLOG_STEP_BYTES: usize = 256 << 10;
 /// Maximum number of socket reads before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
@@ -53,21 +53,21 @@ pub struct Connection {
     session: Session,
     /// Output not yet written to the socket.
     out: Output,
-    /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. The flag is `true` if
-    /// any of these messages may report a write.
+    /// `Some` if the reply buffer contains messages from other threads, such as Pub/Sub messages. It is `Some(true)` if
+    /// one of the messages could tell the client about a write, as a keyspace event does.
     mail: Option<bool>,
-    /// The value of the server's role-change counter when the delayed replies were produced. If the counter differs
-    /// now, the role changed while those replies were waiting.
+    /// The number of role changes at the time when the delayed replies were produced. It is used to detect a role
+    /// change while those replies wait.
     era: u64,
     /// Buffered input. The bytes from index `taken` onward have not been executed yet.
     backlog: Vec<u8>,
     taken: usize,
     waiting: Waiting,
-    /// Number of the event loop that serves this connection.
+    /// Index of the event loop that serves this connection.
     lane: u16,
     closing: bool,
     eof: bool,
-    /// Set once the client has become a replica. The task then continues as a [`ReplicaLink`].
+    /// `Some` after the client has become a replica. The task then continues as a [`ReplicaLink`].
     attached: Option<Attachment>,
 }
 
@@ -105,7 +105,8 @@ impl Connection {
         }
     }
 
-    /// Logs in as a user that the admin port has authenticated. Returns `false` if the user has been deleted since.
+    /// Logs this connection in as `account`, which the admin port has already authenticated. Returns `false` if the
+    /// account was deleted in the meantime.
     pub fn log_in_console(&mut self, account: Arc<holdfast_acl::Account>) -> bool {
         self.session.client.names.lock().name = "holdfast-console".to_owned();
         self.session.log_in(account)
@@ -188,7 +189,8 @@ impl Connection {
                 };
             }
             if !self.poll_waiting(cx) {
-                // Input is not buffered during eviction, because the buffer would displace more keys.
+                // Do not read ahead while the client waits for eviction. Buffered input uses memory, so even more keys
+                // would be evicted.
                 if !self.waiting.is_for_eviction() && self.poll_read_ahead(cx).is_ready() {
                     return Poll::Ready(());
                 }
@@ -323,8 +325,9 @@ impl Connection {
         self.session.client.set_flag(flag::CLOSE_AFTER_REPLY, true);
     }
 
-    /// Reads and buffers input while commands cannot be executed. This detects a disconnect, and keeps the client from
-    /// stalling as it sends. Returns `Ready` when the connection is finished.
+    /// Reads input into the buffer while this connection cannot execute commands. Reading is needed to notice a
+    /// disconnect, and so that the client's socket writes do not block. Returns `Ready` when the connection is
+    /// finished.
     fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.eof {
             return if self.pending() == 0 {

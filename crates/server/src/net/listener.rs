@@ -24,13 +24,13 @@ use crate::server::Server;
 /// An accepted connection being handed to a worker.
 #[derive(Debug)]
 pub enum Accepted {
-    /// Over TCP.
+    /// A TCP connection without TLS.
     Tcp(std::net::TcpStream, SocketAddr),
     /// A TLS connection whose handshake has not run yet.
     Tls(std::net::TcpStream, SocketAddr),
-    /// Over a unix socket.
+    /// A connection over a Unix socket.
     Unix(UnixStream),
-    /// From the admin port, over a socket pair.
+    /// A client of the web console. The admin port connects it to the server through a socket pair.
     Console(UnixStream, Box<HttpPeer>, Arc<Account>),
 }
 
@@ -103,7 +103,8 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
         Accepted::Console(s, peer, account) => {
             let fd = s.as_raw_fd();
             let stream = ClientStream::Unix(tokio::net::UnixStream::from_std(s)?);
-            // The client is local only if the HTTP peer is, so it must not count as a Unix socket client.
+            // The console uses a Unix socket pair, but do not register it as a Unix socket client. Such clients always
+            // count as local, whereas the HTTP client may be remote.
             let (addr, laddr) = (peer.remote.to_string(), peer.local.to_string());
             let mut connection = enter(server, stream, addr, laddr, fd, false);
             match connection.log_in_console(account) {
@@ -182,7 +183,8 @@ pub async fn accept_unix(server: Arc<Server>, listener: UnixListener) {
     }
 }
 
-/// Gives one end of a new socket pair to a worker as a client connection, and returns the other end.
+/// Connects the web console to this server through a new socket pair. A worker serves one socket as an ordinary client
+/// connection. The other socket is returned.
 pub fn connect_console(
     server: &Arc<Server>,
     peer: HttpPeer,

@@ -39,7 +39,7 @@ pub struct Output {
 /// A range of output that may be sent only when the log is durable up to `offset`.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
-    /// The log offset to wait for.
+    /// The log offset that must be confirmed before this range of output is sent.
     offset: u64,
     /// End of the range in the buffer.
     end: usize,
@@ -67,8 +67,8 @@ impl Output {
         &mut self.bytes
     }
 
-    /// Delays the newly appended bytes until the log is durable up to `offset`. Pass `wrote = false` for replies to
-    /// read commands. Those replies are sent anyway if the AOF or the replicas fail.
+    /// Delays the newly appended bytes until the log is durable up to `offset`. `wrote` is `false` if the bytes are
+    /// replies to read commands. Such replies stop waiting if the AOF or the replicas fail.
     pub fn mark(&mut self, offset: u64, wrote: bool) {
         let end = self.bytes.len();
         match self.marks.back_mut() {
@@ -113,20 +113,20 @@ impl Output {
         &self.bytes[self.sent..self.free]
     }
 
-    /// Takes all unsent bytes, for a caller that takes over the connection.
+    /// Removes and returns all unsent bytes. Used when the connection is handed to a new owner.
     pub fn take_all(&mut self) -> Vec<u8> {
         let mut old = std::mem::take(self);
         old.bytes.split_off(old.sent)
     }
 
-    /// Forgets that a wakeup was requested for the delayed output. `take_offset_to_await` then returns the offset
-    /// again, so that the caller requests a new wakeup.
+    /// Makes `take_offset_to_await` return the awaited offset again, even if it has already done so. Its caller then
+    /// requests a new wakeup.
     pub fn reset_awaited_offset(&mut self) {
         self.asked = None;
     }
 
-    /// Returns the log offset that the next delayed reply is waiting for. Repeated calls return `None` for the same
-    /// offset, so that the caller requests only one wakeup.
+    /// Returns the log offset that the next delayed reply is waiting for. Returns `None` if the previous call already
+    /// reported that offset. The caller therefore requests only one wakeup per offset.
     pub fn take_offset_to_await(&mut self) -> Option<u64> {
         let next = self.marks.front().map(|mark| mark.offset);
         if self.asked == next {

@@ -15,7 +15,8 @@ use crate::net::connection;
 use crate::panic_report::AbortOnPanic;
 use crate::server::Server;
 
-/// Stack size of a worker thread. A Lua script can nest 200 C function calls, some with buffers on the stack.
+/// Stack size of a worker thread. It is large because a Lua script can make 200 nested calls to C functions, and some
+/// of those functions keep buffers on the stack.
 const WORKER_STACK_BYTES: usize = 8 << 20;
 
 /// The event loops and their threads.
@@ -23,14 +24,15 @@ const WORKER_STACK_BYTES: usize = 8 << 20;
 pub struct Workers {
     pub pool: Arc<LoopPool>,
     loops: Vec<Arc<EventLoop>>,
-    /// An extra event loop for new connections. It is started on demand, when a busy script may be blocking all other
-    /// loops.
+    /// An extra event loop that serves new connections while a long-running script may be blocking all other loops. It
+    /// is started when first needed.
     spare: OnceLock<Arc<EventLoop>>,
-    /// Held while the spare loop starts, because both the `main` and the `admin` thread assign connections.
+    /// Prevents the `main` and `admin` threads from starting the spare loop at the same time. Both threads assign
+    /// connections to loops.
     spare_start: parking_lot::Mutex<()>,
 }
 
-/// Starts one event loop per `io-threads`.
+/// Starts the event loops. The `io-threads` directive sets their number.
 ///
 /// # Errors
 /// Returns an error if a thread or a runtime cannot be created.
@@ -90,8 +92,8 @@ pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, ser
 impl Workers {
     /// Returns the event loop with the fewest connections, and its index. Avoids stalled loops.
     ///
-    /// While a script is over its time limit, returns the spare loop instead. The other loops may be waiting for the
-    /// script's locks, and a client that connects to kill the script must still be served.
+    /// Returns the spare loop instead if all loops are stalled, or if a script has exceeded its time limit. The regular
+    /// loops may be blocked on the script's locks, but a new client must still be able to send SCRIPT KILL.
     fn choose(&self, server: &Arc<Server>) -> (usize, &Arc<EventLoop>) {
         let (lane, best) = self
             .loops

@@ -258,7 +258,7 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
             let disk = MemoryFs::new();
             let failing = FailingFs::new(disk.clone(), at, fault);
             let Ok(mut run) = Run::start(Arc::new(failing.clone()), ALWAYS) else {
-                // The server reports the error and does not start. The existing files are not damaged.
+                // The fault made startup fail. Check that the files left on disk still load and hold no data.
                 assert!(found(disk.after_crash(Survives::Synced)).is_empty());
                 continue;
             };
@@ -299,7 +299,8 @@ fn a_disk_that_fails_and_comes_back_loses_and_tears_nothing() {
 #[test]
 fn while_the_disk_fails_writes_are_refused_and_reads_are_not() {
     let disk = MemoryFs::new();
-    // Count the file operations of a trial run, so that the real run can start up before its disk fails.
+    // The disk must fail only after startup. Start a throwaway server first, to count how many file operations startup
+    // needs.
     let counter = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     drop(Run::start(Arc::new(counter.clone()), ALWAYS).expect("it starts"));
     let failing = FailingFs::new(disk, counter.operations() - 1, InjectedFault::Full);
@@ -374,8 +375,8 @@ fn without_a_base_for_new_data_writes_are_refused() {
     assert_eq!(again.run("EXISTS other"), ":1 ");
 }
 
-/// Writes are refused while the AOF has no base file. Turning the AOF off must allow writes again, because the server
-/// then no longer promises to persist them.
+/// Scenario: the server refuses writes because its AOF has no base file. After the AOF is turned off, writes must
+/// succeed again, because the server no longer promises to persist them.
 #[test]
 fn disabling_an_aof_without_a_base_allows_writes() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
@@ -387,8 +388,8 @@ fn disabling_an_aof_without_a_base_allows_writes() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
-/// A role change updates the configuration while it holds all shard locks. Enabling the AOF must therefore release the
-/// configuration lock before it waits for the shards. Otherwise the two would deadlock.
+/// Checks that enabling the AOF releases the configuration lock before waiting for the shards. A role change locks the
+/// shards first and then the configuration, so the opposite order could deadlock.
 #[test]
 fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     let run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");
@@ -422,8 +423,8 @@ fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
     assert!(server.persistence.aof.state() != AofState::Off);
 }
 
-/// While one client is enabling the AOF, another client's CONFIG SET must not wait for it. Inside EXEC, waiting would
-/// deadlock, because EXEC holds the shard locks that the AOF's snapshot needs.
+/// Checks that an unrelated CONFIG SET returns while another client is still enabling the AOF. If CONFIG SET waited, it
+/// would deadlock inside EXEC: enabling the AOF needs the shard locks, and EXEC holds them.
 #[test]
 fn unrelated_config_set_does_not_wait_for_aof_start() {
     let mut run = Run::start(Arc::new(MemoryFs::new()), &[]).expect("it starts");

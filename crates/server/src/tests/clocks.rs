@@ -1,4 +1,5 @@
-//! Tests the current time as seen by commands. Also tests how adjusting the wall clock affects durations.
+//! Tests that commands see the correct current time. Also tests what happens to durations when the wall clock is
+//! changed.
 
 use std::sync::Barrier;
 

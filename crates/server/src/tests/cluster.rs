@@ -579,9 +579,9 @@ fn invalid_admin_commands_are_rejected() {
 
 const LATE: &str = "-ERR The lease of this node expired while the command ran. The command may or may not have taken effect ";
 
-/// Tests lease expiry at every point in a command. The lease expires at the first lease check, then at the second, and
-/// so on, until the command completes. A write may be acknowledged only if it ran while the lease was valid. If the
-/// write did not run, the reply must say so.
+/// Runs each command repeatedly, and lets the lease expire at a later point each time: at the command's first check of
+/// the lease, then at its second check, and so on. A write may be acknowledged only if it ran while the lease was
+/// valid. If the write did not run, the reply must say so.
 #[test]
 fn nothing_is_acknowledged_when_the_lease_is_over() {
     let commands = [
@@ -734,7 +734,7 @@ fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
         reset.expect("at once").expect("it is");
         cluster::react::on_view_change(&node.fixture.cluster());
     }
-    // The node rejoins before its data is dropped.
+    // Scenario: the node joins a cluster again before it has deleted its old data.
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::all())));
     let me = cluster(&node).me;
     node.agree(Change::SetReplica {

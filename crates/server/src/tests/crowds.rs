@@ -20,8 +20,8 @@ struct Crowd {
     before: &'static str,
     /// The commands that each client runs.
     joins: &'static str,
-    /// Commands that a separate client runs afterwards, for example RPUSH to unblock a BLPOP. They are repeated once
-    /// for each waiting client. May be empty.
+    /// Commands that another client runs after all the clients have started waiting, such as RPUSH to unblock a BLPOP.
+    /// They run as many times as there are waiting clients. The string may be empty.
     then: &'static str,
 }
 

@@ -1,4 +1,5 @@
-//! Tests whether a command removes an expired key, hides it, or ignores its expiry time.
+//! Tests how commands treat an expired key. Depending on the server's state, the key is removed, hidden, or treated as
+//! not expired.
 
 use holdfast_storage::keyspace::ShardSet;
 
@@ -6,7 +7,7 @@ use super::ServerFixture;
 
 #[test]
 fn the_server_state_decides_what_happens_to_an_expired_key() {
-    // The replies to the command and to DBSIZE.
+    // Each constant holds two expected replies: one for the tested command, and one for the DBSIZE after it.
     const REMOVED: &str = ":0 :0 ";
     const HIDDEN: &str = ":0 :1 ";
     const IGNORED: &str = ":1 :1 ";

@@ -19,8 +19,9 @@ enum Member {
     Waits,
 }
 
-/// The test cases. Each row has the commands that another client runs, the expected result of the blocked XREADGROUP,
-/// and whether the blocked XREAD receives an entry.
+/// In each case, one client is blocked in XREADGROUP and another in XREAD. The first column holds the commands that a
+/// third client then runs. The second is the expected result of XREADGROUP. The third is `true` if XREAD receives an
+/// entry.
 const CASES: &[(&str, Member, bool)] = &[
     ("DEL k", NoGroup, false),
     ("UNLINK k", NoGroup, false),
@@ -89,7 +90,7 @@ const CASES: &[(&str, Member, bool)] = &[
     ("DEBUG RELOAD", Waits, false),
 ];
 
-/// A change that the server itself makes to the stream.
+/// A test step that makes the server change the stream, for example by letting its key expire.
 type Act = fn(&mut ServerFixture, &mut Session);
 
 const ACTIONS: &[(&str, Act, Member, bool)] = &[

@@ -1,5 +1,5 @@
-//! Checks that the script analysis finds the key arguments of each command. The analysis takes the key positions from
-//! the command declarations.
+//! Checks that the analysis of Lua scripts knows which arguments of each command are keys. It gets this information
+//! from the command declarations.
 
 use holdfast_engine::scripting::key_use::keys_of;
 use holdfast_scripting::KeyArgs;

@@ -43,7 +43,7 @@ pub(crate) struct ServerFixture {
     pub server: Arc<Server>,
     pub w: Worker,
     garbage: Receiver<Vec<Garbage>>,
-    /// Milliseconds by which the tests' clock is ahead.
+    /// An offset added to the clock, in ms. Tests increase it to simulate the passage of time.
     pub ahead_ms: i64,
 }
 
@@ -305,7 +305,7 @@ fn no_keys_are_removed_during_client_pause() {
     fixture.run(&mut s, "CLIENT UNPAUSE");
     assert_eq!(fixture.run(&mut s, "GET k\nDBSIZE"), "$-1 :0 ");
     assert!(fixture.log().ends_with("$3 DEL $1 k "), "{}", fixture.log());
-    // CLIENT PAUSE WRITE inside a transaction does not stop the transaction's own later writes.
+    // Scenario: a transaction runs CLIENT PAUSE WRITE and then SET. The pause must not block that SET.
     fixture.run(&mut s, "SET k v PX 10");
     fixture.ahead_ms = 2_000;
     let reply = fixture.run(&mut s, "MULTI\nCLIENT PAUSE 100000 WRITE\nSET k w\nDBSIZE\nEXEC");
@@ -478,7 +478,7 @@ const WORDS: &[&str] = &[
     "NUMKEYS",
 ];
 
-/// Commands that are excluded because they terminate or stall by design.
+/// Commands that are not fuzzed, because they can legitimately end or stall the connection or the server.
 const EXCLUDED: &[&str] = &[
     "shutdown", "debug", "quit", "monitor", "config", "client", "psync", "sync", "replconf",
 ];

@@ -32,8 +32,8 @@ fn clients_are_refused_writes_until_this_server_is_given_a_role() {
     };
     fixture.run(&mut sentinel, &hello("6379", 1));
     assert_eq!(fixture.run(&mut client, "SET k v"), "+OK ");
-    // Check that a Sentinel hello message cannot make the server refuse writes if its sender lacks permission for
-    // REPLICAOF.
+    // A Sentinel hello message that names another primary makes the server refuse writes. Check that the message has no
+    // such effect if it comes from a user without permission to run REPLICAOF.
     fixture.run(&mut client, "ACL SETUSER p on nopass &* +publish\nAUTH p x");
     assert_eq!(fixture.run(&mut client, &hello("7000", 2)), ":0 ");
     assert_eq!(fixture.run(&mut sentinel, "SET k v"), "+OK ");

@@ -164,7 +164,7 @@ fn a_message_does_not_overtake_the_reply_of_a_transaction_that_unsubscribes() {
     fixture.run(&mut reader, "SUBSCRIBE c\nMULTI\nGET k\nUNSUBSCRIBE c");
     let mut input = Vec::new();
     encode_command(&mut input, &[b"EXEC"]);
-    // The write happens after the read executes but before its reply is sent.
+    // Run the reader's commands first. Then let the writer change the key before the reader's reply is sent.
     fixture.w.begin_batch();
     let _flow = reader.process(&mut &input[..], &mut fixture.w, usize::MAX);
     let reply = String::from_utf8_lossy(&fixture.w.reply.take()).replace("\r\n", " ");

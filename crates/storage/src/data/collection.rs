@@ -1,4 +1,4 @@
-//! The interface shared by all collections, so that one guard type works for all of them. See [`super::Edit`].
+//! The trait that all collection types implement. It lets the guard [`super::Edit`] work with any of them.
 //!
 //! Must not know: keys, effects, locks.
 
@@ -105,7 +105,8 @@ impl Collection for Stream {
     }
 }
 
-/// An extension type that is read and edited like a built-in [`Collection`]. Its key is removed with its last element.
+/// An extension type that is read and edited like a built-in [`Collection`]. When the last element is removed, the key
+/// is deleted.
 pub trait ExtensionCollection: ExtensionValue + Default {
     /// The collection's value type.
     const KIND: ExtensionKind;

@@ -22,9 +22,9 @@ impl Data<'_, '_> {
         self.effects.dirty = before;
     }
 
-    /// Removes all keys from one database, or from all databases, and returns the number removed. All shards must be
-    /// locked. The tables are queued as garbage to be freed after unlocking, and watchers of the removed keys are
-    /// notified. The command is propagated even if nothing was removed.
+    /// Removes all keys from database `db`, or from all databases if `db` is `None`. Returns the number of removed
+    /// keys. All shards must be locked. The memory is freed later, after the shards are unlocked. Clients that watch a
+    /// removed key are notified. The command is propagated even if there were no keys.
     pub fn flush(&mut self, db: Option<u32>) -> u64 {
         debug_assert!(self.locked.holds_all(), "a flush takes every shard");
         let databases = match db {
@@ -61,8 +61,8 @@ impl Data<'_, '_> {
         removed
     }
 
-    /// Removes the collections that the running snapshot has only partly scanned. The snapshot takes them over, so that
-    /// it can finish its scan. Returns the number of collections removed.
+    /// Moves partly scanned collections out of the keyspace and into the running snapshot, which can then finish
+    /// scanning them. Returns the number of these collections.
     fn remove_partly_scanned(&mut self, databases: std::ops::Range<u32>) -> u64 {
         let (keyspace, mut removed) = (self.keyspace(), 0);
         let Some(cut) = keyspace.running_snapshot() else {

@@ -28,9 +28,9 @@ pub struct Edit<'d, T: Collection> {
     unannounced: bool,
     new: bool,
     done: bool,
-    /// The earliest field expiry before the change.
+    /// The time at which the first hash field was due to expire, recorded before this edit.
     next_expiry_ms: Option<i64>,
-    /// The version-dependent features (see [`DataFeatures`]) that the value used before the change.
+    /// The [`DataFeatures`] that the value used before this edit. They determine which RDB version can store the value.
     features: DataFeatures,
     kind: PhantomData<T>,
 }
@@ -60,7 +60,7 @@ impl Data<'_, '_> {
         }
     }
 
-    /// Records the access and checks the type of the value about to be modified.
+    /// Checks that the value has type `T` before it is modified. Also records that the key was accessed.
     #[inline]
     fn check_kind<T: Collection>(&mut self, s: u16, pos: Pos) -> Result<(), WrongType> {
         match self.lend(s, pos) {
@@ -109,7 +109,7 @@ impl<T: Collection> Edit<'_, T> {
         self.record(Some(second), changes.max(1));
     }
 
-    /// Records one modification that has no keyspace event. If it empties the collection, `del` is not emitted either.
+    /// Records one modification without emitting any keyspace event. Even an emptied collection causes no `del` event.
     pub fn finish_without_event(mut self) {
         self.record(None, 1);
     }
@@ -165,8 +165,8 @@ impl<T: Collection> Edit<'_, T> {
         }
     }
 
-    /// Marks the edit as finished. For a stream, also updates the counts of keys that need a newer RDB version. Editing
-    /// any other type cannot change those counts.
+    /// Marks the edit as finished. The database counts how many of its keys need a newer RDB version. Only an edit to a
+    /// stream can change these counts, so they are updated only for streams.
     fn close(&mut self) {
         self.done = true;
         if T::KIND == Kind::Stream {
@@ -222,8 +222,8 @@ impl<T: Collection> Edit<'_, T> {
 }
 
 impl Edit<'_, Hash> {
-    /// Attaches `fields` to the keyspace events of this change. `fields` is not iterated unless subkey notifications
-    /// are enabled.
+    /// Adds the names in `fields` to the keyspace events for this edit. Does nothing if subkey notifications are
+    /// disabled.
     #[inline]
     pub fn note_fields<'f>(&mut self, fields: impl IntoIterator<Item = &'f [u8]>) {
         if self.effects.want_subkeys {

@@ -20,8 +20,8 @@ impl Data<'_, '_> {
         self.find(key).is_some_and(|(s, pos)| self.hides_fields(s, pos))
     }
 
-    /// Finds a key for writing. If the key is a hash, removes all its expired fields first. [`Data::find`] removes only
-    /// a limited number of them.
+    /// Looks up a key that is about to be modified. If the key is a hash, first removes all its expired fields. This
+    /// can take several calls to [`Data::find`], because each call removes a limited number.
     #[inline]
     pub(super) fn find_for_write(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
         let (mut s, mut pos) = self.find(key)?;
@@ -35,15 +35,15 @@ impl Data<'_, '_> {
     fn hides_fields(&mut self, s: u16, pos: Pos) -> bool {
         let (db, now_ms) = (self.db as usize, self.now_ms);
         let d = &self.locked.shard(s).dbs[db];
-        // Hidden fields have expired but are still stored. In `OnExpired::Remove` mode, they must be removed before a
-        // write. The other modes need no check, because they never write to a hash with hidden fields.
+        // A hidden field has expired but is still stored. In `OnExpired::Remove` mode, such fields must be removed
+        // before the hash is modified. In the other modes, a hash with hidden fields is never modified.
         d.fields.is_due(now_ms)
             && self.on_expired == OnExpired::Remove
             && matches!(d.table.get(pos).value(), ValueRef::Hash(hash) if hash.has_hidden_fields())
     }
 
-    /// Handles expired fields during a lookup. Called if any hash in the same shard and database has fields that are
-    /// due to expire.
+    /// Handles any expired fields of the key that is being looked up. This slow path runs whenever some hash in the
+    /// same shard and database has expired fields, even if that hash is a different key.
     #[cold]
     pub(super) fn expire_fields(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
         let (keyspace, now_ms) = (self.keyspace(), self.now_ms);

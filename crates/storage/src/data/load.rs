@@ -10,9 +10,9 @@ use crate::value::Value;
 /// A value to load.
 #[derive(Debug)]
 pub enum NewValue<'a> {
-    /// A string of at most [`MAX_INLINE_BYTES`] bytes that is not an integer.
+    /// A non-integer string. Its length is at most [`MAX_INLINE_BYTES`].
     Text(&'a [u8]),
-    /// Any value.
+    /// An owned value of any type.
     Value(Value),
 }
 

@@ -24,9 +24,9 @@ impl Data<'_, '_> {
         self.lend(s, pos)
     }
 
-    /// Returns the values of several keys, counting hits and misses as [`Data::get`] does. If a key is listed twice,
-    /// its value is returned twice. Counting stops at the first value that is not of type `kind`, because the command
-    /// fails there.
+    /// Returns one value for each item in `keys`, including duplicates. Updates the hit and miss counters like
+    /// [`Data::get`]. Keys after the first value that is not of type `kind` are not counted, because the command fails
+    /// with WRONGTYPE at that value.
     pub fn get_all<'q>(
         &mut self,
         kind: Kind,
@@ -50,8 +50,8 @@ impl Data<'_, '_> {
         (!over || self.on_expired == OnExpired::Ignore).then(|| entry.value())
     }
 
-    /// Returns the value of a key for a write command. Unlike [`Data::get`], does not update the keyspace hit and miss
-    /// counters.
+    /// Looks up a key's value on behalf of a write command. Unlike [`Data::get`], this does not count toward
+    /// `keyspace_hits` or `keyspace_misses`.
     #[inline]
     pub fn get_for_write(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let (s, pos) = self.find(key)?;

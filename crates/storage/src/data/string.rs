@@ -21,7 +21,7 @@ use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 pub enum StrRef<'a> {
     /// An integer.
     Int(i64),
-    /// Bytes inside the entry.
+    /// A short string that is stored inline, in the same allocation as its key.
     Bytes(&'a [u8]),
     /// Bytes in a separate allocation.
     Heap(&'a HeapStr),
@@ -101,7 +101,7 @@ impl Data<'_, '_> {
             .collect()
     }
 
-    /// Returns a string that is about to be overwritten.
+    /// Returns the current string at `key`. Use this when the command is about to overwrite the key.
     pub fn string_for_write(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         as_string(self.get_for_write(key))
     }
@@ -198,8 +198,8 @@ impl Data<'_, '_> {
 }
 
 impl EditStr<'_> {
-    /// Declares that the edit will overwrite only bytes in this range. The string may still grow. A running snapshot
-    /// then needs to save the old contents of only this range.
+    /// Promises that the edit changes no existing byte outside the range `bytes`. Appending is still allowed. A running
+    /// snapshot can then save just this range instead of the whole old string.
     pub fn within(mut self, bytes: Range<usize>) -> Self {
         self.touches = bytes;
         self

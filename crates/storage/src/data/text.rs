@@ -27,7 +27,8 @@ pub fn raw_string(text: Vec<u8>) -> Value {
     }
 }
 
-/// Calls `change` on the entry's string, whose encoding becomes `raw`. Returns `None` if the entry is not a string.
+/// Lets `change` modify the entry's string. Afterwards, the string has the encoding `raw`. Returns `None` if the entry
+/// does not hold a string.
 pub(super) fn edit_text<R>(entry: &mut Entry, change: impl FnOnce(&mut Vec<u8>) -> R) -> Option<R> {
     let mut text = match entry.value() {
         ValueRef::Int(i) => scratch(itoa::Buffer::new().format(i).as_bytes()),

@@ -1,4 +1,5 @@
-//! Forces every allocation to move, and checks that all content has a new address and the same bytes.
+//! Tests defragmentation by forcing it to move every allocation. Each key and element must end up at a new address,
+//! with its bytes unchanged.
 
 use super::*;
 use crate::encoding::listpack::Item;
@@ -41,7 +42,7 @@ fn store(keyspace: &Keyspace, db: usize, value: Value) {
     keyspace.lock_one(0).shard(0).dbs[db].table = table;
 }
 
-/// Returns the address and the bytes of every key and element.
+/// Returns `(memory address, contents)` for every key name and every element.
 fn contents(keyspace: &Keyspace) -> Vec<(usize, Vec<u8>)> {
     let mut locked = keyspace.lock_one(0);
     let mut items = Vec::new();

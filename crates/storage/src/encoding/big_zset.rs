@@ -16,7 +16,7 @@ use super::relocate::{Defragment, Relocator};
 use super::score_tree::{ById, ByScore, ScoreEntry, ScoreTree, TreeIter, TreeSearch};
 use super::undo::{UndoSlot, weight};
 
-/// The score and bytes of the last member that a snapshot has scanned.
+/// A snapshot's position in the sorted set: the last scanned (score, member) pair.
 type Seen = Option<(f64, Box<[u8]>)>;
 
 /// A set of members ordered by score, then by bytes.
@@ -169,8 +169,8 @@ impl BigZset {
         })
     }
 
-    /// Returns the number of members for which `before` returns `true`. This is a binary search, so `before` must
-    /// return `true` up to some rank and `false` from there on.
+    /// Counts the members that satisfy the predicate `before`, using a binary search. As with `partition_point`, all
+    /// matching members must precede all others.
     pub fn count_by_member(&self, mut before: impl FnMut(&[u8]) -> bool) -> usize {
         self.tree.rank(ById(|id| before(self.slab.member(id))))
     }
@@ -306,7 +306,7 @@ impl Defragment for BigZset {
     }
 }
 
-/// Builds a tree search that locates the entry by comparing scores and then member bytes.
+/// Returns a `TreeSearch` for the position of `entry`. It compares scores first, and members if the scores are equal.
 fn place_of<'a>(slab: &'a MemberSlab, entry: ScoreEntry, member: &'a [u8]) -> impl TreeSearch + 'a {
     ByScore {
         score: entry.score,

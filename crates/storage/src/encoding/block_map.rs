@@ -72,7 +72,8 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         Some(&mut Arc::make_mut(block)[at].1)
     }
 
-    /// Returns the entry with the greatest key if `accept` returns `true` for it. Only then is a shared block copied.
+    /// Returns the entry with the greatest key, if `accept` returns `true` for its value. Mutable access requires
+    /// copying a shared block, so `accept` runs first to avoid a needless copy.
     pub fn last_mut_if(&mut self, accept: impl FnOnce(&V) -> bool) -> Option<(K, &mut V)> {
         let block = self.blocks.last_entry()?.into_mut();
         if !accept(&block.last()?.1) {
@@ -159,7 +160,8 @@ impl<K: Ord + Copy, V: Clone, const N: usize> BlockMap<K, V, N> {
         }
     }
 
-    /// Offers block number `step` to the relocator, unless it is shared. Returns `true` if more blocks follow.
+    /// Lets defragmentation move the block at index `step`. A shared block is skipped. Returns `true` if more blocks
+    /// follow.
     pub(crate) fn relocate_block(
         &mut self,
         step: usize,

@@ -9,8 +9,8 @@ use std::ops::{Index, IndexMut};
 
 use super::relocate::{Defragment, Relocator};
 
-/// Number of elements per chunk. It is a power of two, so that indexing needs only a shift and a mask.
-/// A chunk of 64-byte elements must fit a slab of the allocator (see `size_class`).
+/// Number of elements per chunk. It is a power of two, so that indexing needs only a shift and a mask. It must also be
+/// small enough that a chunk of 64-byte elements is still allocated from a slab (see `size_class`).
 pub(crate) const CHUNK: usize = 128;
 
 /// A growable array in chunks of [`CHUNK`] elements. The first chunk grows by doubling, so small arrays stay small.
@@ -40,7 +40,7 @@ impl<T> Chunked<T> {
         }
     }
 
-    /// Appends `value`; moves at most [`CHUNK`] elements.
+    /// Appends `value`. If this needs a reallocation, at most [`CHUNK`] existing elements are copied.
     pub(crate) fn push(&mut self, value: T) {
         match self.chunks.last_mut() {
             Some(last) if last.len() < CHUNK => last.push(value),
@@ -89,7 +89,8 @@ impl<T> Defragment for Chunked<T> {
 }
 
 impl<T: Clone> Clone for Chunked<T> {
-    /// Clones chunk by chunk. Every chunk after the first gets full capacity, as in the original.
+    /// Clones the array. `Vec::clone` drops spare capacity, so this restores a capacity of [`CHUNK`] for every chunk
+    /// except the first.
     fn clone(&self) -> Self {
         let mut chunks = self.chunks.clone();
         chunks

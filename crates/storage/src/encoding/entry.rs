@@ -232,8 +232,8 @@ impl Entry {
         }
     }
 
-    /// Returns the earliest field expiry of a hash in Unix ms, or `None` if no field expires or the value is not a
-    /// hash.
+    /// Returns the time at which the first field of this hash expires, in Unix ms. Returns `None` if no field expires
+    /// or the value is not a hash.
     #[inline]
     pub fn next_field_expiry_ms(&self) -> Option<i64> {
         if self.byte(0) == P_HASH
@@ -244,8 +244,8 @@ impl Entry {
         None
     }
 
-    /// Returns the features that this stream or extension value uses, such as XNACK. They determine the RDB version.
-    /// The result is empty for all other types.
+    /// If the value is a stream or has an extension type, returns the features that it uses, such as XNACK. The
+    /// features determine which RDB version can store the value. Returns no features for other types.
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
         match self.byte(0) {
@@ -557,8 +557,9 @@ impl Entry {
         if matches!(s.payload, P_INT | P_INLINE) {
             return None;
         }
-        // SAFETY: the word holds an initialized value of the type given by the payload kind. The value is moved out
-        // only once, because the kind is then immediately set to `P_INT`, which has the same layout.
+        // SAFETY: the word holds an initialized value, and `s.payload` gives its type. The value cannot be moved out
+        // twice, because the payload kind is changed to `P_INT` right after the read. That change keeps the entry's
+        // layout.
         unsafe {
             let word = self.0.as_ptr().add(s.word_at());
             let value = match s.payload {

@@ -73,8 +73,8 @@ impl Width {
         usize::from(self.0)
     }
 
-    /// Reads a member from `bytes`, which must include the header. Loads the eight bytes that end with the member, and
-    /// shifts out those that precede it.
+    /// Returns the member at `index`. `bytes` must include the header, because the read starts before the member. It
+    /// loads an 8-byte word that ends where the member ends, and then shifts the extra bytes away.
     #[inline]
     fn read(self, bytes: &[u8], index: usize) -> i64 {
         let end = HEADER + (index + 1) * self.bytes();
@@ -115,7 +115,8 @@ impl Intset {
             return Err(IntsetError::Order);
         }
         let needed = set.iter().map(Width::of).max().unwrap_or(Width(1));
-        // Keep an oversized width, so that the set serializes to the same bytes again.
+        // Shrink the set to the smallest width only if saving it would restore the input's width. Otherwise keep the
+        // input's width, so that the set serializes to the same bytes again.
         Ok(if needed.serialized() == set.width() {
             set.with_width(needed)
         } else {
@@ -234,7 +235,7 @@ impl Intset {
         }
     }
 
-    /// Offers the allocation to the relocator.
+    /// Lets `relocator` move the set's allocation, for defragmentation.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         self.0.relocate(relocator);
     }

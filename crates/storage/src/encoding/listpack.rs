@@ -310,8 +310,8 @@ impl Listpack {
     /// Finds the first entry at or after `start` that equals `value`, skipping `skip` entries after each comparison. To
     /// search only the fields of field/value pairs, start at a field and set `skip` to 1.
     pub fn find(&self, value: &[u8], start: Position, skip: usize) -> Option<Position> {
-        // A string longer than the whole listpack cannot be stored in it. This shortcut is not valid for text that
-        // could be an integer, because an encoded integer can be shorter than its text.
+        // If `value` is longer than the whole listpack, no entry can match. Integers are an exception, because their
+        // encoding can be shorter than their text. So return early only if `value` is also too long to be an integer.
         if value.len() > self.total_bytes().max(MAX_INTEGER_TEXT_BYTES) {
             return None;
         }
@@ -419,8 +419,8 @@ impl Listpack {
     pub fn remove_many(&mut self, positions: &[Position]) {
         let Some(first) = positions.first() else { return };
         let (end, count) = (self.end(), self.count_field());
-        // Move the entries that are kept toward the front, to close the gaps. Adjacent entries are moved together. `to`
-        // is the destination offset of the next move.
+        // Close the gaps by moving the remaining entries toward the front. All entries between two gaps are moved in
+        // one copy. `to` is the destination offset of the next copy.
         let mut to = first.offset();
         for (k, pos) in positions.iter().enumerate() {
             let from = pos.offset() + span_at(self.as_bytes(), pos.offset());
@@ -475,7 +475,7 @@ impl Listpack {
             let len = entry.write(gap);
             gap = &mut gap[len..];
         }
-        // An unknown count stays unknown; `len()` then counts the entries.
+        // Update the entry count in the header, unless it is `UNKNOWN_COUNT`. In that case, `len()` scans the entries.
         if count != UNKNOWN_COUNT {
             self.set_count(usize::from(count) + entries.len() - removed);
         }
@@ -495,7 +495,7 @@ impl Listpack {
             self.0.set_lead(&resized.to_le_bytes());
         }
         if new > old && tail == 1 {
-            // An append moves only the terminator.
+            // When appending, only the terminator byte needs to move. Write it directly instead of copying it.
             self.0.body_mut()[to] = END;
         } else if new > old {
             self.0.body_mut().copy_within(from..from + tail, to);
@@ -503,21 +503,22 @@ impl Listpack {
         &mut self.0.body_mut()[at - ListpackFormat::LEAD..]
     }
 
-    /// Offers the allocation to the relocator.
+    /// Lets `relocator` move the listpack's allocation to reduce fragmentation.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         self.0.relocate(relocator);
     }
 }
 
-/// A cached entry length that speeds up stepping over similar entries.
+/// Caches the length of the previous entry, so that a search can skip similar entries faster.
 ///
-/// If an entry starts with the same byte as the previous entry, the cached length is reused from a register. The CPU
-/// predicts this branch, so it can start loading the next entry before the current load completes. This reduced the
-/// time to search 64 equally sized pairs from 320 ns to 190 ns.
+/// If the next entry starts with the same byte, the cached length is used. The CPU predicts that the byte will match,
+/// so it can advance without waiting for the memory read. This reduced the time to search 64 equally sized pairs from
+/// 320 ns to 190 ns.
 #[derive(Default)]
 struct Stride {
     first: u8,
-    /// Length in bytes of any entry whose first byte is `first`, or 0 if the length is unknown.
+    /// The entry length implied by the byte `first`, in bytes. It is 0 if that byte alone does not determine the
+    /// length.
     span: usize,
 }
 

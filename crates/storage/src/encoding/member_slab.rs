@@ -11,12 +11,12 @@ use super::prefetch::prefetch;
 use super::relocate::{Defragment, Relocator};
 use super::size_class;
 
-/// Maximum number of pages that 32-bit ids can address. This is enough for at least 469 million members, which would be
-/// over 60 GB in one key.
+/// Maximum number of pages that 32-bit ids can address. These pages hold at least 469 million members. A key that
+/// reaches the limit would use over 60 GB.
 const MAX_PAGES: u32 = 1 << (u32::BITS - SLOT_BITS);
 
-/// Number of id bits that select the slot within a page. With this page size, the page directory for a million members
-/// fits in the L2 cache.
+/// Number of bits in a member id that hold the slot number. With up to 1024 slots per page, the page directory for a
+/// million members fits in the L2 cache.
 const SLOT_BITS: u32 = 10;
 /// Maximum number of slots per page. A page of small members may have fewer slots, so that its buffer stays within
 /// [`MAX_PAGE_BYTES`] and fits an allocator size class.
@@ -280,7 +280,7 @@ impl Defragment for MemberSlab {
 }
 
 impl Clone for MemberSlab {
-    /// Clones page by page. Cloned buffers have no spare capacity, so the byte count is recomputed.
+    /// Copies all pages. Recomputes the memory usage, because the copied buffers have no spare capacity.
     fn clone(&self) -> Self {
         let pages = self.pages.clone();
         let buffers = |pages: &Chunked<Page>| -> usize {
@@ -381,7 +381,7 @@ impl SlabBody {
         }
     }
 
-    /// Offers the allocations to the relocator.
+    /// Lets `relocator` move this page's allocations to reduce fragmentation.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         match self {
             SlabBody::Small { buffer, .. } => relocator.vec(buffer),
@@ -406,8 +406,8 @@ fn class_of(member_len: usize) -> usize {
     }
 }
 
-/// Returns the number of slots per page. To avoid wasted memory, the page size is rounded down to an allocator size
-/// class. There are four classes for each power of two.
+/// Returns the number of slots per page. The page size is rounded down to one of the allocator's size classes, so that
+/// little memory is wasted. The allocator has four size classes each time the size doubles.
 fn page_slots(slot_len: usize) -> usize {
     let bytes = (PAGE_SLOTS * slot_len).min(MAX_PAGE_BYTES);
     size_class::round_down(bytes) / slot_len

@@ -47,12 +47,13 @@ const ENTRIES_PER_BUCKET: usize = 8;
 /// A bucket is split when the average bucket size exceeds this many bytes. This rule applies only while the table has
 /// more entries than buckets.
 const BYTES_PER_BUCKET: usize = 208;
-/// Two buckets are merged when the average bucket has fewer entries and fewer bytes than these two limits. The limits
-/// are well below the split thresholds, so that small fluctuations cause no resizing.
+/// The merge thresholds. Two buckets are merged when the average bucket is below both the entry limit and the byte
+/// limit. The split thresholds are much higher, so small fluctuations cause no resizing.
 const ENTRIES_PER_BUCKET_MIN: usize = 3;
 const BYTES_PER_BUCKET_MIN: usize = 96;
 
-/// A chunk takes 8 KiB, so that it fits a slab of the allocator (see `size_class`).
+/// Log2 of the number of buckets per chunk. A chunk then takes 8 KiB, which is small enough for the allocator's slabs
+/// (see `size_class`).
 const CHUNK_BITS: u32 = 9;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
@@ -71,7 +72,8 @@ pub struct PackedTable<const VALUES: bool> {
     sizes: Sizes,
     /// The largest number of entries in any bucket since the table was last empty.
     max_in_bucket: usize,
-    /// The cursor (a bit-reversed hash) of a running snapshot, and the old values that the snapshot still needs.
+    /// The state of a snapshot that is scanning this table: its cursor, and the old values of entries that changed
+    /// before the scan reached them. The cursor is a bit-reversed hash.
     pub(crate) undo: UndoSlot<u64, OldEntry>,
 }
 
@@ -334,11 +336,11 @@ impl<const VALUES: bool> PackedTable<VALUES> {
         }
     }
 
-    /// Continues the snapshot scan by calling `each` for the next batch of about `most` entries. Returns `true` when
-    /// the scan is complete.
+    /// Continues the snapshot scan: calls `each` for about `most` more entries. Returns `true` when the scan is
+    /// complete.
     ///
-    /// The callback sees the entries as they were when the scan began. For an entry that has changed since then, the
-    /// third argument holds the entry's original expiry.
+    /// `each` receives the field and value as they were when the scan began. If the entry has changed since then,
+    /// `each` also receives its original expiry time.
     pub(crate) fn walk(
         &mut self,
         most: usize,
@@ -392,7 +394,7 @@ impl<const VALUES: bool> PackedTable<VALUES> {
                 ..Self::new()
             };
         }
-        // Merge at most twice per removal, which is enough to shrink the table as fast as it empties.
+        // Two bucket merges per removed entry are enough for the bucket count to keep up with the falling entry count.
         for _ in 0..2 {
             if !self.should_merge() {
                 break;

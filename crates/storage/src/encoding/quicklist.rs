@@ -30,7 +30,8 @@ pub use node::{ListLimits, ListNode, NodeRef, remove_equal};
 use super::listpack::{self, Item, Listpack};
 use super::relocate::{Defragment, Relocator};
 
-/// Number of nodes at each end that are not converted to the dense form. Short queues therefore pay for no conversion.
+/// Number of nodes at each end of a list that are never converted to the dense form. A short queue has only such nodes,
+/// so it avoids the cost of conversion.
 const UNCOMPACTED_END_NODES: usize = 2;
 
 /// Which end of a list.
@@ -42,7 +43,8 @@ pub enum ListEnd {
     Back,
 }
 
-/// A list of any length. The limits may change between calls; a node that exceeds a new limit is left as is.
+/// A list of any length. The node size limits are passed to each call and may change. Lowering them does not split
+/// existing nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Quicklist {
     nodes: VecDeque<ListNode>,
@@ -98,7 +100,7 @@ impl Quicklist {
         } else {
             samples.min(self.nodes.len())
         };
-        // The first nodes are not dense, so they are not typical of a long list.
+        // Leave the first nodes out of the sample. Unlike most nodes of a long list, they are not in the dense form.
         let skipped = UNCOMPACTED_END_NODES.min(self.nodes.len() - samples);
         let seen: usize = self
             .nodes
@@ -242,8 +244,8 @@ impl Quicklist {
             return;
         };
         let mut left = count;
-        // Remove all nodes that lie entirely within the range with a single `drain` call. Only the first and last node
-        // of the range may need trimming.
+        // `whole` collects the nodes that lie entirely within the range, so that one `drain` call can remove them. Only
+        // the first and last node can be partly within the range. Those are trimmed instead.
         let mut whole = first..first;
         let mut n = first;
         while left > 0 {
@@ -439,8 +441,8 @@ impl Defragment for Quicklist {
     }
 }
 
-/// Number of nodes per group when searching for an element by index. The search first skips whole groups, using each
-/// group's total element count. It then checks the individual nodes of one group.
+/// Number of nodes that a search by index can skip in one step. The search skips groups of this size until a group
+/// contains the index. Then it checks each node of that group.
 const STRIDE: usize = 16;
 
 /// Locates element `index` in `nodes`. If `nodes` has too few elements, returns `Err` with the remaining index, so that

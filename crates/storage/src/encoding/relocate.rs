@@ -13,9 +13,10 @@ use tikv_jemalloc_sys as jemalloc;
 
 use super::size_class::MAX_SLAB_CLASS_BYTES;
 
-/// A structure whose allocations can be moved in small steps.
+/// A data structure that can be defragmented incrementally. Each step moves only a few of its allocations.
 pub(crate) trait Defragment {
-    /// Offers the allocations of part number `step` to the relocator. Returns `true` if more parts follow.
+    /// Defragments one part of the structure, by passing that part's allocations to `relocator`. `step` is the index of
+    /// the part. Returns `true` if more parts follow.
     ///
     /// Any step is valid. If the structure changes between steps, a part may be skipped or offered twice.
     fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool;
@@ -44,7 +45,8 @@ pub struct Relocator {
 }
 
 impl Relocator {
-    /// Returns `None` unless jemalloc is the global allocator and supports the required queries.
+    /// Creates a relocator. Returns `None` if the global allocator is not jemalloc, or if jemalloc lacks the required
+    /// queries.
     pub fn new() -> Option<Self> {
         let before = thread_allocated_bytes();
         drop(black_box(Box::new(0_u64)));
@@ -61,31 +63,31 @@ impl Relocator {
         })
     }
 
-    /// Offers the allocation of a box.
+    /// Moves a boxed value to a new allocation if that reduces fragmentation.
     pub(crate) fn boxed<T>(&mut self, boxed: &mut Box<T>) {
-        // SAFETY: a box owns a global allocation with the layout of `T`. `raw` does not panic, so the box that was
-        // read is always overwritten.
+        // SAFETY: a box owns memory from the global allocator, with the layout of `T`. After `ptr::read`, `boxed` must
+        // not be dropped until `ptr::write` has replaced it. That holds because `raw` does not panic.
         unsafe {
             let old = NonNull::new_unchecked(Box::into_raw(ptr::read(boxed)));
             ptr::write(boxed, Box::from_raw(self.raw(old, Layout::new::<T>()).as_ptr()));
         }
     }
 
-    /// Offers the buffer of a vector. Its capacity does not change.
+    /// Moves a vector's buffer to a new allocation if that reduces fragmentation. The capacity does not change.
     pub(crate) fn vec<T>(&mut self, vec: &mut Vec<T>) {
         let Ok(layout) = Layout::array::<T>(vec.capacity()) else {
             return;
         };
         let mut old = ManuallyDrop::new(std::mem::take(vec));
-        // SAFETY: a vector owns a global allocation with this layout. The new vector takes it over from `old`, which
-        // is not dropped.
+        // SAFETY: a vector's buffer comes from the global allocator and has this layout. The new vector becomes the
+        // only owner of the buffer, because `old` is never dropped.
         unsafe {
             let start = self.raw(NonNull::new_unchecked(old.as_mut_ptr()), layout);
             *vec = Vec::from_raw_parts(start.as_ptr(), old.len(), old.capacity());
         }
     }
 
-    /// Offers the allocation of a byte string.
+    /// Moves a byte string to a new allocation if that reduces fragmentation.
     pub(crate) fn bytes(&mut self, bytes: &mut Box<[u8]>) {
         let mut vec = std::mem::take(bytes).into_vec();
         self.vec(&mut vec);
@@ -113,7 +115,7 @@ impl Relocator {
     ///
     /// The requirements of [`Relocator::raw`] apply, and the size must not be 0.
     unsafe fn try_move(&self, old: NonNull<u8>, layout: Layout) -> Option<NonNull<u8>> {
-        // SAFETY: `old` is live, and `new` checked that the global allocator is jemalloc.
+        // SAFETY: `old` has not been freed. `Relocator::new` has checked that the global allocator is jemalloc.
         let usage: SlabUsage = unsafe { self.usage_query.run(old) }?;
         let should_move = usage.should_vacate(old.addr().get());
         #[cfg(test)]
@@ -121,10 +123,11 @@ impl Relocator {
         if !should_move {
             return None;
         }
-        // The thread cache is bypassed, because it would hand out the slots that were just vacated.
+        // Bypass jemalloc's thread cache. The cache would return the memory that earlier moves have just freed, which
+        // is in the slabs that should become empty.
         let flags = jemalloc::MALLOCX_ALIGN(layout.align()) | jemalloc::MALLOCX_TCACHE_NONE;
-        // SAFETY: `old` is a live jemalloc allocation that the caller gives up. The new one has the same layout, so
-        // the global allocator can resize and free it.
+        // SAFETY: `old` is a live jemalloc allocation, and the caller does not use it again after a move. The new
+        // allocation has the same layout, so the global allocator can later resize or free it.
         unsafe {
             let arena: c_uint = self.arena_query.run(old)?;
             let new = jemalloc::mallocx(layout.size(), flags | jemalloc::MALLOCX_ARENA(arena as usize));
@@ -136,7 +139,8 @@ impl Relocator {
     }
 }
 
-/// The result of `experimental.utilization.query`. A bin consists of one arena's slabs of one size class.
+/// The result of jemalloc's `experimental.utilization.query`. jemalloc serves small allocations from *slabs*, which are
+/// divided into slots of equal size. Within an arena, all slabs with the same slot size form a *bin*.
 #[derive(Default)]
 #[repr(C)]
 struct SlabUsage {
@@ -150,8 +154,9 @@ struct SlabUsage {
 }
 
 impl SlabUsage {
-    /// Returns `true` if the bin can spare a slab, and this slab is not much fuller than the average. The margin of one
-    /// eighth ensures progress when all slabs are equally full.
+    /// Returns `true` if the allocation at `address` should move out of its slab. The slab's bin (size class) must have
+    /// at least one slab's worth of free slots, and the slab must not be much fuller than the bin's average. Up to one
+    /// eighth fuller is allowed, so that allocations still move when all slabs are equally full.
     fn should_vacate(&self, address: usize) -> bool {
         let is_current = address.wrapping_sub(self.current_slab) < self.slab_bytes;
         let free = self.free_slots as f64 / self.slots as f64;
@@ -163,7 +168,8 @@ impl SlabUsage {
     }
 }
 
-/// A `mallctl` operation that takes a pointer. Its name has `N` parts and is resolved once.
+/// A `mallctl` operation that takes a pointer. The operation's name has `N` dot-separated parts. They are translated to
+/// numbers once, and this struct stores the numbers.
 #[derive(Debug)]
 struct PointerQuery<const N: usize>([usize; N]);
 
@@ -196,7 +202,8 @@ impl<const N: usize> PointerQuery<N> {
     }
 }
 
-/// Returns the bytes that this thread has ever allocated from jemalloc, or 0 if jemalloc does not count them.
+/// Returns the total number of bytes that this thread has allocated, including those freed since. Returns 0 if jemalloc
+/// does not keep this statistic.
 fn thread_allocated_bytes() -> u64 {
     let (mut bytes, mut len) = (0_u64, size_of::<u64>());
     let name = c"thread.allocated".as_ptr();

@@ -2,10 +2,11 @@
 
 use rand::Rng;
 
-/// Returns a uniform sample of up to `count` items, in their original order. `len` is the number of items in `all`.
+/// Picks up to `count` items uniformly at random, and returns them in their original order. `len` is the number of
+/// items in `all`.
 ///
-/// Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S). It draws at most `len` random numbers, no matter which
-/// numbers the generator returns.
+/// Uses selection sampling (Knuth, TAOCP 2, algorithm 3.4.2 S). The algorithm never retries, so it needs at most `len`
+/// random numbers.
 pub fn select<T, R: Rng + ?Sized>(
     all: impl Iterator<Item = T>,
     len: usize,

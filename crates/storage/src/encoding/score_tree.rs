@@ -56,7 +56,7 @@ impl ScoreTree {
         self.len
     }
 
-    /// Returns the rank of the search position, which is the number of entries before it.
+    /// Returns the number of entries before the position that `search` finds.
     #[inline]
     pub(crate) fn rank(&self, mut search: impl TreeSearch) -> usize {
         let mut rank = 0;
@@ -139,7 +139,7 @@ impl ScoreTree {
         self.totals.leaves + self.totals.inners
     }
 
-    /// Returns the leaf that contains `rank` and the index within that leaf.
+    /// Finds the entry at `rank`. Returns its leaf, and its index in that leaf.
     fn leaf(&self, mut rank: usize) -> Option<(&Leaf, usize)> {
         if rank >= self.len {
             return None;
@@ -174,7 +174,7 @@ pub(crate) struct TreeIter<'a> {
     ranks: Range<usize>,
     /// The leaf that holds the entry at rank `ranks.start`, and the entry's index in that leaf.
     front: Option<(&'a Leaf, usize)>,
-    /// The leaf containing `ranks.end - 1`, and the index just past that entry.
+    /// The cursor for reverse iteration: the leaf that holds the last remaining entry, and that entry's index plus one.
     back: Option<(&'a Leaf, usize)>,
 }
 

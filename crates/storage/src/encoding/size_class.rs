@@ -11,7 +11,7 @@ pub(super) fn round_up(size: usize) -> usize {
     round_down(size + spacing(size) - 1)
 }
 
-/// Returns the largest class that `size` bytes fill completely, or 0 if there is none.
+/// Rounds `size` down to a size class. Returns 0 if `size` is below the smallest class.
 #[inline]
 pub(super) fn round_down(size: usize) -> usize {
     size & !(spacing(size) - 1)

@@ -212,7 +212,8 @@ impl KeyTable {
         }
     }
 
-    /// Updates the table's expiry bookkeeping after the expiry of the entry at `pos` has changed.
+    /// Updates the table's record of which entries can expire. Call this after changing the expiry time of the entry at
+    /// `pos`.
     pub fn note_expiry(&mut self, pos: Pos) {
         let at = self.get(pos).expire_at_ms();
         let chunk = &mut self.chunks[pos.chunk as usize];
@@ -338,9 +339,10 @@ impl KeyTable {
         if self.len == 0 || (volatile && self.volatile == 0) {
             return None;
         }
-        // Use rejection sampling, so that all entries are equally likely: pick a random bucket and accept it with a
-        // probability proportional to its size. This is inexact for buckets with more than `FULL_BUCKET_ENTRIES`
-        // entries, but those are rare. After many rejections, fall back to scanning from a random bucket.
+        // Use rejection sampling to make all entries equally likely. Pick a random bucket, then either use it or try
+        // again. The more entries a bucket has, the more likely it is to be used. Buckets with more than
+        // `FULL_BUCKET_ENTRIES` entries are used too seldom, but such buckets are rare. After many failed attempts,
+        // scan from a random bucket instead.
         const FULL_BUCKET_ENTRIES: usize = 16;
         for _ in 0..64 {
             let index = rng.random_range(0..self.buckets);
@@ -388,9 +390,8 @@ impl KeyTable {
         self.chunks.len()
     }
 
-    /// Finds the keys in chunk `index` that have expired by `now_ms`, and appends at most `max` of them to `out`.
-    /// Returns `false` if the chunk may have more expired keys. Skips the search if the chunk's earliest expiry is in
-    /// the future.
+    /// Appends up to `max` expired keys from chunk number `index` to `out`. Returns `false` if more expired keys may
+    /// remain in the chunk. Returns without searching if the chunk's earliest expiry time is after `now_ms`.
     pub fn expired_in_chunk(
         &mut self,
         index: usize,
@@ -425,8 +426,9 @@ impl KeyTable {
                 out.push(entry.key().into());
             }
         }
-        // `min` includes the expiry times of the keys in `out`, which the caller is about to remove. The stored minimum
-        // may then be too low. That is harmless, because the next call for this chunk recomputes it.
+        // The caller is about to remove the keys in `out`, but they still count towards `min`. After their removal,
+        // `min_expire_ms` may be too early. That is harmless, because the next call for this chunk recomputes the
+        // value.
         chunk.min_expire_ms = min;
         true
     }

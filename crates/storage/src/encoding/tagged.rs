@@ -128,7 +128,7 @@ impl<T> MarkedBox<T> {
             .cast::<T>()
     }
 
-    /// Offers the allocation to the relocator.
+    /// Lets `relocator` move the boxed value to a new address, to defragment memory.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         // SAFETY: `self` owns the allocation of a `Box<T>` (invariant), which starts `MARK` bytes before `word`.
         self.word = unsafe {

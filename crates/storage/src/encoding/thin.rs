@@ -23,8 +23,8 @@ use std::slice;
 use super::relocate::Relocator;
 use super::size_class;
 
-/// Alignment of every thin allocation, in bytes. It leaves two low bits free for a tag. It is also below the
-/// allocator's minimum alignment, which avoids the slow path for aligned allocations.
+/// Alignment of every thin allocation, in bytes. With 4, the two low bits of a pointer are free for a tag. The
+/// allocator always provides this alignment, so it does not need its slow path for aligned allocations.
 const ALIGN: usize = 4;
 
 /// A format that computes a buffer's size from its leading bytes.
@@ -151,7 +151,7 @@ impl<F: ThinFormat> ThinBuf<F> {
         self.ptr = unsafe { base.byte_add(F::TAG) };
     }
 
-    /// Offers the allocation to the relocator.
+    /// Lets the relocator move the allocation to reduce fragmentation.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         // SAFETY: the buffer owns an allocation with this layout (invariant), and `TAG` is an offset inside it.
         self.ptr = unsafe {
@@ -179,8 +179,8 @@ impl<F: ThinFormat> Clone for ThinBuf<F> {
     }
 }
 
-/// Returns the layout for a buffer of `size` bytes. It covers the whole size class, so most resizes do not call the
-/// allocator.
+/// Returns the layout for a buffer of `size` bytes. The size is rounded up to the allocator's size class, so a small
+/// resize usually needs no reallocation.
 fn layout<F: ThinFormat>(size: usize) -> Layout {
     const { assert!(F::LEAD >= ALIGN) };
     assert!(size >= F::LEAD, "a thin buffer holds at least its lead");

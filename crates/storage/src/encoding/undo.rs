@@ -17,8 +17,8 @@ use crate::value::Kind;
 pub(crate) const BIG_ELEMENTS: usize = if cfg!(test) { 64 } else { 1024 };
 /// If a collection takes at least this many bytes, a snapshot scans it incrementally, even if it has few elements.
 const BIG_BYTES: usize = if cfg!(test) { 16 << 10 } else { 256 << 10 };
-/// Number of bytes that count as one unit of work in a snapshot scan. Each scan step has a fixed work budget, so it
-/// handles fewer elements if they are large.
+/// A snapshot scan counts one unit of work for this many bytes. Each scan step may do a fixed amount of work, so large
+/// elements mean fewer elements per step.
 const BYTES_PER_WEIGHT_UNIT: usize = 128;
 
 /// Returns the units of work that a snapshot needs to scan an element of this size. A small element costs one unit.
@@ -77,7 +77,7 @@ pub(crate) trait Undoable {
         let elements = self.elements();
         elements >= BIG_ELEMENTS || (elements > 1 && self.bytes() >= BIG_BYTES)
     }
-    /// Starts saving the old value of each changed element for a snapshot.
+    /// Prepares the collection for a snapshot. From now on, an element's old value is saved before the element changes.
     fn open(&mut self, origin: Arc<UndoOrigin>);
     /// Returns the key and metadata that the collection had when the running snapshot started. Returns `None` if no
     /// snapshot is scanning the collection.
@@ -87,8 +87,7 @@ pub(crate) trait Undoable {
     fn walk(&mut self, most: usize, each: &mut dyn FnMut(Element<'_>)) -> bool;
 }
 
-/// An optional [`Undo`], present only while a snapshot is partway through the collection. Cloning the slot gives an
-/// empty slot.
+/// Holds an [`Undo`] while a snapshot is scanning the collection, and is empty otherwise. A clone is always empty.
 pub(crate) struct UndoSlot<C, V: UndoPayload>(Option<Box<Undo<C, V>>>);
 
 impl<C, V: UndoPayload> Default for UndoSlot<C, V> {
@@ -190,7 +189,7 @@ pub(crate) struct Undo<C, V: UndoPayload> {
     origin: Arc<UndoOrigin>,
     /// Scan position. Elements before it have been visited.
     pub(crate) cursor: C,
-    /// Elements ahead of the cursor that were added or changed after the snapshot started. The scan skips them.
+    /// Elements that were added or changed during the snapshot, before the scan reached them. The scan skips them.
     changed: BTreeSet<Box<[u8]>>,
     /// The original values of elements that changed before the scan reached them. They are stored in batches to avoid
     /// one large reallocation.
@@ -205,7 +204,7 @@ impl<C, V: UndoPayload> Undo<C, V> {
     /// Records that an element is about to change.
     ///
     /// `old` is the value or score to save for the snapshot. Pass `None` if the element is new or has already been
-    /// scanned. `ahead` is true if the changed element will lie in the part that has not been scanned yet.
+    /// scanned. `ahead` is true if the scan has yet to reach the position that the element has after the change.
     pub(crate) fn note(&mut self, name: &[u8], old: Option<V>, ahead: bool) {
         if (old.is_none() && !ahead) || self.changed.contains(name) {
             return;
@@ -228,7 +227,7 @@ impl<C, V: UndoPayload> Undo<C, V> {
         self.origin.cut.add_bytes(bytes);
     }
 
-    /// Returns `true` if the scan must skip this element.
+    /// Returns `true` if the element has changed since the snapshot started. The scan must skip such an element.
     pub(crate) fn is_changed(&self, name: &[u8]) -> bool {
         !self.changed.is_empty() && self.changed.contains(name)
     }

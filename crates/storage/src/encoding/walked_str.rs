@@ -20,8 +20,8 @@ use crate::value::HeapStr;
 /// each scan step reads one piece.
 pub(crate) const PIECE_BYTES: usize = if cfg!(test) { 1 << 10 } else { 64 << 10 };
 
-/// A long string that a snapshot is scanning piece by piece. If a piece changes before it is scanned, its old content
-/// is kept here too.
+/// A long string that a snapshot is reading one piece at a time. If a command changes a piece that the snapshot has not
+/// read yet, the original bytes are saved in `old`.
 #[derive(Debug)]
 pub struct WalkedStr {
     pub(crate) text: HeapStr,
@@ -83,8 +83,8 @@ impl WalkedStr {
         } else if let Some(text) = self.text.as_slice().get(self.bytes_of(piece)) {
             each(text);
         } else {
-            // A command truncated the string without saving the bytes that the snapshot still needs. The snapshot must
-            // fail.
+            // Fail the snapshot, because it needs bytes that no longer exist. A command truncated the string without
+            // saving them first.
             self.origin.cut.fail(SnapshotError::Lost);
             self.cursor = usize::MAX / PIECE_BYTES;
         }

@@ -1,5 +1,5 @@
-//! Slots whose keys are hidden from keyspace scans. A slot is hidden while it is being imported, because the source
-//! node still reports its keys.
+//! Slots whose keys are left out of keyspace scans. A slot is hidden while it is being imported. The source node still
+//! lists the slot's keys, so they would otherwise appear on both nodes.
 //!
 //! Must not know: why a slot is hidden.
 

@@ -19,8 +19,8 @@ use super::{Keyspace, Shard};
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Maximum number of backoffs while locking shards. If a slow command holds a needed shard, the waiting thread backs
-/// off: it releases its shards and retries. The limit prevents starvation.
+/// Maximum number of times that a thread backs off while locking shards. A thread backs off when it needs a shard that
+/// a slow command has locked: it releases its other shards and retries. Without a limit, the thread could starve.
 const MAX_BACKOFFS: usize = 4;
 
 /// The reason a lock wait was abandoned.
@@ -62,14 +62,14 @@ impl ShardSet {
     }
 }
 
-/// An exclusive permit to lock more shards while already holding shard locks.
+/// A permit that lets a thread lock more shards when it already holds some. Only one thread has the permit at a time.
 ///
-/// A thread must acquire the permit before it locks any shard. Threads that are waiting for the permit therefore hold
-/// no shard locks and cannot block its holder. This ensures that [`Locked::extend_to_all`] always succeeds.
+/// A thread must acquire the permit before it locks any shard. A thread that waits for the permit therefore holds no
+/// shard that the permit's owner could need. This ensures that [`Locked::extend_to_all`] always succeeds.
 #[derive(Debug)]
 pub struct Extender<'k>(#[allow(dead_code, reason = "held, not read")] MutexGuard<'k, ()>);
 
-/// A set of locked shards. Accessing any other shard is a caller bug and panics.
+/// A set of locked shards. The accessors panic if the caller asks for a shard that is not in the set.
 #[derive(Debug)]
 pub struct Locked<'k> {
     keyspace: &'k Keyspace,
@@ -313,7 +313,8 @@ impl<'k> Locked<'k> {
         }
     }
 
-    /// Releases the one locked shard while `work` runs. Keeps the locks if `self` holds several shards.
+    /// Runs `work`. If `self` locks a single shard, that shard is unlocked until `work` returns. If `self` locks
+    /// several shards, they stay locked.
     pub fn unlocked(&mut self, work: impl FnOnce()) {
         match &mut self.guards {
             Guards::One(_, guard) => MutexGuard::unlocked(guard, work),
@@ -323,9 +324,9 @@ impl<'k> Locked<'k> {
 
     /// Locks all remaining shards without releasing the current locks. Used when a script accesses an undeclared key.
     ///
-    /// This breaks the lock order but cannot deadlock. If another thread holds some shards and is waiting for more, it
-    /// releases them and retries later. The remaining lock holders already have every shard that they need, so they
-    /// will finish.
+    /// This violates the lock order, but cannot deadlock. A thread that holds some shards and waits for more is made to
+    /// release its shards and retry later. Any other thread that holds shards needs no more, so it will finish and
+    /// unlock them.
     pub fn extend_to_all(&mut self, _permit: &Extender<'_>) {
         if self.holds_all() {
             return;

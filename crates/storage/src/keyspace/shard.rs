@@ -1,5 +1,5 @@
-//! The data protected by one shard lock: the keys in a subset of the hash slots, with their watchers, blocked clients
-//! and migration state.
+//! A shard: the data that one lock protects. It holds the keys of some hash slots. For those keys, it also tracks
+//! WATCH, blocked clients and migrations.
 //!
 //! Must not know: the other shards, commands, time.
 
@@ -20,7 +20,7 @@ pub struct Db {
     pub table: KeyTable,
     /// Hashes whose fields expire.
     pub fields: FieldIndex,
-    /// The number of keys that need a newer file format.
+    /// Counts the keys that older RDB versions cannot store.
     pub(crate) features: FeatureCounts,
     /// The number that this database had when the running snapshot started. SWAPDB may have changed the number since.
     pub(crate) cut_db: u32,
@@ -32,7 +32,7 @@ pub struct Db {
 /// A client's WATCH flag. It is set when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
-/// The observers of changes to a key.
+/// The parties that need to know when a key changes: clients that WATCH it, and a migration that is sending it.
 #[derive(Debug, Default)]
 struct KeyWatchers {
     /// The flags of the clients that WATCH this key, indexed by the flag's memory address. A flag is removed once it
@@ -97,7 +97,8 @@ impl Shard {
         }
     }
 
-    /// Moves `keys` from every database into a new shard, with their watchers and blocked clients.
+    /// Moves `keys` into a new shard and returns that shard. Each key name is moved in all databases, together with its
+    /// watchers and blocked clients.
     pub(super) fn split_off(&mut self, keys: BTreeSet<Box<[u8]>>, hash: impl Fn(&[u8]) -> u64) -> Self {
         let empty = |db: &Db| Db {
             cut_db: db.cut_db,
@@ -116,8 +117,8 @@ impl Shard {
         part
     }
 
-    /// Moves the keys that [`Shard::split_off`] put into `part` back into this shard. Changes made to either shard in
-    /// the meantime are kept.
+    /// Reverses [`Shard::split_off`]: moves the keys from `part` back into this shard. Both shards may have changed
+    /// since the split, and those changes are kept.
     pub(super) fn join(&mut self, part: &mut Self, hash: impl Fn(&[u8]) -> u64) {
         for key in std::mem::take(&mut self.reserved) {
             part.move_key(&key, self, &hash);
@@ -174,14 +175,14 @@ impl Shard {
         }
     }
 
-    /// Marks the key as migrating to another server. Changes to the key are tracked until [`Shard::end_transfer`] is called.
-    /// During that time, this server remains responsible for the key, even if the key is deleted locally.
+    /// Marks the key as migrating to another server, and tracks its changes until [`Shard::end_transfer`] is called.
+    /// Until then, commands on the key still belong to this server, even if the key is deleted here.
     pub fn begin_transfer(&mut self, db: u32, key: &[u8]) {
         self.watched.entry((db, key.into())).or_default().in_transit = Some(AtomicBool::new(false));
     }
 
-    /// Marks the key as no longer migrating. Called when the transfer ends or restarts. Returns `true` if the key
-    /// changed in any way during the transfer, even if the change did not trigger WATCH.
+    /// Clears the key's "migrating" mark when its transfer ends or restarts. Returns `true` if the key changed during
+    /// the transfer. This includes changes that WATCH ignores.
     pub fn end_transfer(&mut self, db: u32, key: &[u8]) -> bool {
         let id = (db, Box::from(key));
         let Some(watched) = self.watched.get_mut(&id) else {
@@ -221,7 +222,7 @@ impl Shard {
         }
     }
 
-    /// Records a change to a key without triggering WATCH.
+    /// Marks the key as changed if it is being migrated. Transactions that WATCH the key are not affected.
     pub fn touch_quietly(&self, db: u32, key: &[u8]) {
         if !self.watched.is_empty()
             && let Some(watched) = self.watched.get(&(db, Box::from(key)))

@@ -11,8 +11,8 @@ fn set(shards: &[u16]) -> ShardSet {
     set
 }
 
-/// Simulates a script's write to a shard. Each write is recorded as a dummy blocked client, which the test can count
-/// later.
+/// Simulates a script that writes to `shard`. Each call adds a dummy blocked client to the shard, so the test can count
+/// those clients to get the number of writes.
 fn count(locked: &mut Locked<'_>, shard: u16) {
     static CLASSES: AtomicU64 = AtomicU64::new(0);
     let place = WaitTicket {

@@ -84,7 +84,7 @@ impl ImageQueue {
     }
 }
 
-/// The current database and key of a collection.
+/// The location of a collection: its current database number and key name.
 pub(super) type KeyLocation = (u32, Box<[u8]>);
 
 /// The state shared between a snapshot's scanner (`Walker`) and the threads that modify the data.
@@ -94,12 +94,13 @@ pub struct SnapshotCut {
     pub(super) pressure: Gauge,
     /// Collections that were removed from the keyspace while being scanned, indexed by `UndoOrigin::id`.
     pub(super) removed: Mutex<HashMap<u64, Image>>,
-    /// Key tables that were flushed before the snapshot finished scanning them. Each is paired with the database number
-    /// that it had when the snapshot started.
+    /// Key tables that FLUSHDB or FLUSHALL removed before the snapshot had fully scanned them. The number is the
+    /// table's database at the start of the snapshot.
     pub(super) tables: Mutex<Vec<(u32, KeyTable)>>,
-    /// The current database and key of each big collection that still has to be scanned, indexed by `UndoOrigin::id`.
+    /// The locations of the large collections that are not fully scanned yet. The map's key is `UndoOrigin::id`.
     pub(super) bigs: Mutex<HashMap<u64, KeyLocation>>,
-    /// Undo state left over from fully scanned collections. The `Walker` frees it later, while holding no lock.
+    /// Undo state that is no longer needed, because its collection has been fully scanned. The `Walker` frees this
+    /// state after it has released its locks.
     spent: Mutex<Vec<Spent>>,
     next_id: AtomicU64,
     pub(super) over: AtomicBool,
@@ -191,7 +192,8 @@ impl SnapshotCut {
         self.bigs.lock().insert(id, (db, key.into()));
     }
 
-    /// Takes ownership of a collection that was removed while being scanned, so that the scan can finish.
+    /// Keeps a collection alive after a command has removed it from the keyspace, so that the snapshot can finish
+    /// scanning it.
     pub(crate) fn removed(&self, origin: &UndoOrigin, value: Value) {
         let mut image = Image {
             db: origin.db,

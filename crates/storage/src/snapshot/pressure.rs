@@ -45,7 +45,7 @@ pub(super) struct Gauge {
     watched: OnceLock<PressureWatch>,
     /// The last level reported, or `None` once reporting has stopped.
     last_reported: Mutex<Option<Pressure>>,
-    /// True if the last level reported was not [`Pressure::None`].
+    /// True if the watcher was last told that there is pressure, meaning any level other than [`Pressure::None`].
     under_pressure: AtomicBool,
 }
 
@@ -101,7 +101,8 @@ impl Gauge {
         let Some(PressureWatch { limit, watcher }) = self.watched.get() else {
             return;
         };
-        // Hold this lock while reporting, so that the last report reflects the latest state.
+        // Hold this lock until the pressure level has been reported. Otherwise one thread could report an outdated
+        // level after another thread has reported the current one.
         let mut last_reported = self.last_reported.lock();
         let Some(before) = *last_reported else { return };
         let bytes = self.bytes();

@@ -14,8 +14,8 @@ use crate::encoding::undo::Undoable;
 use crate::keyspace::{Keyspace, Locked, Shard};
 use crate::value::{ValueMut, ValueRef};
 
-/// Strings of at least this many bytes are not written while a shard is locked. The walker takes a shared reference
-/// instead, and writes the string after unlocking.
+/// Minimum size of a long string, in bytes. The walker keeps a reference to a long string, and writes it to the sink
+/// only after unlocking the shard.
 const LONG_STRING_BYTES: usize = 32 << 10;
 /// Maximum number of keys processed in one scan step. Within a big collection, the limit applies to elements instead.
 const SLICE_ENTRIES: usize = if cfg!(test) { 16 } else { 256 };
@@ -99,8 +99,7 @@ impl<'k> Walker<'k> {
             self.emit_table(db, table, sink);
             return Ok(WalkProgress::More);
         }
-        // Give priority to collections that were deleted during the snapshot, because their memory can be freed as soon
-        // as they are scanned.
+        // Scan deleted collections first. Only the snapshot still needs them, so finishing them frees memory.
         let removed = self.cut.removed.lock().keys().next().copied();
         let next_big = removed.or_else(|| self.cut.bigs.lock().keys().next().copied());
         if let Some(id) = next_big {
@@ -240,12 +239,12 @@ impl Drop for Walker<'_> {
                 .shard(number)
                 .end_snapshot_of(&self.cut);
         }
-        // Free the saved old values now that writers can no longer add any.
+        // Writers have stopped saving old values for this snapshot, so those values can be freed.
         self.cut.free();
     }
 }
 
-/// Writes an entry that the snapshot does not have yet to the sink. A large entry is queued and written later.
+/// Writes `entry` to the sink, or queues it for later if it is large. The snapshot must not contain the entry yet.
 fn take(
     cut: &Arc<SnapshotCut>,
     entry: &mut Entry,

@@ -38,7 +38,7 @@ mod tests;
 #[cfg(test)]
 mod timed_tests;
 
-/// Maximum field expiry time in Unix ms, the largest that Redis 7.4 can store.
+/// The latest allowed expiry time of a field, in Unix ms. Redis 7.4 cannot store a larger value.
 pub const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 /// Size limits for keeping a hash in a listpack.
@@ -119,7 +119,8 @@ impl Undoable for Hash {
         };
         fields.as_table_mut().is_none_or(|table| {
             table.walk(most, |field, value, old_time| {
-                // An unchanged field still has its original expiry.
+                // If no old expiry was saved, the field has not changed since the snapshot started, so use its current
+                // expiry.
                 let at_ms = old_time.unwrap_or_else(|| times.and_then(|times| times.get(field)));
                 each(Element::Field(field, value, at_ms));
             })
@@ -161,8 +162,8 @@ impl Hash {
         HashFields::from_listpack(pack, limits).map(Self::from)
     }
 
-    /// Prepares for setting up to `additions` fields. Converts to a table immediately if `additions` exceeds the
-    /// listpack limit. As in Redis 7.2, this happens even if some fields turn out to be duplicates.
+    /// Prepares the hash for a command that sets `additions` fields. If that number exceeds the listpack limit,
+    /// converts the hash to a table. As in Redis 7.2, duplicate fields count toward the limit.
     pub fn expect(&mut self, additions: usize, limits: &HashLimits) {
         self.fields_mut().expect(additions, limits);
     }
@@ -269,8 +270,8 @@ impl Hash {
         }
     }
 
-    /// Visits some fields and values and returns the next cursor, or 0 at the end. Start with cursor 0; any number is
-    /// valid.
+    /// Calls `visit` for the next batch of fields and their values. Returns the next cursor, or 0 at the end. Pass
+    /// cursor 0 to start a scan. An arbitrary cursor is not an error.
     ///
     /// A table is scanned in whole buckets until at least `count` fields have been visited. A listpack is scanned in a
     /// single call. A field that is present for the whole scan is visited at least once, and possibly twice.
@@ -456,7 +457,8 @@ impl Hash {
         }
     }
 
-    /// Returns the field expiry times if some expired fields are currently hidden from reads. Otherwise returns `None`.
+    /// Returns the expiry times of the fields, or `None` if no field is hidden. A hidden field has expired but is still
+    /// stored.
     fn times_if_any_hidden(&self) -> Option<&FieldTimes> {
         match self.0.as_ref() {
             OneOf2::B(timed) if timed.times.hidden() > 0 => Some(&timed.times),

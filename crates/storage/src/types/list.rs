@@ -23,7 +23,7 @@ use crate::encoding::tagged::{OneOf2, Tagged2};
 #[derive(Clone, Debug)]
 pub struct List(Tagged2<Listpack, Box<Quicklist>>);
 
-/// Before or after the pivot.
+/// Where LINSERT puts the new element, relative to the pivot element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// Immediately before the pivot.

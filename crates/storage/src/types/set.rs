@@ -101,8 +101,8 @@ impl Set {
         })
     }
 
-    /// Prepares for adding up to `additions` members, by switching to a large enough encoding. `first` is the first
-    /// member to be added. As in Redis 7.2, the encoding changes even if some members turn out to be duplicates.
+    /// Switches to an encoding that can hold `additions` members, before they are added. `first` is the first of these
+    /// members. As in Redis 7.2, `additions` includes duplicates, so the encoding may be larger than needed.
     pub fn expect(&mut self, first: &[u8], additions: usize, limits: &SetLimits) {
         match self.0.as_ref() {
             OneOf3::A(ints) if ints.is_empty() => {

@@ -79,8 +79,8 @@ pub enum AppendError {
 #[derive(Clone)]
 pub struct Stream(Box<StreamData>);
 
-/// A stream's macro nodes, indexed by the id of each node's first entry. The nodes are grouped into blocks of about 100
-/// KiB, which clones of the stream share. A shared block is copied when it is first modified.
+/// A stream's nodes, indexed by the id of each node's first entry. The nodes are grouped into blocks of about 100 KiB.
+/// Cloning a stream does not copy the blocks. Each block is shared until one of the streams modifies it.
 type Nodes = BlockMap<StreamId, StreamNode, 32>;
 
 #[derive(Clone, Default)]
@@ -97,7 +97,7 @@ struct StreamData {
     /// Number of entries ever added, at most [`MAX_ENTRIES_ADDED`].
     entries_added: u64,
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
-    /// Producer-assigned message ids for deduplication, if any were given.
+    /// The message ids that producers have supplied, used to detect duplicate messages. `None` until it is needed.
     dedup: Option<Box<Dedup>>,
     /// True if a consumer group may contain entries that were released by XNACK. If false, there is no need to search
     /// the groups for such entries.
@@ -269,8 +269,8 @@ impl Stream {
             return false;
         };
         let found = node::StreamNodeIter::new(first, node)
-            // Skip deleted entries first, because their ids may be out of order. For example, after XDEL of 9-0 and
-            // XSETID to 5-0, a new entry 6-0 is stored after 9-0.
+            // Filter out deleted entries before `take_while`, which needs ascending ids. A deleted entry can break that
+            // order. For example, after XDEL of 9-0 and XSETID to 5-0, a new entry 6-0 is stored after the deleted 9-0.
             .filter(|raw| !raw.deleted)
             .take_while(|raw| raw.entry.id <= id)
             .find(|raw| raw.entry.id == id)
@@ -354,7 +354,8 @@ impl Stream {
 
     // ---- encoding ----
 
-    /// Iterates over the macro nodes as RDB stores them: the first entry's id and the listpack.
+    /// Iterates over the stream's nodes in their RDB form. Each item holds the id of the node's first entry, and a
+    /// listpack of the node's entries.
     pub fn nodes(&self) -> impl Iterator<Item = (StreamId, Listpack)> {
         self.0
             .nodes
@@ -403,8 +404,8 @@ impl Stream {
         1 + self.0.nodes.len() + groups + self.0.dedup.as_deref().map_or(0, Dedup::free_effort)
     }
 
-    /// Returns the number of nodes in the radix tree that Redis would use to index the macro nodes. Reported by XINFO
-    /// STREAM.
+    /// Returns the `radix-tree-nodes` field of XINFO STREAM. Redis indexes a stream with a radix tree. Holdfast has no
+    /// such tree, so this function calculates how many nodes the tree would have.
     pub fn radix_tree_nodes(&self) -> usize {
         let keys: Vec<[u8; 16]> = self.0.nodes.iter().map(|(first, _)| first.to_bytes()).collect();
         match keys.as_slice() {
@@ -433,7 +434,8 @@ fn radix_nodes(keys: &[[u8; 16]], depth: usize) -> usize {
     };
     let shared = (depth..16).take_while(|&i| first[i] == last[i]).count();
     if depth + shared == 16 {
-        // A subtree with a single key has one leaf. It also has one compressed node if the key has bytes left.
+        // This subtree has a single key, which needs one leaf. If the key is longer than `depth`, one more node holds
+        // its remaining bytes.
         return usize::from(shared > 0) + 1;
     }
     let at = depth + shared;

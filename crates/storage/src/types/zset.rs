@@ -92,8 +92,8 @@ impl Zset {
         limits: &ZsetLimits,
     ) -> Self {
         let members = members.into_iter();
-        // Start with the large encoding if it will be needed. Going through a listpack would cost a conversion and turn
-        // a score of -0 into 0.
+        // Use the large encoding from the start if there are too many members for a listpack. Building a listpack first
+        // would waste time, and would change a score of -0 to 0.
         let large = members.size_hint().0 > limits.max_listpack_entries;
         let mut zset = if large {
             Self(Tagged2::from_b(Box::default()))
@@ -129,8 +129,8 @@ impl Zset {
         {
             return Err(ZsetError::Score);
         }
-        // Cap the initial capacity. An entry can take just 2 bytes in the listpack but takes over 20 in the `HashSet`,
-        // so a large input could force a huge allocation.
+        // Limit the initial capacity, so that a crafted input cannot force a huge allocation. An entry of just 2 bytes
+        // in the listpack needs over 20 bytes in the `HashSet`.
         let mut seen = HashSet::with_capacity((items / 2).min(limits.max_listpack_entries));
         if !packed::pairs(&pack).all(|pair| seen.insert(pair.member.to_cow())) {
             return Err(ZsetError::Duplicate);
@@ -432,8 +432,7 @@ impl Defragment for Zset {
     }
 }
 
-/// Maximum overhead in bytes of a (member, score) pair in a listpack. It covers everything except the member's own
-/// bytes.
+/// Upper bound on the extra bytes that a listpack needs per member, for the score and the entry headers.
 const PAIR_OVERHEAD_BYTES: usize = 64;
 
 /// An ordered iterator over members and scores, returned by [`Zset::range`].

@@ -1,4 +1,4 @@
-//! Reads a vector set from untrusted RDB data. Counts in the input are never trusted for preallocation.
+//! Reads a vector set from untrusted RDB data. The reader never preallocates memory based on a count in the input.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -156,8 +156,8 @@ fn split_layers(header: u64, mut fields: &[u64]) -> Option<StoredLayers> {
     let mut layers = Vec::with_capacity(level + 1);
     for _ in 0..=level {
         let (&[count, capacity], rest) = fields.split_first_chunk()?;
-        // Check the link count against the capacity stored in the file. The limit implied by the HNSW parameter M would
-        // be too strict, because VREM can leave a node with extra links.
+        // The number of links must not exceed the capacity in the file. Do not derive the limit from the HNSW parameter
+        // M, because after VREM a node can have more links than M allows.
         if count > capacity {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Tests round trips and damaged payloads.
+//! Checks that vector sets survive encoding and decoding, and tests how the decoder handles corrupt data.
 
 use std::io::Write;
 use std::ops::Range;
@@ -24,7 +24,7 @@ fn sample(quantization: Quantization, insertions: u32) -> VectorSet {
     set
 }
 
-/// Inserts one vector per step. Names repeat after 200 steps.
+/// Inserts one vector for each number in `steps`. The element's name is that number modulo 200.
 fn fill(set: &mut VectorSet, steps: Range<u32>) {
     for step in steps {
         let vector = [1.0, 2.3, 3.7, 5.1].map(|x| (x * step as f32).sin());

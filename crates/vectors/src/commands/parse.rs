@@ -32,7 +32,8 @@ pub(super) fn vector(cursor: &mut ArgCursor<'_>) -> Result<Vec<f32>, CmdError> {
     components.ok_or_else(|| invalid(VECTOR))
 }
 
-/// Consumes the option `name` if it comes next and has a value.
+/// Consumes the next argument if it is the keyword `name` and another argument follows. Leaves that following argument,
+/// the option's value, to the caller.
 pub(super) fn option(cursor: &mut ArgCursor<'_>, name: &str) -> bool {
     cursor.left() >= 2 && cursor.accept(name)
 }

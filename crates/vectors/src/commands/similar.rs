@@ -109,7 +109,7 @@ fn parse_filter(source: &[u8]) -> Result<AttributeFilter<'_>, CmdError> {
 impl<'a> VsimOptions<'a> {
     fn parse_option(&mut self, cursor: &mut ArgCursor<'a>) -> Result<(), CmdError> {
         if cursor.accept("NOTHREAD") {
-            // Ignored, because the search always runs on the client's worker thread.
+            // NOTHREAD has no effect, because the search always runs on the client's worker thread.
         } else if cursor.accept("WITHSCORES") {
             self.with_scores = true;
         } else if cursor.accept("WITHATTRIBS") {

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 use super::scanner::FilterScanner;
 use super::value::FilterValue;
 
-/// Maximum nesting depth of the arrays in a field that is read.
+/// Maximum depth of nested arrays in a JSON field. Applies only to the fields that the filter reads.
 const MAX_DEPTH: usize = 32;
 
-/// Returns the first field called `name`, or `None` if it is missing, is malformed or contains an object.
+/// Returns the value of the first JSON field called `name`. Returns `None` if there is no such field, or if its value
+/// is malformed or contains an object.
 pub(super) fn field<'a>(json: &'a [u8], name: &[u8]) -> Option<FilterValue<'a>> {
     let mut scanner = FilterScanner(json);
     let mut separator = "{";

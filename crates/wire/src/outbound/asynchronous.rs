@@ -1,4 +1,4 @@
-//! A connection to another server for callers that must not block their thread.
+//! An asynchronous connection to another server. Use it where the thread must not block.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_util::either::Either;
 
 use super::server_name;
 
-/// Number of bytes that must be written within one timeout.
+/// Data is written in chunks of this many bytes. The timeout applies to each chunk separately.
 const WRITE_CHUNK_BYTES: usize = 64 << 10;
 
 /// An asynchronous connection to another server, with or without TLS.
@@ -23,13 +23,13 @@ pub struct AsyncPeerStream(Either<TcpStream, Box<TlsStream<TcpStream>>>);
 /// The step of [`AsyncPeerStream::connect`] that failed or timed out.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerConnectError {
-    /// Resolving the host name.
+    /// The host name could not be resolved.
     #[error("cannot resolve the host name: {0}")]
     Resolve(io::Error),
-    /// Opening the TCP connection.
+    /// The TCP connection could not be opened.
     #[error("cannot connect: {0}")]
     Tcp(io::Error),
-    /// The TLS handshake.
+    /// The TLS handshake failed.
     #[error("the TLS handshake failed: {0}")]
     Tls(io::Error),
 }

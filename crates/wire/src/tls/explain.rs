@@ -1,10 +1,10 @@
-//! Describes failed TLS handshakes for the log, with the change that fixes them.
+//! Turns TLS handshake errors into log messages that say what went wrong and how to fix it.
 
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-/// Returns the cause of a failed handshake in words for an operator.
+/// Returns a message that tells the operator why a handshake failed.
 pub fn explain(error: &io::Error) -> String {
     let text = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {

@@ -31,7 +31,8 @@ impl TlsFiles {
         Ok(())
     }
 
-    /// Returns `true` if a check is due and the files have changed.
+    /// Returns `true` if the TLS files have changed. Reads the files at most once per `tls-auto-reload-interval`, and
+    /// returns `false` in between.
     pub fn need_reload(&mut self, config: &Config) -> bool {
         let interval_secs = config.int(Param::TlsAutoReloadInterval).unsigned_abs();
         if interval_secs == 0

@@ -1,6 +1,7 @@
 //! Decides which peer certificates are trusted.
 //!
-//! `webpki` verifies certificates, with two exceptions for the defaults of the `openssl` tool:
+//! Certificates are verified by `webpki`. Two cases that `webpki` rejects are accepted here, because the `openssl` tool
+//! creates such certificates by default:
 //!
 //! - A peer may present a trusted CA certificate as its own. This grants nothing new, because the peer must hold the
 //!   CA's private key and could therefore issue any certificate.
@@ -55,7 +56,8 @@ impl PeerVerifier {
     /// Adds a trusted CA.
     pub fn trust(&mut self, certificate: CertificateDer<'static>) -> Result<(), webpki::Error> {
         let anchor = webpki::anchor_from_trusted_cert(&certificate)?.to_owned();
-        // A CA with name constraints may be unable to issue a certificate for its own name.
+        // Let a peer present the CA's certificate as its own, unless the CA has name constraints. Those constraints
+        // might forbid the name in that certificate.
         if anchor.name_constraints.is_none() {
             self.pinned.push(certificate);
         }
@@ -96,7 +98,8 @@ impl PeerVerifier {
         let certificate = EndEntityCert::try_from(leaf).map_err(rejection)?;
         match certificate.verify_for_usage(algorithms, roots, intermediates, now, usage, None, None) {
             Ok(_) => Ok(()),
-            // `webpki` checks the validity period before it reports this error.
+            // Accept a pinned CA certificate as the peer's own certificate. It cannot have expired, because `webpki`
+            // would have reported that error first.
             Err(webpki::Error::CaUsedAsEndEntity) if self.pinned.iter().any(|pinned| pinned == leaf) => {
                 Ok(())
             }
@@ -140,7 +143,7 @@ impl PeerVerifier {
     }
 }
 
-/// Converts an error of `webpki`. The result selects the TLS alert that the peer receives.
+/// Converts a `webpki` error to a `rustls` error, which determines the TLS alert sent to the peer.
 fn rejection(error: webpki::Error) -> Error {
     match error {
         webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => {

@@ -12,7 +12,7 @@ use crate::wait::{poll_until, wait_for};
 
 /// How long to wait for a replica to take over from a node that is being replaced.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of extra slots that the test migrates key by key before it migrates the slot that the clients use.
+/// Before the test migrates a slot that the clients use, it migrates this many slots with numbers just below that slot.
 const PRECEDING_SLOTS: u16 = 4;
 
 impl Machines {
@@ -35,8 +35,8 @@ impl Machines {
 
     /// Moves a slot to the next node group key by key, like `redis-cli --cluster reshard`.
     ///
-    /// First moves a few slots just below `slot`. This tests the batching of Raft commits, which starts only after
-    /// several consecutive slots have moved.
+    /// A few slots with numbers just below `slot` are moved first. The server batches Raft commits only after several
+    /// consecutive slots have moved, and the test should cover that batching.
     pub fn migrate_keys(&self, slot: u16) -> Result<bool> {
         self.on_all("CLUSTER CANCELSLOTMIGRATIONS");
         let Ok(shard) = self.owner(slot) else {
@@ -87,8 +87,9 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and replaces it with an empty node. Returns `false` if the node group has no live primary within
-    /// `TAKEOVER_TIMEOUT` of the kill. The killed node is then not replaced, and keeps its disk.
+    /// Kills a node and replaces it with an empty node. After the kill, waits up to `TAKEOVER_TIMEOUT` for the node
+    /// group to have a live primary. On timeout, returns `false` without replacing the killed node or deleting its
+    /// files.
     pub fn replace_node(&mut self, node: usize) -> Result<bool> {
         let shard = self
             .shards

@@ -16,7 +16,7 @@ use crate::cluster::{Connect, tags};
 use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::reply::Reply;
 
-/// The hash slot for each group of test keys. Each node group initially owns two of these slots.
+/// The hash slots that hold the test keys. Each primary initially owns two of these slots.
 pub(super) const GROUP_SLOTS: [u16; 6] = [1000, 6000, 11000, 4000, 9000, 14000];
 const MAX_REDIRECTS: usize = 5;
 /// Error codes that guarantee that the server did not run the command.
@@ -47,7 +47,7 @@ pub(super) struct RecordingClient {
     pub wait_for_replicas: Option<i64>,
     /// True if transactions are sent as scripts instead of MULTI/EXEC.
     pub uses_scripts: bool,
-    /// True if pops use BLPOP instead of LPOP.
+    /// True if the client sends BLPOP instead of LPOP.
     pub blocks: bool,
 }
 

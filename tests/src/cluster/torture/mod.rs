@@ -47,8 +47,8 @@ pub struct TortureSettings {
     pub replicas: usize,
     /// Selects `appendfsync always` instead of `everysec`.
     pub syncs_always: bool,
-    /// The value of `cluster-failover-time`, or of `cluster-node-timeout` for Redis and Valkey. Fault durations are
-    /// proportional to this value.
+    /// The failover timeout. It sets `cluster-failover-time` on Holdfast, and `cluster-node-timeout` on Redis and
+    /// Valkey. The duration of each injected fault is proportional to this value.
     pub failover_time: Duration,
     /// Further directives for every node.
     pub directives: Vec<(String, String)>,
@@ -61,7 +61,7 @@ pub struct TortureSettings {
     pub output: PathBuf,
 }
 
-/// Runs one seed and checks its history.
+/// Runs the torture test with one random seed, and checks the recorded history for anomalies.
 ///
 /// # Errors
 /// Fails if the cluster cannot be set up, a node does not restart, or the cluster does not recover after its faults are

@@ -27,8 +27,8 @@ pub(super) struct Nemesis<'r> {
     counts: BTreeMap<ClusterFault, usize>,
 }
 
-/// The nodes' roles just before a group of faults is injected. The test aims most faults at one primary and its
-/// replicas, because data is at risk only when several of its copies fail together.
+/// The roles of the nodes at the start of an episode, which is a group of faults. Most faults target one primary and
+/// its replicas, because data can be lost only if several copies fail together.
 #[derive(Debug)]
 struct EpisodeRoles {
     primary: usize,
@@ -109,8 +109,8 @@ impl<'r> Nemesis<'r> {
         }
     }
 
-    /// Injects a fault. A single-node fault affects the first of `nodes`. For a multi-node fault, `several` is the
-    /// number of affected nodes. Returns `false` if the fault cannot be injected now.
+    /// Injects a fault. A single-node fault affects `nodes[0]`. For a fault that affects multiple nodes, the argument
+    /// `several` says how many. Returns `false` if the fault cannot be injected now.
     fn inject(
         &mut self,
         fault: ClusterFault,
@@ -152,8 +152,8 @@ impl<'r> Nemesis<'r> {
             ClusterFault::RandomLinks => pairs.filter(|_| rng.random_ratio(1, 3)).for_each(cut),
             ClusterFault::SlowLinks => network.slow(target, Duration::from_millis(400).mul_f64(fraction)),
             ClusterFault::ClockStep => match machines.cluster.clock(target) {
-                // Do not undo the clock jump when the faults are healed. A server reads the clock offset only once per
-                // second, so it could miss a brief change.
+                // Unlike other faults, the clock jump is never reverted. A server reads the fake clock's offset only
+                // once per second, so it could miss a jump that lasts only briefly.
                 Ok(clock) => clock.set(3600 * (fraction * 48.0 - 24.0) as i64)?,
                 Err(_) => return Ok(false),
             },
@@ -176,8 +176,8 @@ impl<'r> Nemesis<'r> {
 
     /// Simulates a power loss on a node that has unsynced writes.
     ///
-    /// First raises `replica-lag-max` to keep the replicas in the in-sync set. Otherwise a stall of the test machine
-    /// could drop them from the set, leaving this node with the only copy of some writes.
+    /// These writes survive only if a replica has them too. The function therefore raises `replica-lag-max` first, so
+    /// that the replicas stay in the in-sync set even if the test machine stalls.
     fn lose_one_copy(&mut self, node: usize) -> Result<()> {
         let setting = self.machines.command(node, "CONFIG GET replica-lag-max")?;
         let usual = setting.elements().and_then(|pair| pair.get(1)?.text());

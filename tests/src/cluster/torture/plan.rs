@@ -125,8 +125,8 @@ impl<'s> FaultPlan<'s> {
         self.deck.pop().expect("the deck was refilled")
     }
 
-    /// Returns `true` if `fault` must be injected alone. This applies to faults that destroy one copy of the data or
-    /// are not atomic. Combined with a second fault, they could lose data even on a correct server.
+    /// Returns `true` if `fault` must not be combined with another fault. Such a fault either destroys one copy of the
+    /// data or is not atomic. A second fault could then make even a correct server lose data.
     fn runs_alone(&self, fault: ClusterFault) -> bool {
         matches!(fault, ClusterFault::ReplaceNode | ClusterFault::MigrateKeys)
             || (fault == ClusterFault::PowerLoss && !self.settings.syncs_always)

@@ -13,7 +13,7 @@ use super::ClusterFault;
 use crate::failover::median_and_worst;
 use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, RecordedCall};
 
-/// The counts of one or more runs.
+/// Statistics from one or more runs of the cluster torture test.
 #[derive(Debug, Default)]
 pub struct TortureReport {
     /// Time from the first group of faults to the last.

@@ -19,7 +19,8 @@ use crate::history::{ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::wait::wait_for;
 
 const CLIENTS: usize = 18;
-/// Interval at which clients switch to new keys, in seconds. This keeps the lists short.
+/// Interval at which clients switch to new keys, in seconds. Without the switch, the lists that the clients append to
+/// would grow very long.
 const GENERATION_SECONDS: u64 = 20;
 /// Clients run without a rate limit for this long before each fault, and for equally long after it.
 const BURST: Duration = Duration::from_millis(20);

@@ -22,7 +22,7 @@ const HEXPIRES: &[&str] = &["HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"];
 enum Entry {
     /// The replies differ, but the data stays equal.
     Replies(Reason, fn(&Case<'_>) -> bool),
-    /// The two servers are expected to differ in the keyspace events with these names.
+    /// The two servers may publish different keyspace events. The second field lists the names of the affected events.
     Events(Reason, &'static [&'static str], fn(&Call<'_>) -> bool),
     /// The command is not sent, because it would leave the two servers with different data.
     Skip(Reason, fn(&Call<'_>) -> bool),
@@ -60,7 +60,8 @@ pub fn for_replies(against: Oracle, args: &[Vec<u8>], subject: &Reply, oracle: &
     })
 }
 
-/// Returns the known reason, if any, why the two servers publish the keyspace event `name` differently for `args`.
+/// Looks for an intentional difference in how the two servers publish the keyspace event `name` for the command `args`.
+/// Returns the explanation of that difference.
 pub fn for_event(against: Oracle, args: &[Vec<u8>], name: &str) -> Option<Reason> {
     entries(against).find_map(|entry| match entry {
         Entry::Events(reason, names, applies) => {
@@ -91,7 +92,7 @@ impl Call<'_> {
             .is_some_and(|name| name.to_ascii_uppercase().starts_with(prefix.as_bytes()))
     }
 
-    /// Returns `true` if the word at `index` is `word`, ignoring case. The name has index 0.
+    /// Returns `true` if the argument at `index` equals `word`, ignoring case. Index 0 is the command name.
     fn has_at(&self, index: usize, word: &str) -> bool {
         self.0
             .get(index)
@@ -116,7 +117,8 @@ impl Call<'_> {
         self.0.iter().skip(2).any(|arg| arg.len() > LISTPACK_VALUE_BYTES)
     }
 
-    /// Returns the command that ACL DRYRUN or COMMAND GETKEYS asks about. Any other command is returned unchanged.
+    /// For ACL DRYRUN and COMMAND GETKEYS, returns the command given in their arguments. For any other command, returns
+    /// that command itself.
     fn inner(&self) -> Call<'_> {
         let start = if self.has_at(1, "DRYRUN") {
             3

@@ -36,7 +36,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
     Replies("ACL DRYRUN names the user", |c| {
         let denial = c.oracle.text().and_then(|text| text.strip_prefix("This user"));
-        // In this error, Redis 7.0 truncates the key at a zero byte, so compare only up to that point.
+        // The error message contains the key. Redis 7.0 prints the key only up to its first zero byte, so compare the
+        // two messages only that far.
         denial.is_some_and(|denial| c.subject_says(denial.trim_end_matches("' key")))
     }),
     Replies("ACL command rules are shown as entered", |c| {
@@ -62,9 +63,11 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-/// Returns `true` if two ACL replies describe the same users. Ignores rules for individual commands and categories.
-/// Also ignores the default flag `sanitize-payload`, which Redis 7.0 omits. Array lengths are ignored because that flag
-/// changes them.
+/// Returns `true` if two ACL replies describe the same users. The comparison ignores:
+///
+/// - Rules for individual commands and categories.
+/// - The flag `sanitize-payload`, which is set by default but which Redis 7.0 does not print.
+/// - The lengths of arrays, because that flag adds an element.
 fn same_users(subject: &Reply, oracle: &Reply) -> bool {
     let is_rule = |word: &str| {
         let word = word.trim_matches(['"', '(', ')']);

@@ -44,8 +44,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     ),
     Replies(
         "a small set can be a listpack after SDIFFSTORE with a repeated key, or after SPOP (the oracle gets SREM)",
-        // This difference is allowed only for sets. Hashes use the same encoding names, so tell them apart by the key
-        // prefix.
+        // Allow this difference only for sets. Hashes use the same encoding names, so exclude keys that start with
+        // `h:`.
         |c| {
             c.has_encodings("listpack", "hashtable")
                 && c.call.0.last().is_some_and(|key| !key.starts_with(b"h:"))

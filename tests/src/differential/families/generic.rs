@@ -105,7 +105,8 @@ pub(super) const EXPIRY_GENERATORS: &[Maker] = &[
     expire_at,
     expire_at,
     |p| {
-        // Use a TTL longer than any so far, so that GT and LT have a deterministic result.
+        // Make each generated TTL much longer than all earlier ones. The result of the GT and LT options then does not
+        // depend on timing.
         let seconds = 10_000_000 + p.ticket() * 1000;
         cmd("EXPIRE")
             .arg(p.any_key())
@@ -156,9 +157,9 @@ fn flush(name: &str, p: &mut Pool) -> Command {
     }
 }
 
-/// Builds a command with a source key and a destination key. Key names imply a type in this test, so both names are
-/// usually chosen from the same type. Otherwise many keys would end up with an unexpected type, and most later commands
-/// would fail with WRONGTYPE.
+/// Builds a command with a source key and a destination key. In this test, each key name is meant for one data type, so
+/// the function usually picks two names for the same type. Otherwise values would move to keys meant for other types,
+/// and most later commands would fail with WRONGTYPE.
 fn from_to(name: &str, p: &mut Pool) -> Command {
     if p.chance(1, 5) {
         return cmd(name).arg(p.any_key()).arg(p.any_key());

@@ -102,7 +102,8 @@ fn length(p: &mut Pool) -> Vec<u8> {
     }
 }
 
-/// Adds GEOSEARCH arguments. STORE is never combined with ANY, because it is unspecified which members are found first.
+/// Adds the arguments of GEOSEARCH. Never uses ANY if the result is stored. With ANY, the two servers may pick
+/// different members, so their data would differ.
 fn search(command: Command, store: bool, p: &mut Pool) -> Command {
     let command = if p.chance(1, 2) {
         command.arg("FROMMEMBER").arg(place(p))
@@ -144,8 +145,8 @@ fn radius(command: Command, p: &mut Pool) -> Command {
     let command = command.arg(length(p)).arg(unit(p));
     if p.chance(1, 6) {
         let command = order_and_count(command, true, p);
-        // Send STOREDIST results to a key that geo commands do not read. The scores are distances, which those commands
-        // would misread as almost identical positions.
+        // Let STOREDIST write to a key that the geo commands never read. STOREDIST stores distances as scores. A geo
+        // command would decode those scores as positions that are almost identical.
         return if p.chance(1, 2) {
             command.arg("STORE").arg(p.key_of(Geo))
         } else {

@@ -1,4 +1,4 @@
-//! Generates random commands such as COMMAND GETKEYS, which extracts the keys from another command.
+//! Generates random commands that inspect other commands, such as COMMAND GETKEYS.
 
 use crate::differential::pool::{Command, Pool, cmd};
 

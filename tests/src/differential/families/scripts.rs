@@ -5,7 +5,8 @@ use crate::differential::oracle::CURRENT;
 use crate::differential::pool::Kind::{Hash, List, Set, Text};
 use crate::differential::pool::{Command, Pool, cmd};
 
-/// Scripts that take two keys and one argument. No script depends on an order that Redis leaves unspecified.
+/// Scripts that take two keys and one argument. Their results never depend on an unspecified ordering, such as the
+/// order of a set's members.
 const SCRIPTS: &[&str] = &[
     "return redis.call('GET', KEYS[1])",
     "return redis.call('SET', KEYS[1], ARGV[1])",

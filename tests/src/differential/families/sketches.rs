@@ -1,4 +1,4 @@
-//! Random commands on HyperLogLogs. Their bytes are compared too, through GET and DEBUG DIGEST.
+//! Generates random HyperLogLog commands. GET and DEBUG DIGEST also check that both servers store the same bytes.
 
 use super::Maker;
 use crate::differential::pool::Kind::{Sketch, Text};

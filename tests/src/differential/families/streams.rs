@@ -1,6 +1,7 @@
-//! Random commands on streams. The automatic ID `*` normally depends on the clock, so it would differ between the
-//! servers. It is therefore used only on a stream whose last ID is in the future. There, `*` just increments the last
-//! ID.
+//! Generates random stream commands.
+//!
+//! `XADD key *` normally derives the ID from the clock, so two servers would choose different IDs. The generators
+//! therefore use `*` only if the stream's last ID is in the future. Both servers then just increment that ID.
 
 use super::Maker;
 use crate::differential::oracle::REDIS8;
@@ -184,8 +185,8 @@ fn read(p: &mut Pool) -> Command {
         .iter()
         .map(|_| match p.below(10) {
             0 => b"$".to_vec(),
-            // Use the ID `+` only with Redis 8, because Valkey can return nothing for it even if the stream has
-            // entries.
+            // Use the ID `+` (the last entry) only with Redis 8. Valkey sometimes returns no entry for `+`, even if the
+            // stream is not empty.
             1 if p.knows(REDIS8) => b"+".to_vec(),
             _ => id(p),
         })
@@ -222,8 +223,8 @@ fn group(p: &mut Pool) -> Command {
             let make = what == "CREATE" && p.chance(1, 2);
             let command = command.when(make, |command| command.arg("MKSTREAM"));
             if p.chance(1, 4) {
-                // Avoid a positive ENTRIESREAD with Redis 8. If the value is too high, Redis 8 lets `entries-read` grow
-                // beyond `entries-added`, whereas Holdfast recomputes it.
+                // Avoid a positive ENTRIESREAD with Redis 8, because the servers handle a high value differently. Redis
+                // 8 lets `entries-read` exceed `entries-added`, whereas Holdfast recomputes `entries-read`.
                 let max = if p.knows(REDIS8) { 0 } else { 50 };
                 command.arg("ENTRIESREAD").number(p.between(-2, max))
             } else {
@@ -271,8 +272,8 @@ fn pending(p: &mut Pool) -> Command {
     }
 }
 
-/// Returns a `min-idle-time` argument whose effect does not depend on timing. It is 0, very large, or an edge case. The
-/// large value matches only entries whose delivery time was explicitly set far in the past.
+/// Returns a `min-idle-time` argument that gives the same result regardless of timing: 0, a huge number, a negative
+/// number or invalid text. An entry reaches the huge idle time only if a command has set its delivery time explicitly.
 fn idle(p: &mut Pool) -> &'static str {
     p.one_of(&["0", "0", "0", "1000000000", "-1", "x"])
 }

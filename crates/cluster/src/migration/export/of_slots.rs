@@ -12,7 +12,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 pub(super) struct OfSlots<'a> {
     slots: &'a SlotSet,
     pub(super) commands: Commands,
-    /// True while skipping the elements of a collection whose key is outside `slots`.
+    /// True if the current collection's key is not in `slots`, so its elements must be skipped.
     skips: bool,
 }
 

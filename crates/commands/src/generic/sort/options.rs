@@ -16,7 +16,7 @@ pub(super) enum SortBy<'a> {
     Element,
     /// Sort by the values of the keys that the BY pattern names.
     Pattern(Pattern<'a>),
-    /// No sorting, because the BY pattern does not depend on the element.
+    /// Do not sort. Used when the BY pattern is the same for every element, as in `BY nosort`.
     Nothing,
 }
 
@@ -95,7 +95,8 @@ impl<'a> SortOptions<'a> {
     }
 }
 
-/// Checks that `pattern` can expand only to keys in `slot`. This requires a hash tag before the `*`.
+/// Returns an error if `pattern` could name a key outside `slot`. A pattern with `*` is accepted only if a hash tag
+/// precedes the `*`, as in `{user}:*`.
 fn check_slot(option: &str, pattern: &[u8], slot: Option<u16>) -> Result<(), CmdError> {
     let Some(slot) = slot else { return Ok(()) };
     let prefix = pattern.split(|&byte| byte == b'*').next().unwrap_or_default();

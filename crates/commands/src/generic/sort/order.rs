@@ -18,8 +18,8 @@ use crate::error::CmdError;
 
 type Element = Vec<u8>;
 
-/// Minimum size, in bytes, at which a BY weight is shared instead of copied. Sharing saves memory when the same element
-/// occurs many times in the input.
+/// A BY weight of at least this many bytes is stored once and shared. This saves memory if the input contains the same
+/// element many times.
 const SHARED_WEIGHT_BYTES: usize = 128;
 
 /// Sorts by element value. Only the positions in `range` are guaranteed to be sorted.
@@ -89,8 +89,8 @@ fn by_number(
     weighted.into_iter().map(|(_, e)| e).collect()
 }
 
-/// Sorts `items`, but guarantees the correct order only for the positions in `range`. With a small LIMIT, only the
-/// first items need to be sorted.
+/// Partially sorts `items`. The positions in `range` get the same items as after a full sort, but the other positions
+/// may not. This saves work when SORT has a small LIMIT.
 fn arrange<T>(
     items: &mut [T],
     range: &Range<usize>,

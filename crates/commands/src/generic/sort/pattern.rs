@@ -52,8 +52,8 @@ impl<'a> Pattern<'a> {
         matches!(self, Self::Key { .. })
     }
 
-    /// Looks up the pattern's value for `element` and passes it to the callback `with`. Passes `None` if the key or
-    /// field is missing or the type is wrong.
+    /// Substitutes `element` into the pattern, and reads the resulting key or hash field. The callback receives the
+    /// value. It receives `None` if the value is missing or the key has the wrong type.
     pub(super) fn look_up<R>(
         &self,
         data: &mut Data<'_, '_>,

@@ -12,7 +12,8 @@ use crate::slots::SlotSet;
 use crate::state::{Former, FormerCluster, MAX_NODES};
 
 impl ClusterState {
-    /// Records a node's former role and slots. `others` lists all the nodes that `node` knew in the Redis Cluster.
+    /// Records the role and the slots that `node` had in the Redis Cluster that is being converted. `others` lists the
+    /// members of that cluster that were known to `node`.
     pub(super) fn report_former_role(&mut self, node: NodeId, former: &Former, others: &[NodeId]) -> Outcome {
         if self.assigned() > 0 {
             return Err(Rejected::LaidOut);
@@ -49,7 +50,7 @@ impl ClusterState {
         }
         let owners = self.former_owners();
         if owners.is_empty() {
-            // No former slot owner was found, so an operator must assign the slots.
+            // None of the nodes that owned slots in the Redis Cluster was found, so an operator must assign the slots.
             return Ok(changes);
         }
         let FormerCluster { reports, .. } = std::mem::take(&mut self.former);
@@ -57,8 +58,8 @@ impl ClusterState {
             changes.extend(self.assign_slots(*id, slots)?);
         }
         for (id, former) in reports.iter().filter(|(id, _)| !owners.contains_key(id)) {
-            // A node that lost all its slots becomes a replica of the slots' new owner. So do the node's former
-            // replicas.
+            // If a former primary has lost all its slots, it becomes a replica of the node that now owns them. Its
+            // former replicas also become replicas of that node.
             let before = former.primary.unwrap_or(*id);
             let primary = match owners.contains_key(&before) {
                 true => Some(before),
@@ -67,9 +68,9 @@ impl ClusterState {
                     .flatten()
                     .find_map(|former| self.main_owner(&former.slots))
                     .or_else(|| {
-                        // The former primary had no slots, but this node remains its replica. The exception is a
-                        // replica with keys whose primary is empty, because a sync would delete the only copy of those
-                        // keys.
+                        // This node's former primary had no slots. This node normally remains its replica. However, if
+                        // this node has keys and the primary has none, it must not be a replica: a sync would delete
+                        // the only copy of those keys.
                         let known = reports.get(&before)?;
                         let is_whole = known.keys > 0 || former.keys == 0;
                         (before != *id && is_whole && self.is_primary(before)).then_some(before)
@@ -80,7 +81,8 @@ impl ClusterState {
             }
         }
         for (id, former) in &reports {
-            // Find the node that now acts as primary for `id`: either `id` itself or one of its former replicas.
+            // Find the successor of the former primary `id`. The successor is `id` itself or one of its former
+            // replicas.
             let is_successor = |now: &NodeId| {
                 now == id
                     || reports
@@ -103,7 +105,8 @@ impl ClusterState {
                 .iter()
                 .filter(|(slot, _)| is_owner(**slot))
                 .collect();
-            // Drop migrations that no longer apply because the other node is gone or already owns the slot.
+            // Restore the MIGRATING and IMPORTING states. This fails for a slot if the other node of the migration is
+            // gone or already owns the slot. Such a migration is obsolete, so the error is ignored.
             for (slot, to) in leaving {
                 changes.extend(self.mark_migrating(*slot, Some(*to)).unwrap_or_default());
             }
@@ -144,8 +147,8 @@ impl ClusterState {
         owners
     }
 
-    /// Returns the node that holds a former primary's data. This is normally the primary itself. If the primary is gone
-    /// or came back empty, returns whichever of its replicas has the most keys.
+    /// Returns the node that has the data of the former primary `primary`. This is normally `primary` itself. If that
+    /// node is gone or has restarted without keys, returns the replica with the most keys.
     fn successor(&self, primary: NodeId) -> Option<NodeId> {
         let reports = &self.former.reports;
         let itself = reports.get(&primary);
@@ -257,8 +260,8 @@ mod tests {
 
     #[test]
     fn replaced_primary_follows_the_new_slot_owner() {
-        // Node 1 and its replica, node 3, were down. In the meantime, node 2 replaced node 1 as primary, and node 4
-        // took one of node 1's slots. Node 1 does not know about the failover.
+        // Scenario: node 1 and its replica, node 3, were down for a while. During that time, node 2 became primary in
+        // place of node 1, and slot 100 moved to node 4. Node 1 still reports its old role and slots.
         let mut s = ConversionFixture::of(4);
         s.reports(1, 3, &[(0, 100)], None).unwrap();
         s.reports(3, 0, &[], Some(1)).unwrap();

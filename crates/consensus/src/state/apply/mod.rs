@@ -80,9 +80,9 @@ impl ClusterState {
         if !window.note(number) {
             return Err(Rejected::Duplicate);
         }
-        // Reject in-sync changes and reshard batches that arrive out of order. A delayed in-sync change could add back
-        // a replica that the primary no longer waits for. A delayed reshard batch could clear the MIGRATING or
-        // IMPORTING state of a slot that is now being migrated.
+        // Reject an `InSync` or `Reshard` entry if a newer proposal from the same node was applied first. An outdated
+        // `InSync` entry could mark a replica as in sync although the primary has stopped waiting for it. An outdated
+        // `Reshard` entry could clear a slot's MIGRATING or IMPORTING state during a migration.
         if number < window.last && matches!(entry, ClusterEntry::InSync { .. } | ClusterEntry::Reshard(_)) {
             return Err(Rejected::Overtaken);
         }

@@ -25,7 +25,8 @@ impl ClusterState {
         } else {
             vec![node]
         };
-        // Remove the replicas first, because removing the primary deletes the old node group.
+        // Iterate in reverse, so that the replicas leave the old node group before its primary does. The group is
+        // deleted when its primary leaves.
         for member in moved.iter().rev() {
             self.remove_from_node_group(*member);
         }
@@ -92,8 +93,8 @@ impl ClusterState {
             return Err(Rejected::NotReplica(to));
         }
         match kind {
-            // A restart counter (`incarnation`) of 0 means that the leader could not confirm that the replica has all
-            // the data. For example, the replica may have restarted empty.
+            // `incarnation` is the replica's restart counter. The leader sets it to 0 if the replica may be missing
+            // data, for example because it restarted empty.
             FailoverKind::Automatic | FailoverKind::Manual
                 if incarnation == 0 || !node_group.in_sync.contains(&to) =>
             {

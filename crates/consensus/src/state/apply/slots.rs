@@ -23,11 +23,11 @@ impl ClusterState {
         Ok(self.reassign_without_keys(slots, Some(node_group)))
     }
 
-    /// Reassigns slots without moving keys.
+    /// Changes the owner of slots, but leaves their keys where they are.
     ///
-    /// A migrating slot has keys in two node groups. The group that does not become the owner keeps its keys and is
-    /// marked as importing the slot. `redis-cli --cluster fix` relies on this: it assigns such a slot to one group and
-    /// then moves the other group's keys there.
+    /// A slot that is being migrated has keys in two node groups. If one group becomes the owner, the other keeps its
+    /// keys and gets the IMPORTING state for the slot. `redis-cli --cluster fix` relies on this: it assigns the slot to
+    /// one group, and then moves the remaining keys to that group.
     fn reassign_without_keys(&mut self, slots: &SlotSet, to: Option<NodeGroupId>) -> Vec<ClusterChange> {
         let marked = self.open_slots.iter().filter(|(slot, _)| slots.contains(**slot));
         let keys_elsewhere: Vec<_> = marked
@@ -133,8 +133,8 @@ impl ClusterState {
         vec![ClusterChange::Marks]
     }
 
-    /// Sets the owner of these slots and clears their MIGRATING and IMPORTING states. Records in `changes` the slots
-    /// whose owner has actually changed.
+    /// Makes `to` the owner of `slots`, and clears their MIGRATING and IMPORTING states. A slot is added to `changes`
+    /// only if it had a different owner before.
     pub(super) fn give(
         &mut self,
         slots: &SlotSet,

@@ -44,7 +44,8 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
     numbers
 }
 
-/// Writes numbered commands, with two rewrites along the way, and counts the acknowledged ones.
+/// Appends numbered commands to the AOF, and rewrites the AOF twice in between. Counts the acknowledged commands in
+/// `acknowledged`.
 fn campaign(fs: Arc<dyn Fs>, acknowledged: &mut u32) -> Result<(), AofDirError> {
     let io = |path: &str| {
         let path = PathBuf::from(path);

@@ -6,7 +6,7 @@ use super::*;
 use crate::aof::{AofItem, AofReader};
 use crate::fs::{FailingFs, InjectedFault, MemoryFs, Survives};
 
-/// Number of small writes that are appended normally before preallocation starts.
+/// A file starts to preallocate space after this many small writes. Those first writes simply extend the file.
 const APPENDED_GROUPS: u32 = 2;
 
 fn path() -> &'static Path {
@@ -36,14 +36,15 @@ fn found(fs: &MemoryFs) -> Vec<u32> {
                 numbers.push(std::str::from_utf8(&args[1]).unwrap().parse().unwrap())
             }
             Ok(Some(AofItem::Time(_))) => {}
-            // A normal append may be incomplete after a crash, as in any AOF.
+            // Accept a truncated last command. Without preallocation, a crash can leave one behind, as in any AOF.
             Ok(None) | Err(crate::aof::AofError::Truncated { .. }) => return numbers,
             Err(error) => panic!("{error}"),
         }
     }
 }
 
-/// Writes small and large commands, with and without a waiting client. Counts the commands in `written` and `synced`.
+/// Writes a mix of small and large commands. For some of them, it simulates a client that waits for the sync. `written`
+/// and `synced` are outputs: the number of commands written and synced so far.
 fn campaign(fs: &dyn Fs, synced: &mut u32, written: &mut u32) -> io::Result<()> {
     let mut increment = Increment::new(fs.create(path())?);
     fs.sync_dir(Path::new("."))?;
@@ -156,7 +157,8 @@ fn corrupt_synced_data_is_not_truncated() {
             "{found:?}"
         );
     }
-    // Simulate a copy made during writing. It lacks part of one block but includes the data after that block.
+    // Simulate a file that was copied while the server was writing to it. Part of one block is missing from the copy,
+    // but the data after that block is present.
     let mut bytes = good.clone();
     let from = good[..place]
         .windows(GROUP.len())
@@ -176,7 +178,7 @@ fn corrupt_synced_data_is_not_truncated() {
 fn tolerates_external_changes() {
     let (fs, _) = with_preallocation(3);
     let good = fs.content(path()).unwrap();
-    // Redis appends after the padding.
+    // Scenario: Redis uses the file and appends a command after the padding.
     put(&fs, &[&good[..], &command(5, 10)].concat());
     assert_eq!(ending(&fs, path()).unwrap(), None);
     assert_eq!(found(&fs), [0, 1, 2, 3, 4, 5]);
@@ -225,8 +227,8 @@ fn padding_is_skipped_at_every_offset() {
     }
 }
 
-/// Scenario: a file is copied from front to back while commands are being written to it. The copy has a gap: stale
-/// padding, followed by newer commands.
+/// Scenario: another program copies the file while the server writes to it. The program copies some padding just before
+/// the server overwrites it, and then copies newer commands. The copy therefore has a gap in the middle.
 #[test]
 fn concurrent_copy_ends_at_its_first_hole() {
     let (fs, mut increment) = with_preallocation(20);

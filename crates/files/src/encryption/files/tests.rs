@@ -55,8 +55,8 @@ fn plain_files_are_read_and_the_next_ones_are_encrypted() {
         assert_eq!(disk.content(path()).unwrap(), text);
         fs.set_keys(ring(ONE));
         if text == b"H" {
-            // A file that holds only the start of the magic number looks like a truncated encrypted file, so reading
-            // fails. It would not be a valid Holdfast file anyway.
+            // `H` is the first byte of the encryption magic number, so this file is mistaken for a truncated encrypted
+            // file. That is harmless, because no valid data file looks like this.
             assert!(read(&fs).is_err());
         } else {
             assert_eq!(read(&fs).unwrap(), text);
@@ -102,7 +102,8 @@ fn a_file_that_was_written_here_keeps_its_key_until_it_is_replaced_or_gone() {
         assert!(!fs.is_blank(path()).unwrap());
         fs.truncate(path(), 2).unwrap();
         assert_eq!(read(&fs).unwrap(), b"te");
-        // The truncation point was inside a block, so the file was rewritten with the current keys.
+        // Truncating in the middle of a block re-encrypts the file. The current encryption keys alone must therefore be
+        // enough to read it.
         assert_eq!(
             read(&restarted(&disk, fs.keys().as_deref().cloned())).unwrap(),
             b"te"
@@ -193,7 +194,8 @@ fn every_changed_bit_is_an_error_and_the_file_stays() {
         changed[bit / 8] ^= 1 << (bit % 8);
         disk.create(path()).unwrap().write_all(&changed).unwrap();
         match read_whole(&fs) {
-            // With a corrupt magic number, the file is treated as plaintext and reads as garbage.
+            // The read succeeds only if the flipped bit is in the magic number. The file then looks unencrypted, so its
+            // raw bytes are returned.
             Ok(text) => assert!(bit < 64 && text == changed, "bit {bit}"),
             Err(error) => assert!(
                 matches!(
@@ -402,8 +404,8 @@ fn run_and_write(fs: &Arc<dyn Fs>, acknowledged: &mut u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Simulates a machine crash at each file operation in turn. For each of these crashes, also simulates a second crash
-/// at each operation of the restart.
+/// Scenario: the machine crashes, and then crashes again while the server restarts. The test tries every file operation
+/// as the point of each crash.
 #[test]
 fn an_encrypted_log_survives_stops_at_any_operation() {
     let layered =

@@ -15,7 +15,7 @@ use crate::aof::sync::Done;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Amount of unsynced data that triggers an early sync under `everysec`, in bytes.
 const EARLY_SYNC_BYTES: u64 = 16 << 20;
-/// A sync that runs longer than this counts as late. Writing clients are then delayed, as in Redis.
+/// If a sync takes longer than this, the server delays clients that write, as Redis does.
 const LATE_SYNC_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Writer {
@@ -77,8 +77,8 @@ impl Writer {
             .file
             .as_mut()
             .ok_or_else(|| io::Error::other("the incremental file is closed after an error"))?;
-        // If the file has preallocated space, sync and trim it first. Any errors from writing to that space then
-        // surface here instead of in the background fsync.
+        // Sync and trim any preallocated space before the background fsync starts. If a write to that space has failed,
+        // this call reports the error.
         file.trim_preallocation()?;
         self.syncer.begin(file, self.written)?;
         self.syncing = Some((Instant::now(), false));
@@ -133,8 +133,8 @@ impl Writer {
     }
 
     pub(in crate::aof) fn make_safe(&mut self, place: AofPosition) {
-        // Ignore this fsync if an I/O error has closed the file. After such an error, even a successful fsync does not
-        // prove that the data is on disk.
+        // Ignore this fsync if the writer closed the file because of an I/O error. After such an error, the data may
+        // not be on disk even if fsync succeeds.
         if self.file.is_none() || place.offset < self.safe.offset {
             return;
         }

@@ -145,7 +145,7 @@ fn generate_password(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let digits = (bits as usize).div_ceil(4);
     let mut bytes = vec![0u8; digits.div_ceil(2)];
-    // Use this generator rather than the worker's, because it is seeded by the OS and cryptographically strong.
+    // Passwords need a cryptographically secure generator, so use `rand::rng()` instead of the worker's generator.
     rand::rng().fill_bytes(&mut bytes);
     let mut text = hex::encode(bytes);
     text.truncate(digits);

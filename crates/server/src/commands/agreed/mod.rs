@@ -29,7 +29,7 @@ use holdfast_resp::Reply;
 use super::{Call, ServerError, ServerResult};
 use crate::server::Server;
 
-/// The reply sent when the change succeeds.
+/// The reply to a successful cluster-wide change.
 #[derive(Debug)]
 pub(super) enum Answer {
     Ok,

@@ -1,5 +1,7 @@
-//! ACL SETUSER, DELUSER and LOAD in a cluster. Each change commits a user's complete rules, with passwords hashed. Must
-//! not know: what rules mean.
+//! Implements ACL SETUSER, DELUSER and LOAD in a cluster. When a user changes, all rules of that user are committed
+//! through Raft. Passwords are included only as hashes.
+//!
+//! Must not know: what rules mean.
 
 use std::sync::Arc;
 

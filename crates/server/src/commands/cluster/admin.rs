@@ -41,7 +41,7 @@ pub(super) async fn agree(cluster: &Cluster, entry: ClusterEntry) -> Result<Stri
     Ok("OK".to_owned())
 }
 
-/// Returns a deferred OK reply that commits no change to the cluster state.
+/// Returns OK as a `ClusterReply::Later`, without changing the cluster state.
 fn deferred_ok() -> ClusterReply {
     ClusterReply::Later(Box::pin(std::future::ready(Ok("OK".to_owned()))))
 }
@@ -164,8 +164,8 @@ fn unassign(ask: &ClusterCall<'_, '_>, slots: SlotSet) -> Outcome {
     }
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {
-        // Wait for the latest committed state first. `redis-cli --cluster fix` visits the nodes in turn, so it may have
-        // just assigned the slot to another node.
+        // Bring this node's view up to date first. `redis-cli --cluster fix` sends commands to one node after another.
+        // It may have just assigned the slot through another node, and this node may not have applied that change yet.
         cluster.plane().propose(ClusterEntry::Barrier).await?;
         let view = cluster.view();
         // Skip slots that this node is importing but does not own. In Holdfast, DELSLOTS applies to the whole cluster,
@@ -336,8 +336,8 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     })))
 }
 
-/// Builds the Raft entry that takes a dead primary's slots away, so that the node can be removed. The entry promotes a
-/// replica, or unassigns the slots if there is no replica. Returns `None` if no entry is needed.
+/// Builds the Raft entry that must be committed before a dead primary can be removed. The entry passes the primary's
+/// slots to a replica. If there is no replica, it leaves the slots unassigned. Returns `None` if no entry is needed.
 fn release_node_group(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<Option<ClusterEntry>, ServerError> {
     let is_dead = |id: &NodeId| *id != ask.view.me && ask.cluster.plane().peer(*id).failed;
     let node_group = ask.view.state.node_group_of(node);
@@ -475,8 +475,8 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         Some(word) if &word[..] == b"hard" => true,
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
-    // A primary with keys must refuse CLUSTER RESET. Before refusing, wait for any pending flush, which would remove
-    // the keys. A flush can be pending when redis-cli removes a replica from the cluster and immediately resets it.
+    // A primary that has keys must refuse CLUSTER RESET. However, the keys may be about to be deleted, so wait for that
+    // first. This happens when redis-cli removes a replica from the cluster and resets it immediately.
     let has_keys = ask.view.is_primary() && ask.has_keys();
     let cluster = Arc::clone(ask.cluster);
     Ok(ClusterReply::Later(Box::pin(async move {

@@ -31,9 +31,9 @@ pub struct ClusterCall<'a, 'k> {
     pub server: &'a Arc<Server>,
     /// This node's cluster state.
     pub cluster: &'a Arc<Cluster>,
-    /// The copy of the cluster state that the reply is based on.
+    /// The cluster state that the handler uses to build its reply.
     pub view: Arc<View>,
-    /// The subcommand itself.
+    /// The command table entry of the CLUSTER subcommand.
     pub entry: &'static CommandEntry,
     /// The command's arguments.
     pub args: Args<'a>,
@@ -51,7 +51,7 @@ pub struct ClusterCall<'a, 'k> {
 pub enum ClusterReply {
     /// The reply has been written.
     Answered,
-    /// The reply is not ready yet. The future returns its text, which is sent as a simple string.
+    /// A future that produces the text of the reply. The text is sent as a simple string.
     Later(Pending<String>),
     /// A future that produces the encoded reply. The bytes must be valid in both RESP2 and RESP3.
     LaterReply(Pending<Vec<u8>>),
@@ -183,8 +183,8 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Returns what the subcommand must wait for, or `None` if it can run now. During resharding, earlier CLUSTER SETSLOT
-/// changes may not be committed yet, and some subcommands depend on them.
+/// Returns the condition that the subcommand must wait for, or `None` if it can run now. During resharding, SETSLOT can
+/// reply before its change is committed. A subcommand such as CLUSTER NODES must then wait for that commit.
 fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
     match entry.short_name() {
         "nodes" | "shards" | "slots" => ReshardWait::for_owners(cluster),
@@ -218,8 +218,8 @@ fn refuse(reply: &mut Reply, text: &str) {
     reply.error(text);
 }
 
-/// Returns `true` if a transaction has only CLUSTER subcommands and changes the cluster. EXEC runs such a transaction
-/// as one background job.
+/// Returns `true` if EXEC must run the transaction as one background job. That is the case if all queued commands are
+/// CLUSTER subcommands, and at least one of them changes the cluster.
 pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
         && tokio::runtime::Handle::try_current().is_ok()

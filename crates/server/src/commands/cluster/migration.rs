@@ -260,7 +260,8 @@ async fn begin_all(server: &Arc<Server>, entries: Vec<ClusterEntry>) -> Result<(
         };
         let id = *id;
         if let Err(error) = cluster.plane().propose(entry).await {
-            // Cancel the failed migration too, because its proposal may have been committed despite the error.
+            // Also cancel the migration that just failed. Raft may have committed it even though `propose` returned an
+            // error.
             begun.push(id);
             let reason = "another migration of the same command failed to start";
             for id in begun {

@@ -46,7 +46,8 @@ fn timeout_ms(word: &[u8]) -> Result<u64, ServerError> {
     u64::try_from(ms).map_err(|_| error("timeout is negative"))
 }
 
-/// Limits how long the client waits for the commit, unless `timeout_ms` is 0. The commit itself is not cancelled.
+/// Makes the client stop waiting for the Raft commit after `timeout_ms`. 0 means no timeout. A timeout does not cancel
+/// the commit.
 fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
     match (reply, tokio::runtime::Handle::try_current()) {
         (ClusterReply::Later(commit), Ok(_)) if timeout_ms > 0 => ClusterReply::Later(Box::pin(async move {
@@ -131,8 +132,8 @@ fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     let mut hold = None;
     if ask.owns(slot) && to != ask.view.me {
         let keyspace = &ask.server.engine.keyspace;
-        // Pause writes before counting the keys. A key written after the count would be lost when the slot changes
-        // owner.
+        // Pause writes before checking that the slot is empty. Otherwise a client could create a key after the check,
+        // and that key would be lost when the slot moves.
         hold = Some(ask.cluster.routing.slot_pause.hold(keyspace, moved.clone()));
         let locked = keyspace.lock_one(keyspace.shard_of(slot));
         if slots::count(keyspace, &locked, slot) > 0 {

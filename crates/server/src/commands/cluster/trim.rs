@@ -1,4 +1,5 @@
-//! TRIMSLOTS, which deletes the keys of slots that this node does not serve. Redis 8 logs it after a slot migration.
+//! The TRIMSLOTS command. It deletes all keys in the given slots, which this node must not be serving. Redis 8 writes
+//! TRIMSLOTS to its AOF and replication stream after a slot migration.
 //!
 //! Must not know: why the keys are here.
 

@@ -39,7 +39,7 @@ pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     DONE
 }
 
-/// Returns the digest of all data. Outside a transaction, only one shard is locked at a time.
+/// Returns the digest of all data. Locks one shard at a time, unless called inside a transaction.
 fn dataset(locked: &mut Locked<'_>) -> Digest {
     let mut sum = DatasetDigest::default();
     for db in 0..locked.keyspace().databases() {

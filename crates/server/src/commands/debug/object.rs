@@ -126,7 +126,7 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
         ValueRef::Int(i) => integer(i),
         ValueRef::Str { bytes, .. } => text(bytes),
         ValueRef::Heap(heap) => text(heap.as_slice()),
-        // Each node is stored as its container type followed by its bytes as a string.
+        // Each list node takes one byte for its type (packed or plain), plus its content encoded as an RDB string.
         ValueRef::List(list) => {
             let nodes = list.nodes().map(|node| {
                 1 + match node {
@@ -171,8 +171,8 @@ fn serialized_length(value: ValueRef<'_>) -> usize {
 /// Returns a stream's serialized size: each node with its first id, the metadata, and the consumer groups with their
 /// pending entries.
 fn stream_length(stream: &Stream) -> usize {
-    /// Size of a raw stream id, in bytes. A pending entry is stored as such an id, a delivery time and a delivery
-    /// count.
+    /// Size of a stream id in binary form, in bytes. Each pending entry stores one binary id, followed by its delivery
+    /// time and delivery count.
     const ID: usize = 16;
     let number = |n: u64| prefix(usize::try_from(n).unwrap_or(usize::MAX));
     let id = |id: StreamId| number(id.ms) + number(id.seq);

@@ -34,8 +34,8 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .claim(Purpose::Save)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
     call.with_all(|locked, w| {
-        // Add this worker's count of changes to the server's total before saving. Otherwise, earlier writes in the same
-        // pipeline would be counted after the save and appear to be unsaved.
+        // Update the server's change counter before saving. This worker may not have reported earlier writes of the
+        // same pipeline yet. If it reported them after the save, they would count as unsaved.
         server.engine.stats.add(w.id, &mut w.counters);
         if save {
             saving::save_locked(&server.persistence, locked).map_err(|_| ServerError::new("ERR"))?;

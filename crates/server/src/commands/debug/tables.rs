@@ -45,8 +45,8 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
     call.ok()
 }
 
-/// Replies with a database's bucket and entry counts, summed over all shards. No table size is reported for the expires
-/// table, because this server stores expiry times in the key entries instead.
+/// Replies with the numbers of buckets and keys in a database, summed over all shards. Redis also reports the size of
+/// its `expires` table. Holdfast has no such table, because each key stores its own expiry time.
 pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = args.int(2)?;
     if !(0..i64::from(call.server.engine.keyspace.databases())).contains(&db) {

@@ -60,8 +60,8 @@ const RULES: &[Rule] = &[
     ),
 ];
 
-/// Returns `true` if `whole` is larger than `part` by both a given factor and a significant number of bytes. The factor
-/// is given in tenths, so 15 means 1.5.
+/// Returns `true` if the ratio `whole / part` is above a threshold, and the difference is above `MIN_DIFFERENCE_BYTES`.
+/// The threshold is given in tenths, so 15 means 1.5.
 fn exceeds(whole: u64, part: u64, tenths: u64) -> bool {
     u128::from(whole) * 10 > u128::from(part) * u128::from(tenths)
         && whole.saturating_sub(part) > MIN_DIFFERENCE_BYTES

@@ -45,8 +45,8 @@ fn with_cached_connections<R>(f: impl FnOnce(&mut Kept) -> R) -> R {
 /// Returns the same errors as [`MigrateTarget::open`].
 pub async fn connect(address: &Address) -> Result<MigrateTarget, TargetError> {
     let open = with_cached_connections(|kept| {
-        // Reuse only connections that belong to the current event loop. A socket is polled by the loop that opened it,
-        // and another loop may be too busy to do that.
+        // Reuse a connection only if the current event loop opened it. Only the opening loop polls the socket, so a
+        // connection from another loop would stall whenever that loop is busy.
         let here = Handle::current().id();
         let same = |(other, _, runtime, _): &(Address, MigrateTarget, RuntimeId, Instant)| {
             *runtime == here && other.is_same(address)

@@ -221,7 +221,8 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
     let plan = MigrateRequest::parse(args, call.session.db, &call.w.limits, tls)?;
-    // Run synchronously inside EXEC and scripts, and when there is no runtime for a background job.
+    // Migrate synchronously if the command runs inside EXEC or a script. Do the same if there is no Tokio runtime,
+    // because a background migration needs one.
     if call.locked.is_some() || tokio::runtime::Handle::try_current().is_err() {
         return call.with_all(|locked, w| migrate_blocking(&plan, locked, w));
     }
@@ -259,8 +260,8 @@ fn check_and_serialize(
 ) -> Result<Vec<DumpedKey>, MigrateError> {
     plan.permit(&w.engine)?;
     let shard = |key| locked.shard_ref(shard_of(locked.keyspace(), key));
-    // Refuse to move a key that an earlier MIGRATE is still sending. If this command removed the key, the earlier
-    // MIGRATE would mistake that for a DEL and delete the key on its target too.
+    // Refuse to move a key that an earlier MIGRATE is still sending. Moving the key would remove it from this server.
+    // The earlier MIGRATE would conclude that a client had deleted the key, and would delete the copy that it had sent.
     if !plan.copy
         && plan
             .keys
@@ -436,8 +437,8 @@ impl BackgroundMigrate {
             return Err(MigrateError::Here);
         }
         self.transfer_keys(&mut target).await?;
-        // Cache the connection only on success. If the target refused a key, the connection may lead to the wrong
-        // server, so the next MIGRATE should reconnect.
+        // Cache the connection only on success. A refused key may mean that this connection goes to the wrong server,
+        // so the next MIGRATE should open a new one.
         kept::keep(&self.plan.address, target);
         Ok(())
     }
@@ -472,8 +473,9 @@ impl BackgroundMigrate {
         Err(failed.map_or(MigrateError::KeysKeepChanging, Into::into))
     }
 
-    /// Processes the keys that the target accepted. Unchanged keys are deleted locally, and keys that changed in flight
-    /// are serialized again. Keys that the target refused stay on this server.
+    /// Finishes one round of sending. Each key that the target accepted is deleted from this server, unless the key
+    /// changed during the transfer. A changed key is serialized again for the next round. Keys that the target refused
+    /// stay on this server.
     fn settle(&mut self, arrived: &[usize]) -> Result<(), MigrateError> {
         if self.plan.copy {
             self.dumps.clear();

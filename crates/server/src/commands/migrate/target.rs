@@ -31,8 +31,8 @@ pub struct DumpedKey {
 }
 
 impl DumpedKey {
-    /// Converts the target's error reply to a `TargetError`. The target may have rejected the DUMP payload because it
-    /// does not support the RDB format. In that case, the message also names the format.
+    /// Converts the target's error reply to a `TargetError`. If the reply suggests that the target cannot read the
+    /// payload's RDB format, the name of that format is added to the message.
     pub fn refusal(&self, reply: String) -> TargetError {
         let is_unreadable = reply.contains("payload version") || reply.contains("Bad data format");
         if is_unreadable && !self.format.is_portable() {
@@ -95,7 +95,8 @@ impl From<PeerConnectError> for TargetError {
     fn from(error: PeerConnectError) -> Self {
         match error {
             PeerConnectError::Resolve(_) | PeerConnectError::Tls(_) => Self::Connect,
-            // Redis connects without blocking, so it reports a failed connection attempt as a write error.
+            // Report a failure to connect as a write error, to match Redis. Redis uses a non-blocking connect, so it
+            // notices the failure only when it first writes.
             PeerConnectError::Tcp(_) => Self::Write,
         }
     }

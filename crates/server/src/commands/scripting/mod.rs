@@ -11,14 +11,14 @@ use holdfast_commands::args::Args;
 
 use super::ServerError;
 
-/// The key spec note for scripts that may read and write their keys.
+/// The text of the `notes` field in the key specs of script commands that may write, such as EVAL.
 const READ_WRITE_KEYS_NOTE: &str =
     "a script may do anything with its keys, so reading and writing are assumed";
-/// The key spec note for read-only scripts.
+/// The text of the `notes` field in the key specs of read-only script commands, such as `EVAL_RO`.
 const READ_ONLY_KEYS_NOTE: &str =
     "a script may do anything with its keys, so every kind of reading is assumed";
 
-/// Parses the number of keys in argument 2. `not_a_number` is the error message for a non-numeric value.
+/// Parses `numkeys`, which is argument 2. Fails with the message `not_a_number` if it is not an integer.
 fn number_of_keys(args: &Args<'_>, not_a_number: &str) -> Result<usize, ServerError> {
     let number = args.int(2).map_err(|_| ServerError::new(not_a_number))?;
     if number > args.len() as i64 - 3 {

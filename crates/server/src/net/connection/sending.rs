@@ -27,7 +27,7 @@ const MAX_UNAUTHENTICATED_OUTPUT_BYTES: usize = 4 << 10;
 /// Maximum size of one socket write. After a write of this size, the connection yields to other connections.
 const MAX_WRITE_BYTES: usize = 1 << 20;
 
-/// The condition for sending a reply.
+/// What a reply must wait for before it can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaits {
     Nothing,
@@ -42,8 +42,8 @@ enum Awaits {
 }
 
 impl Awaits {
-    /// Determines when a reply may be sent. The reply depends on the writes up to log offset `offset`. The parameter
-    /// `open` says how much of the log the AOF and the replicas have confirmed.
+    /// Determines what a reply must wait for, given that it depends on the log up to `offset`. `open` is the state of
+    /// the reply gate: the offsets that the AOF and the replicas have confirmed.
     fn new(open: Open, offset: u64, wrote: bool) -> Self {
         match open.allows_reply(offset, wrote) {
             true => Self::Nothing,
@@ -113,9 +113,9 @@ impl Connection {
             .store(self.pending(), Ordering::Relaxed);
     }
 
-    /// Determines when the replies in the worker's buffer may be sent. The AOF and the replicas must first confirm
-    /// every write that this client made or read. `dependency_offset` is the log offset of the last such write (see
-    /// [`Worker::record_read_dependency`]).
+    /// Determines when the replies in the worker's buffer may be sent. They depend on this client's own writes, and on
+    /// the writes whose results it has read. The AOF and the replicas must confirm those writes first.
+    /// `dependency_offset` is the log offset of the last one (see [`Worker::record_read_dependency`]).
     #[inline]
     fn reply_dependency(&mut self, w: &Worker, dependency_offset: Option<u64>) -> Awaits {
         let mail = self.mail.take();
@@ -134,7 +134,8 @@ impl Connection {
         Awaits::new(open, offset, mail == Some(true) || w.logged)
     }
 
-    /// Records what the newly appended output must wait for before it is sent.
+    /// Applies `reply_dependency` to the output that was just appended. That output is not sent until the dependency is
+    /// met.
     fn mark(&mut self, reply_dependency: Awaits, era: u64) {
         match reply_dependency {
             Awaits::Nothing => self.out.settle(),
@@ -154,8 +155,8 @@ impl Connection {
         self.session.client.kill();
     }
 
-    /// Records that messages from other threads were added to the reply buffer. `tells_of_writes` is `true` if any of
-    /// them may report a write (see [`Client::take_mail`](holdfast_engine::client::Client::take_mail)).
+    /// Records that the reply buffer now holds messages from other threads. `tells_of_writes` is `true` if a message
+    /// may reveal a write to the client (see [`Client::take_mail`](holdfast_engine::client::Client::take_mail)).
     pub(super) fn note_mail(&mut self, tells_of_writes: bool) {
         self.mail = Some(tells_of_writes || self.mail == Some(true));
     }
@@ -165,8 +166,8 @@ impl Connection {
         self.hold(tells_of_writes);
     }
 
-    /// Delays output from other threads, such as Pub/Sub messages. Such output may report a write, so it must wait
-    /// until that write is durable.
+    /// Makes output from other threads wait at the reply gate. A Pub/Sub message, for example, may reveal a write that
+    /// is not durable yet.
     pub(super) fn hold(&mut self, tells_of_writes: bool) {
         let engine = &self.session.engine;
         let era = engine.gate.era();
@@ -194,7 +195,8 @@ impl Connection {
                     return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
                 }
                 self.out.advance(n);
-                // Reset the idle `timeout`, because a client that was waiting for this output is not idle.
+                // Count sent output as activity, so that the `timeout` directive does not close a client that is still
+                // receiving its replies.
                 let steady_ms = self.session.engine.steady_ms();
                 self.session
                     .client

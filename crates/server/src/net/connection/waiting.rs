@@ -27,7 +27,8 @@ pub(super) enum Waiting {
     },
     Pause {
         frame: OwnedFrame,
-        /// `None` if the command is retried in every iteration of the event loop.
+        /// The timer for the next attempt to run the command. Without a timer, the command is retried in every
+        /// iteration of the event loop.
         timer: Option<Pin<Box<Sleep>>>,
         /// True if the command is waiting because of a client pause or throttling. False if the command was postponed
         /// for another reason, and only waits for the timer.
@@ -111,7 +112,8 @@ impl Connection {
                     self.run_one(&frame, cx);
                 }
                 if self.waiting.is_for_eviction() {
-                    // Unlike a direct wakeup, a yield makes the runtime poll the other sockets first.
+                    // Use `yield_now` instead of waking this task directly, so that the runtime polls the other sockets
+                    // before this connection runs again.
                     let _pending = pin!(tokio::task::yield_now()).poll(cx);
                 } else {
                     cx.waker().wake_by_ref();

@@ -55,8 +55,8 @@ impl Node {
         });
     }
 
-    /// Runs a CLUSTER subcommand whose reply comes from another task, as in the real server. Calls `meanwhile` before
-    /// that task runs.
+    /// Runs a CLUSTER subcommand as the real server does: a separate task produces the reply. Calls `meanwhile` after
+    /// the command has started, but before that task runs.
     fn run_job(&mut self, s: &mut Session, line: &str, meanwhile: impl FnOnce(&mut Self)) -> String {
         Worker::install(Worker::new(Arc::clone(&self.fixture.server.engine), 0));
         let runtime = tokio::runtime::Builder::new_current_thread().build();
@@ -82,8 +82,8 @@ fn mail(s: &Session) -> String {
     String::from_utf8_lossy(&mail).replace("\r\n", " ")
 }
 
-/// Checks that a script makes all of its writes or none, no matter when the lease expires. In the first run, the first
-/// lease check fails. In the next run the second check fails, and so on.
+/// Checks that a script makes all of its writes or none, no matter when the lease expires. The test runs the script
+/// repeatedly. In run number N, the lease expires after it has been checked N times.
 #[test]
 fn a_script_writes_all_or_nothing_whenever_the_lease_ends() {
     const SCRIPT: &str = "EVAL redis.call('set',KEYS[1],1);return(redis.call('set',KEYS[2],1)) 2 a {a}x";

@@ -1,5 +1,5 @@
-//! Tests the routing of reserved slots. A reserved slot is set to MIGRATING in advance, before its CLUSTER SETSLOT
-//! arrives. Reserving slots speeds up resharding.
+//! Tests how commands for reserved slots are routed. To speed up resharding, a node marks a slot as MIGRATING before it
+//! receives CLUSTER SETSLOT for that slot. Such a slot is called "reserved".
 
 use holdfast_consensus::state::FailoverKind;
 

@@ -8,14 +8,15 @@
 //!   rest:  | tag 0 ... tag n-1 | data k | ... | data n-1 |
 //! ```
 //!
-//! `main` fills a size class. With a single allocation, rounding up to the next class would cancel the saving.
+//! The data is split over two allocations so that `main` can fill one of the allocator's size classes. A single
+//! allocation would be rounded up to the next size class, which would waste the saved bytes.
 
 use super::entry::{item_from_parts, span_of_first};
 use super::{EMPTY_BYTES, HEADER, Item, Listpack};
 use crate::encoding::relocate::Relocator;
 use crate::encoding::size_class;
 
-/// The entries of a listpack without their trailing lengths.
+/// A compact form of a listpack. It omits the length field (backlen) that a listpack stores after each entry.
 #[derive(Debug)]
 pub(crate) struct DensePack {
     main: Box<[u8]>,
@@ -26,7 +27,7 @@ pub(crate) struct DensePack {
 impl DensePack {
     /// Converts a listpack. Returns `None` if it contains a long string, or if the result would not be smaller.
     pub(crate) fn new(pack: &Listpack) -> Option<Self> {
-        /// Size of this struct in an `Arc`, in bytes.
+        /// Number of bytes that an `Arc<DensePack>` allocates, excluding the entries.
         const OVERHEAD_BYTES: usize = 64;
         let (len, mut entries) = (pack.len(), &pack.as_bytes()[HEADER..pack.end()]);
         let mut main = Vec::with_capacity(size_class::round_down(entries.len() - 2 * len));
@@ -87,7 +88,7 @@ impl DensePack {
         }
     }
 
-    /// Offers the allocations to the relocator.
+    /// Lets active defragmentation move the two allocations.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         relocator.bytes(&mut self.main);
         relocator.bytes(&mut self.rest);

@@ -114,7 +114,8 @@ impl<'a> Needle<'a> {
     }
 }
 
-/// An encoded entry's head and body, ready to be written or compared.
+/// An encoded listpack entry, without its `backlen` field. `head` holds the encoding type and the length or integer
+/// value. `body` holds the bytes of a string.
 #[derive(Clone, Copy)]
 pub(super) struct Encoded<'a> {
     head: [u8; 9],
@@ -173,7 +174,7 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    /// Returns the length of head and body.
+    /// Returns the size of the entry without its `backlen` field.
     pub(super) fn data_len(&self) -> usize {
         usize::from(self.head_len) + self.body.len()
     }
@@ -213,8 +214,8 @@ impl<'a> Encoded<'a> {
         self.head[0]
     }
 
-    /// Returns `true` if `entry` holds this value. The caller must have checked that its first byte equals
-    /// [`Encoded::first`]. Comparing bytes is enough, because each value has only one encoding.
+    /// Returns `true` if `entry` holds this value. The caller must already have compared `entry[0]` with
+    /// [`Encoded::first`]. Each value has only one encoding, so the entry is compared without decoding it.
     #[inline]
     pub(super) fn matches(&self, entry: &[u8]) -> bool {
         let head_len = usize::from(self.head_len);
@@ -273,7 +274,7 @@ pub(super) fn span_at(buf: &[u8], pos: usize) -> usize {
     }
 }
 
-/// Returns the length of the head and body of the valid entry at `pos`.
+/// Returns the size of the entry at `pos`, without its `backlen` field. The entry must be valid.
 #[inline]
 pub(super) fn data_len_at(buf: &[u8], pos: usize) -> usize {
     match span_of_first(buf[pos]) {
@@ -282,7 +283,8 @@ pub(super) fn data_len_at(buf: &[u8], pos: usize) -> usize {
     }
 }
 
-/// Returns the head and body lengths of a string whose length does not fit in the first byte.
+/// Decodes the header of a string entry that has a 12-bit or 32-bit length. Returns the size of the header and the size
+/// of the string, in bytes.
 fn long_string(buf: &[u8], pos: usize) -> Option<(usize, usize)> {
     let first = *buf.get(pos)?;
     if first & 0xF0 == HEAD_STR12 {
@@ -305,7 +307,7 @@ pub(super) fn item_at(buf: &[u8], pos: usize) -> Item<'_> {
         0..HEAD_STR6 => Item::Int(i64::from(first)),
         HEAD_STR6..HEAD_INT13 => Item::Bytes(&buf[pos + 1..pos + 1 + usize::from(first & 0x3F)]),
         HEAD_INT13..HEAD_STR12 => {
-            // Sign-extend 13 bits through an i16.
+            // Sign-extend the 13-bit value: shift it to the top of an i16, then shift it back.
             let raw = u16::from(first & 0x1F) << 8 | u16::from(byte(1));
             Item::Int(i64::from((raw << 3) as i16 >> 3))
         }
@@ -329,7 +331,8 @@ pub(super) fn item_at(buf: &[u8], pos: usize) -> Item<'_> {
     }
 }
 
-/// Returns the value of an integer or a short string, given its first byte and the rest of its head and body.
+/// Decodes an entry that holds an integer or a short string. `first` is the entry's first byte. `rest` holds the
+/// following bytes, without the `backlen` field.
 #[inline]
 pub(super) fn item_from_parts(first: u8, rest: &[u8]) -> Item<'_> {
     let int = |high: i8, low: &[u8]| {

@@ -21,7 +21,8 @@ impl RecordBuffer {
         &self.0
     }
 
-    /// Appends an item to the current record. Returns the item's size in a listpack.
+    /// Appends an item to the current record. Returns the number of bytes that the item would take in a regular
+    /// listpack.
     #[inline]
     pub(crate) fn push(&mut self, item: Item<'_>) -> usize {
         if let Item::Int(small @ 0..=0x7F) = item {
@@ -42,7 +43,8 @@ impl RecordBuffer {
         write_backlen(end - start, &mut self.0[end..]);
     }
 
-    /// Sets bits in the integer at `offset`. Both numbers must be below 128.
+    /// ORs `bits` into the integer stored at `offset`. Both `bits` and that integer must be below 128, so that the
+    /// result still fits the one-byte encoding.
     pub(crate) fn set_bits(&mut self, offset: usize, bits: u8) {
         self.0[offset] |= bits;
     }
@@ -53,7 +55,8 @@ impl RecordBuffer {
         self.0.push(byte);
     }
 
-    /// Grows the buffer only to the next size class, so that it never needs shrinking.
+    /// Makes room for `extra` more bytes. The capacity is rounded up only to the allocator's next size class, so there
+    /// is no excess capacity to release later.
     #[inline]
     fn reserve(&mut self, extra: usize) {
         let len = self.0.len();
@@ -62,7 +65,7 @@ impl RecordBuffer {
         }
     }
 
-    /// Offers the allocation to the relocator.
+    /// Lets `relocator` move the buffer to a new allocation, to defragment memory.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         relocator.vec(&mut self.0);
     }
@@ -108,7 +111,7 @@ pub(crate) fn last_record(bytes: &[u8]) -> usize {
     start_before(bytes, bytes.len())
 }
 
-/// Returns the size of a number in a listpack.
+/// Returns how many bytes `number` takes when it is stored as a listpack element.
 #[inline]
 pub(crate) fn listpack_bytes_of(number: usize) -> usize {
     if number <= 0x7F {

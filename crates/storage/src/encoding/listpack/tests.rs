@@ -95,7 +95,8 @@ fn find_skips_values_between_fields() {
     assert_eq!((field("c"), field(""), field("010")), (None, None, None));
     assert_eq!(pack.find(b"a", pack.seek(1).unwrap(), 0), pack.seek(-1));
     assert_eq!(Listpack::new().find_first(b"a", 1), None);
-    // Integers are stored in binary, so the search text may be longer than the whole listpack and still match.
+    // The text of this number is longer than the whole listpack, which stores it in binary. The search must still find
+    // it.
     let long = pack_of([i64::MIN.to_string()]);
     assert!(long.find_first(i64::MIN.to_string().as_bytes(), 0).is_some());
 }

@@ -40,8 +40,8 @@ pub(super) enum PackedBucket {
     Mixed(Box<Mixed>),
 }
 
-/// A bucket that has large entries. Each element of `large` holds the field and value of one large entry, in the order
-/// in which `blob` lists the entries.
+/// A bucket in which some entries are too large for `blob`. Each such entry keeps its field and value in one element of
+/// `large`. These elements are in the same order as their entries in `blob`.
 #[derive(Clone, Default)]
 pub(super) struct Mixed {
     blob: Box<[u8]>,
@@ -296,7 +296,7 @@ impl PackedBucket {
         }
     }
 
-    /// Offers the allocations to the relocator.
+    /// Lets `relocator` move each of the bucket's allocations, to defragment memory.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         match self {
             PackedBucket::Packed(blob) => relocator.bytes(blob),

@@ -23,8 +23,8 @@ fn steps(fields: u16, count: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..count)
 }
 
-/// Generates a test field. Some field lengths are chosen near two thresholds of the encoding. At the first, the length
-/// prefix grows to two bytes. At the second, the entry gets its own allocation.
+/// Generates a field name. Some names are about 64 bytes long, where the length prefix grows to two bytes. Others are
+/// about 1,024 bytes long, where the entry gets its own allocation.
 fn field(number: u16) -> Vec<u8> {
     let text = format!("field-{number}");
     let length = match number % 32 {

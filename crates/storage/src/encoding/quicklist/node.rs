@@ -10,7 +10,7 @@ use crate::encoding::listpack::dense::DensePack;
 use crate::encoding::listpack::{Item, Listpack, Position};
 use crate::encoding::relocate::Relocator;
 
-/// Maximum node size in bytes when the configured limit is an entry count.
+/// Size limit of a node, in bytes. Applies only if `list-max-listpack-size` specifies an entry count.
 const SAFETY_BYTES: usize = 8 * 1024;
 /// Maximum entries per node, regardless of configuration.
 const MAX_NODE_ENTRIES: usize = (1 << 15) - 1;
@@ -78,12 +78,13 @@ pub(super) enum ListNodeStorage {
     /// A listpack shared with a snapshot. It is copied on the first change.
     SharedPacked(Arc<Listpack>),
     SharedPlain(Arc<Box<[u8]>>),
-    /// An inner node of short elements. The first change converts it back to a listpack.
+    /// A compact form for a node that is in the middle of the list and has short elements. The node is converted back
+    /// to a listpack when it is modified.
     Dense(Arc<DensePack>),
 }
 
 impl ListNodeStorage {
-    /// Prepares the content for modification: copies it if it is shared, and restores normal order if it is reversed.
+    /// Makes the content writable. Shared content is copied. Reversed or dense content becomes a normal listpack.
     pub(super) fn own(&mut self) -> &mut Self {
         match self {
             Self::Reversed(pack) => *self = Self::Packed(pack.reversed()),
@@ -140,8 +141,8 @@ impl ListNode {
         Self::packed(pack)
     }
 
-    /// Creates a head node with one element. A packed node uses reverse order, so that further pushes to the front are
-    /// cheap.
+    /// Creates a node with one element for the front of a list. If the node is a listpack, it stores its elements in
+    /// reverse order, so that LPUSH becomes a cheap append.
     pub(super) fn new_head(value: &[u8], limits: ListLimits) -> Self {
         let mut node = Self::of_value(value, limits);
         if let ListNodeStorage::Packed(pack) = &mut node.inner {
@@ -162,7 +163,8 @@ impl ListNode {
         }
     }
 
-    /// Converts a reversed node to normal order, for example when it stops being the head.
+    /// Puts the elements of a reversed node back in normal order. This is needed, for example, when the node is no
+    /// longer the first in its list.
     pub(super) fn restore_order(&mut self) {
         if let ListNodeStorage::Reversed(_) = self.inner {
             self.inner.own();
@@ -331,10 +333,10 @@ impl ListNode {
         }
     }
 
-    /// Tries to merge the following node, `next`, into this one. Returns `next` if the nodes were not merged.
+    /// Tries to append the elements of `next` to this node. Returns `next` if the nodes were not merged.
     ///
-    /// Nodes are merged only if the result fills at most three quarters of the size limit. Otherwise, the next insert
-    /// could split it again.
+    /// The merged node may fill at most three quarters of the size limit, because a fuller node might soon have to be
+    /// split again.
     pub(super) fn try_join(&mut self, next: Self, limits: ListLimits) -> Option<Self> {
         let bytes = self.bytes() + next.bytes();
         if !limits.allows(bytes + limits.max_bytes() / 4, (self.count + next.count) as usize) {
@@ -395,7 +397,7 @@ impl ListNode {
         }
     }
 
-    /// Offers the content to the relocator, unless a snapshot shares it.
+    /// Lets defragmentation move the node's content to a new allocation. Skips content that is shared with a snapshot.
     pub(crate) fn relocate(&mut self, relocator: &mut Relocator) {
         match &mut self.inner {
             ListNodeStorage::Packed(pack) | ListNodeStorage::Reversed(pack) => pack.relocate(relocator),

@@ -1,7 +1,7 @@
-//! Score tree nodes, and how they split and merge.
+//! The nodes of the score tree, and the code that splits and merges them.
 //!
-//! All leaves are at the same depth. A non-root node is never empty and is normally at least a quarter full. The first
-//! and last node of a level may hold less, if the tree grew by insertions at that end.
+//! All leaves are at the same depth. A non-root node is never empty and is normally at least a quarter full. The
+//! leftmost or rightmost node of a level may be emptier, if entries were inserted at that end of the tree.
 //!
 //! Must not know: ranks outside a node's own subtree.
 
@@ -37,10 +37,10 @@ impl NodeCounts {
     }
 }
 
-/// Whether a node is the first or the last on its tree level.
+/// Records whether a node is the leftmost or rightmost one on its level of the tree.
 ///
-/// A full node is normally split in half. For an insertion at either end of the tree, the full node is kept and the new
-/// entry starts a new node. This saves memory when members are added in score order, as with timestamps.
+/// A full node is normally split in half. But if the new entry goes at either end of the tree, the node stays full and
+/// the entry gets a new node. This saves memory when members are added in score order, as with timestamps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge {
     pub(super) first: bool,
@@ -63,8 +63,8 @@ pub(super) struct Leaf {
 
 #[derive(Debug, Clone)]
 pub(super) struct InnerNode {
-    /// The first score of each child, or NaN in vacant slots. `ids` and `counts` hold each child's first id and entry
-    /// count.
+    /// `scores[i]` and `ids[i]` describe the first entry under child `i`. `counts[i]` is the number of entries under
+    /// that child. Unused elements of `scores` hold NaN.
     scores: [f64; INNER_SCORES],
     ids: [u32; INNER_CAPACITY],
     counts: [u32; INNER_CAPACITY],
@@ -176,7 +176,8 @@ impl TreeNode {
         }
     }
 
-    /// Offers the nodes that start within `ranks` to the relocator. This subtree starts at `first_rank`.
+    /// Defragments part of this subtree. A node is passed to `relocator` if the rank of its first entry is in `ranks`.
+    /// `first_rank` is the rank of the subtree's first entry.
     pub(crate) fn relocate(&mut self, first_rank: usize, ranks: &Range<usize>, relocator: &mut Relocator) {
         match self {
             TreeNode::Leaf(leaf) if ranks.contains(&first_rank) => relocator.boxed(leaf),
@@ -522,7 +523,8 @@ impl InnerNode {
 
 #[cfg(test)]
 impl TreeNode {
-    /// Checks each inner node's child summaries, counts the nodes and returns the depth.
+    /// Checks that every `ChildSummary` in this subtree matches its child. Adds the nodes to `totals`, and returns the
+    /// subtree's depth.
     pub(super) fn audit(&self, totals: &mut NodeCounts) -> usize {
         match self {
             TreeNode::Leaf(leaf) => {

@@ -10,8 +10,8 @@ use super::MemberId;
 
 /// A search for a position in the tree. An implementation decides which entries come before that position.
 pub(crate) trait TreeSearch {
-    /// Returns how many of these sorted entries precede the target position. `scores` is longer than `ids` and padded
-    /// with NaN. This lets a search compare a fixed number of scores without checking the entry count.
+    /// Returns the number of entries that sort before the search target. `ids` has one item per entry. `scores` is
+    /// padded with NaN to a fixed length, so that the search does not need to check the entry count.
     fn place(&mut self, scores: &[f64], ids: &[MemberId]) -> usize;
 }
 
@@ -44,7 +44,7 @@ impl<F: FnMut(MemberId) -> bool> TreeSearch for ByScore<F> {
 /// Number of scores per cache line. The length of a node's score array is a multiple of this number.
 pub(super) const SCORES_PER_LINE: usize = 8;
 
-/// Counts the scores for which the predicate `holds` is true. The matching scores must form a prefix of `scores`.
+/// Counts the scores that satisfy the predicate `holds`. Those scores must all come before the ones that do not.
 #[inline]
 fn count(scores: &[f64], holds: impl Fn(f64) -> bool) -> usize {
     let (lines, _) = scores.as_chunks::<SCORES_PER_LINE>();

@@ -23,7 +23,7 @@ fn same(tree: &ScoreTree, model: &[ScoreEntry]) {
     assert!(tree.iter(0..usize::MAX).rev().eq(model.iter().rev().copied()));
 }
 
-/// Counts the nodes and checks each inner node's child summaries.
+/// Checks the tree's node counts, and the summary that each inner node stores for each of its children.
 fn audit(tree: &ScoreTree) {
     let mut totals = NodeCounts { leaves: 0, inners: 0 };
     tree.root.audit(&mut totals);

@@ -32,15 +32,15 @@ pub(in crate::keyspace) struct Remainder {
 }
 
 impl Keyspace {
-    /// Returns an id for the slow command that is using this shard, or `None` if there is none. A command counts as
-    /// slow once it has called [`Locked::narrow`].
+    /// Returns `Some` while a slow command has narrowed this shard's lock with [`Locked::narrow`]. The number is
+    /// different for each such command.
     pub fn narrowing(&self, shard: u16) -> Option<u32> {
         Some(self.remainders[usize::from(shard)].generation.load(Relaxed))
             .filter(|generation| generation % 2 == 1)
     }
 
-    /// Returns `true` if a slow command is using one of `keys`. Also returns `true` if the check itself would have to
-    /// wait for a lock.
+    /// Returns `true` if a slow command may be using one of `keys`. This function never blocks. If the shard's
+    /// remainder is locked, it assumes that the keys are in use.
     pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> bool {
         let rest = self.remainders[usize::from(shard)].keys.try_lock();
         rest.is_none_or(|rest| keys.iter().any(|key| rest.reserved.contains(*key)))
@@ -116,7 +116,7 @@ impl Locked<'_> {
         }
         for (number, keys) in by_shard {
             let shard = self.shard(number);
-            // Skip a shard that another slow command has already split.
+            // Skip this shard if another slow command has already narrowed its lock.
             if shard.reserved.is_empty() {
                 let part = shard.split_off(keys, |key| keyspace.table_hash(key));
                 let remainder = &keyspace.remainders[usize::from(number)];

@@ -19,7 +19,7 @@ const LISTPACK_PAIR_OVERHEAD_BYTES: usize = 28;
 
 use super::{HashLimits, Pair};
 
-/// A map from fields to values. The handle is 8 bytes.
+/// A map from fields to values. The struct itself is one 8-byte tagged pointer.
 #[derive(Clone)]
 #[repr(transparent)]
 pub struct HashFields(Tagged2<Listpack, Box<HashTable>>);
@@ -302,7 +302,7 @@ enum HashIterSource<'a> {
     Table(packed_table::PackedTableIter<'a, true>),
 }
 
-/// An iterator over a listpack's entries in pairs.
+/// An iterator that yields a listpack's entries as (field, value) pairs.
 #[derive(Clone)]
 struct Pairs<'a>(listpack::ListpackIter<'a>);
 

@@ -1,4 +1,4 @@
-//! Tests hashes with expiring fields against a model.
+//! Checks that a hash with field TTLs behaves like a simple reference model.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,8 @@ fn apply(hash: &mut Hash, model: &mut Model, step: &Step, limits: &HashLimits) {
     }
 }
 
-/// Checks the hash against the model, both with and without hiding the fields that are expired at `now`.
+/// Compares the hash with the model twice: once with all fields, and once without the fields that have expired by
+/// `now`.
 fn compare(hash: &mut Hash, model: &Model, now: i64) {
     let all: Model = hash
         .iter_all()

@@ -17,7 +17,8 @@ pub(super) struct FieldTimes {
     hidden: usize,
 }
 
-/// The default sorted set limits, which keep a small set in one allocation.
+/// Listpack limits for the sorted set that holds the expiry times. They equal the defaults for ordinary sorted sets.
+/// Within these limits, the set needs only one allocation.
 const LIMITS: ZsetLimits = ZsetLimits {
     max_listpack_entries: 128,
     max_listpack_value: 64,

@@ -105,7 +105,8 @@ fn large_elements_are_nodes_of_their_own() {
     assert_eq!(list.remove(0, &large, &DEFAULT), 2);
     assert_eq!(contents(&list), [&b"b"[..], b"small", b"c"]);
     assert_eq!(list.encoding(), "listpack");
-    // Raising the limit later does not merge an existing plain node into a listpack.
+    // Scenario: a large element has its own (plain) node, and the size limit is then raised. That node must not be
+    // merged into a listpack.
     let wide = ListLimits {
         max_listpack_size: -5,
     };
@@ -184,8 +185,8 @@ enum Op {
     Limits(i32),
 }
 
-/// Generates values from a small pool, so that pivot searches find matches. Some values are near or above the smallest
-/// size limit.
+/// Generates list elements. There are few distinct ones, so that a search by value (as in LINSERT) often succeeds. Some
+/// elements are close to or above 4 KiB, the smallest size limit for a node.
 fn value() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "1", "-5", "300", "", "long enough"]).prop_map(Vec::from),

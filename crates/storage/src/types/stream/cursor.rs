@@ -58,8 +58,8 @@ impl<'a> Iterator for Range<'a> {
             {
                 self.front = Some(StreamNodeIter::new(first, node));
             }
-            // If all other nodes are exhausted, continue in the node that reverse iteration (`next_back`) has partly
-            // read.
+            // If no unread node is left, continue with `back`. `next_back` has started to read that node from its end,
+            // but it may still have entries.
             let node = self.front.as_mut().or(self.back.as_mut())?;
             match node.find(|raw| !raw.deleted && raw.entry.id >= self.from) {
                 Some(raw) if raw.entry.id <= self.to => return Some(raw.entry),

@@ -102,7 +102,7 @@ impl Dedup {
         self.limits
     }
 
-    /// Returns `true` if any id is stored or the limits are not the defaults.
+    /// Returns `true` if the stream has recorded a message id, or has custom deduplication limits.
     pub fn is_in_use(&self) -> bool {
         !self.producers.is_empty() || self.limits != DedupLimits::DEFAULT
     }
@@ -140,7 +140,7 @@ impl Dedup {
             && self.producers.insert(name.into(), producer).is_none()
     }
 
-    /// Sets the counters to their stored values.
+    /// Restores the `added` and `duplicates` counters from an RDB.
     pub fn restore_counters(&mut self, added: u64, duplicates: u64) {
         (self.added, self.duplicates) = (added, duplicates);
     }

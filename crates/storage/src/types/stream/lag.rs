@@ -1,5 +1,5 @@
-//! Computes a consumer group's `entries-read` and `lag`. If an entry after the group's position was explicitly deleted,
-//! neither value can be computed exactly. Both then remain unknown until the group has read past the deleted entry.
+//! Computes a consumer group's `entries-read` and `lag`. Both values become unknown if a client deletes an entry that
+//! the group has not read yet. They stay unknown until the group has read past that entry.
 //!
 //! Source: the XINFO GROUPS page, and the replies of Redis 8.8 and Valkey 9.1.
 
@@ -52,8 +52,9 @@ impl Stream {
         if added == 0 || self.is_empty() {
             return Some(0);
         }
-        // The group has read none of the entries that are still in the stream, so the lag is the stream's length. Do
-        // not use `entries-read` here, because the result would include unread entries that were trimmed.
+        // If the group's position is before the first entry, all entries are unread, so the lag is the stream's length.
+        // `entries-added - entries-read` would be too high, because it also counts entries that were trimmed before the
+        // group read them.
         if group.last_id.max(self.0.max_deleted_id) < self.0.first_id {
             return Some(self.0.len as i64);
         }
@@ -64,13 +65,14 @@ impl Stream {
         Some(added.wrapping_sub(read) as i64)
     }
 
-    /// Returns a group's new `entries-read` counter after entry `id` is delivered to the group. `read` is the previous
-    /// counter, and `last_id` is the previous position. `id` must be the next entry after `last_id`.
+    /// Returns the value of a group's `entries-read` counter after the delivery of entry `id`. `read` and `last_id` are
+    /// the group's counter and last delivered ID before that delivery. `id` must directly follow `last_id` in the
+    /// stream.
     pub fn entries_read_after(&self, read: Option<u64>, last_id: StreamId, id: StreamId) -> Option<u64> {
         let added = self.0.entries_added;
         match read {
-            // Increment the counter only if no entry after `last_id` was deleted or trimmed. Otherwise the group may
-            // have skipped removed entries, and the counter would be too low.
+            // Adding 1 is correct only if no entry after `last_id` was deleted or trimmed. The counter must also
+            // include any removed entries that the group skips.
             Some(read)
                 if read < added && last_id >= self.0.first_id && !self.has_tombstones_from(last_id) =>
             {

@@ -42,7 +42,7 @@ pub struct StreamEntry<'a> {
 /// An iterator over an entry's fields and values, in their original order.
 #[derive(Clone, Debug)]
 pub struct StreamFields<'a> {
-    /// The master entry's field names, if this entry shares them.
+    /// The field names stored in the node's master entry. `None` if this entry stores its own field names.
     names: Option<RecordItems<'a>>,
     items: RecordItems<'a>,
     left: usize,
@@ -71,14 +71,15 @@ impl<'a> Iterator for StreamFields<'a> {
 
 impl ExactSizeIterator for StreamFields<'_> {}
 
-/// The live and deleted entry counts stored in a master entry.
+/// The number of live entries and the number of deleted entries in a node, as recorded in its master entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MasterEntryCounts {
     pub(super) live: u64,
     pub(super) deleted: u64,
 }
 
-/// A macro node. Its sizes and counts fit in 32 bits, because the size of a listpack does.
+/// A group of consecutive stream entries, which Redis calls a macro node. `u32` is enough for its fields, because a
+/// node is saved as one listpack, and a listpack is smaller than 4 GiB.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StreamNode {
     pub(super) buffer: RecordBuffer,
@@ -87,7 +88,7 @@ pub(super) struct StreamNode {
     name_count: u32,
     /// Offset of the first entry, after the field names.
     entries_start: u32,
-    /// Size that the field names and the entries have in a listpack.
+    /// Number of bytes that the field names and the entries would take if they were encoded as a listpack.
     content_bytes: u32,
 }
 
@@ -109,7 +110,7 @@ impl StreamNode {
         let [live, deleted, names] = [(); 3].map(|()| unsigned(items.next()) as usize);
         let mut node = Self::new(items.by_ref().take(names));
         (node.live, node.deleted) = (live as u32, deleted as u32);
-        // Each round skips the last item of the previous entry.
+        // `nth(1)` skips the last item of the previous entry, and returns the flags of the next entry.
         while let Some(flags) = items.nth(1) {
             let count = if signed(Some(flags)) & SAME_FIELDS != 0 {
                 FIXED_ITEMS + names
@@ -140,8 +141,9 @@ impl StreamNode {
         Listpack::from_items(self.listpack_bytes(), master.chain(entries))
     }
 
-    /// Returns the size of [`StreamNode::to_listpack`]. Node limits apply to this size, so that approximate trimming
-    /// removes the same entries as in Redis.
+    /// Returns the size in bytes that this node would have after [`StreamNode::to_listpack`]. `stream-node-max-bytes`
+    /// is compared with this size. Streams are therefore split into nodes as in Redis, and approximate trimming removes
+    /// the same entries.
     #[inline]
     pub(super) fn listpack_bytes(&self) -> usize {
         let bytes = |count: u32| listpack_bytes_of(count as usize);
@@ -226,7 +228,7 @@ pub(super) struct StreamNodeIter<'a> {
     first: StreamId,
     names: RecordItems<'a>,
     name_count: usize,
-    /// The node's buffer, up to the end of the last remaining entry.
+    /// The node's buffer, without the entries that the iterator has already returned from the back.
     bytes: &'a [u8],
     /// Offset of the first remaining entry.
     front: usize,
@@ -298,9 +300,9 @@ impl DoubleEndedIterator for StreamNodeIter<'_> {
 }
 
 /// Validates a node from untrusted input. The stored counts must match the actual entries. The ids of live entries must
-/// be ascending and at least `first`.
+/// be in ascending order, and none may be less than `first`.
 ///
-/// Returns the counts and the greatest live id. If the node has no live entries, that id is `first`.
+/// Returns the counts and the id of the last live entry. Returns `first` as the id if no entry is live.
 ///
 /// # Errors
 /// Returns an error if the node is inconsistent.
@@ -327,8 +329,8 @@ pub(super) fn check(first: StreamId, pack: &Listpack) -> Result<(MasterEntryCoun
             seq: first.seq.wrapping_add(integer(items.next())? as u64),
         };
         any = true;
-        // Check the order of live entries only. A deleted entry may be followed by smaller ids, because XSETID can
-        // lower the last id.
+        // Deleted entries may be out of order, so skip them. After an entry is deleted, XSETID can lower the stream's
+        // last id, and XADD can then add smaller ids.
         if flags & DELETED as u64 == 0 {
             if id < first || last.is_some_and(|last| id <= last) {
                 return Err(DamagedNode);
@@ -372,7 +374,8 @@ fn number(item: Option<Item<'_>>) -> Result<u64, DamagedNode> {
     u64::try_from(integer(item)?).map_err(|_| DamagedNode)
 }
 
-/// Reads an integer from a node that was validated or created locally.
+/// Returns the item's integer value. The item is known to be an integer, because this server has either built or
+/// validated the stream node.
 fn signed(item: Option<Item<'_>>) -> i64 {
     integer(item).unwrap_or(0)
 }

@@ -22,7 +22,7 @@ pub enum Deleted {
     Missing,
     /// The entry was deleted.
     Gone,
-    /// A group has not acknowledged the entry.
+    /// The entry was not deleted, because at least one consumer group has not acknowledged it.
     Referenced,
 }
 
@@ -54,7 +54,8 @@ impl Stream {
         }
     }
 
-    /// Makes the entry pending in `group` without an owner (XNACK). Does nothing if the group does not exist.
+    /// Releases an entry, for XNACK. Afterwards the entry is in the group's pending list, but belongs to no consumer.
+    /// Does nothing if `group` does not exist.
     pub fn release(&mut self, group: &[u8], id: StreamId, deliveries: u64) {
         if let Some(group) = self.0.groups.get_mut(group) {
             group.release(id, deliveries);
@@ -62,8 +63,8 @@ impl Stream {
         }
     }
 
-    /// Cleans up state that idempotent XADD (IDMP) and XNACK no longer need. Both features require a newer RDB version,
-    /// so the cleanup may allow the stream to be saved in an older format.
+    /// Removes leftover state from idempotent XADD (IDMP) and from XNACK. A stream with such state can be saved only in
+    /// newer RDB versions. After the cleanup, an older version may be enough.
     pub fn discard_unused_state(&mut self, now_ms: i64) {
         self.0.may_have_released = self.has_released_entries();
         if let Some(dedup) = &mut self.0.dedup {

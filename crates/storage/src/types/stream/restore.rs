@@ -42,10 +42,12 @@ pub struct Restore {
 }
 
 impl Stream {
-    /// Appends a macro node stored under the id `first`.
+    /// Appends a node, which is a listpack of consecutive entries. `first` is the entry id under which the node is
+    /// stored.
     ///
     /// # Errors
-    /// Returns an error if the bytes are not a valid node or the node does not sort after the existing ones.
+    /// Returns an error if `bytes` is not a valid node, or if `first` is not greater than all ids in the existing
+    /// nodes.
     pub fn restore_node(&mut self, first: StreamId, bytes: &[u8]) -> Result<(), Damaged> {
         let pack = Listpack::from_bytes(bytes)?;
         let (counts, last) = node::check(first, &pack).map_err(|_| Damaged::Node)?;

@@ -131,8 +131,8 @@ fn counts_and_lengths_of_several_bytes_survive_a_save() {
     assert!(copy.iter().rev().map(pairs).eq(model.into_iter().rev()));
 }
 
-/// Uses XSETID to lower the last id below the id of a deleted entry. The deleted entry is still stored in its node, so
-/// the ids in that node are then out of order.
+/// Scenario: entry 90 is deleted but stays in its node. XSETID lowers the last id to 2, and entry 3 is added after
+/// entry 90. Checks that the node is still valid although its ids are out of order.
 #[test]
 fn a_deleted_entry_may_be_greater_than_those_behind_it() {
     let mut stream = Stream::new();

@@ -19,11 +19,11 @@ pub enum Bound {
 pub struct Trim {
     /// The entries to keep.
     pub bound: Bound,
-    /// True to remove only whole nodes. It applies only with [`References::Keep`].
+    /// True if trimming removes only whole nodes (the `~` option). Ignored unless `references` is [`References::Keep`].
     pub approximate: bool,
     /// Maximum number of entries to remove, or `None` for no limit.
     pub limit: Option<u64>,
-    /// The policy for trimming entries that are still pending in a consumer group.
+    /// What to do with an entry that is due to be trimmed but is still pending in a consumer group.
     pub references: References,
 }
 
@@ -95,8 +95,8 @@ impl Stream {
         removed
     }
 
-    /// Trims only the entries that every group has read and acknowledged, and skips the others. As in Redis, the last
-    /// node examined is the one that contains the MAXLEN or MINID boundary.
+    /// Trims the stream, but keeps each entry that some group has not yet read and acknowledged. As in Redis, trimming
+    /// stops after the node in which the MAXLEN or MINID limit is reached.
     fn trim_acknowledged(&mut self, trim: &Trim, mut on_removed: impl FnMut(StreamId)) -> u64 {
         // The slowest group has read only up to this id, so no later entry can be trimmed.
         let last_read = self
@@ -163,8 +163,8 @@ fn trim_inside(
         node.mark_deleted(*position);
     }
     let marked = marks.len() as u64;
-    // The node can end up with no live entries if its last entry was already deleted. As in Redis, a later trim removes
-    // such a node.
+    // All entries of the node may now be marked as deleted. This happens if its last entry was deleted before this
+    // trim. As in Redis, the node stays until a later trim removes it.
     inner.len -= marked;
     marked
 }

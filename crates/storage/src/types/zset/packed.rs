@@ -78,7 +78,7 @@ pub(super) fn update(pack: &mut Listpack, at: Position, member: &[u8], score: f6
     }
 }
 
-/// Counts the leading pairs for which `before` is true.
+/// Counts pairs from the start of the listpack until the predicate `before` returns `false`.
 pub(super) fn count(pack: &Listpack, mut before: impl FnMut(&ScoredPair<'_>) -> bool) -> usize {
     pairs(pack).take_while(|pair| before(pair)).count()
 }

@@ -56,7 +56,7 @@ pub enum LexBound<'a> {
 }
 
 impl LexBound<'_> {
-    /// Treats `self` as a lower bound, and returns `true` if `member` is below the range.
+    /// Returns `true` if `member` sorts before the range whose lower bound is `self`.
     pub(super) fn starts_after(&self, member: &[u8]) -> bool {
         match self {
             LexBound::NegInf => false,

@@ -1,5 +1,5 @@
-//! Compares the sorted set's behavior with a sorted vector. The tests cover both encodings and the conversion between
-//! them.
+//! Checks that a sorted set behaves like a simple model, which is a sorted vector. The tests cover both encodings of
+//! sorted sets, and the conversion from one to the other.
 
 use super::*;
 use proptest::prelude::*;

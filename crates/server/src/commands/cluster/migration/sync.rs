@@ -26,8 +26,8 @@ const ACK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|syncslots",
-        // Allow extra arguments, because Valkey writes longer SYNCSLOTS commands to its log. Those commands change no
-        // keys, so Holdfast skips them during replay.
+        // The arity allows extra arguments, because a log from Valkey can contain SYNCSLOTS commands with more
+        // arguments. Holdfast skips those commands during replay, because they change no keys.
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
         group: CommandGroup::Cluster,
@@ -114,8 +114,8 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
         return Err(error("a connection can start only one import"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
-    // Switch to an account with full write access, because the source node has already authorized the incoming writes.
-    // Any user that may run this command can therefore write any key.
+    // Switch to an account that may write any key. The source node has already checked the ACL rules for the writes
+    // that it sends. As a consequence, permission to run CLUSTER SYNCSLOTS implies write access to all keys.
     if !call.session.log_in(Acl::internal_account(&server.engine.config)) {
         return Err(error("no account for a migration"));
     }
