@@ -15,7 +15,7 @@ use crate::error::{Result, failed};
 use crate::file::BackupFolder;
 use crate::part::PartRunner;
 use crate::progress::{BackupCounts, JobControl};
-use crate::{marker, store};
+use crate::store;
 
 /// Maximum time between a failed scheduled backup and the next attempt, in seconds.
 const RETRY_DELAY_S: i64 = 60;
@@ -220,7 +220,7 @@ impl Backups {
     /// Starts a scheduled backup if one is due. Runs once a second.
     pub fn cron(self: &Arc<Self>) {
         self.parts.abort_if_orphaned();
-        let is_incomplete = marker::is_restore_incomplete(&self.engine);
+        let is_incomplete = self.engine.is_restore_incomplete();
         if !self.has_warned_of_restore.swap(is_incomplete, Ordering::Relaxed) && is_incomplete {
             tracing::warn!(
                 "The data is incomplete until 'holdfast restore' finishes. If it was interrupted, run it again."

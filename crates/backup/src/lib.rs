@@ -28,5 +28,4 @@ mod trust;
 
 pub use error::BackupError;
 pub use jobs::{BackupJob, BackupStatus, Backups};
-pub use marker::is_restore_incomplete;
 pub use progress::BackupCounts;

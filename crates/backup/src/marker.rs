@@ -1,9 +1,7 @@
 //! Marks a server's data as only partly restored. The marker is stored as a function library (see FUNCTION LOAD) for
 //! three reasons. A library is saved and replicated with the data. Every node of a cluster has it. It is never evicted.
 
-use holdfast_engine::Engine;
-
-pub const LIBRARY: &str = "holdfast_restore_incomplete";
+pub const LIBRARY: &str = holdfast_engine::RESTORE_MARKER;
 
 /// Returns the Lua source of the library that marks the restore of `backup` as incomplete.
 pub fn code(backup: &str) -> String {
@@ -16,14 +14,4 @@ pub fn matches(code: &[u8]) -> bool {
     code.strip_prefix(b"#!lua name=")
         .and_then(|rest| rest.strip_prefix(LIBRARY.as_bytes()))
         .is_some_and(|rest| rest.starts_with(b"\n"))
-}
-
-/// Returns `true` if a restore into this server is running or was interrupted.
-pub fn is_restore_incomplete(engine: &Engine) -> bool {
-    engine
-        .scripts
-        .libraries
-        .get()
-        .iter()
-        .any(|library| matches(&library.code))
 }

@@ -115,6 +115,9 @@ impl RestoreTool {
                 ))
             })?;
         target
+            .wait_for_marker(false)
+            .map_err(|error| error.about("all keys are restored, but a primary may still refuse clients"))?;
+        target
             .save_after_finish()
             .map_err(|error| error.about("all keys are restored, but writing them to disk failed"))?;
         Ok(format!("Backup {name} is restored. Keys: {}.", manifest.keys()))

@@ -141,6 +141,7 @@ pub fn admit(
         Locked(l),  Exec(s, queue)               => check::queue(s, w, queue, Some(l));
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
+        Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);
         Run,        _                            => checks::role(w, entry);
         // Check that this node is still the primary, because a failover may have happened while the command ran.
         Done { wrote }, _                        => checks::lease(w, wrote);

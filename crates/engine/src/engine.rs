@@ -18,9 +18,9 @@ mod settings;
 
 pub use output::TOTAL_OUTPUT_HIGH_BYTES;
 pub use pause::{PauseMode, WritePause};
-pub use refusals::{READONLY, STALE};
+pub use refusals::{READONLY, RESTORE_CLIENT_NAME, RESTORE_MARKER, STALE};
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -108,7 +108,7 @@ pub struct Engine {
     pub throttle: Arc<Throttle>,
     /// Delays each reply until the relevant writes have reached the AOF and the in-sync replicas.
     pub gate: Gate,
-    refusals: AtomicU8,
+    refusals: AtomicU16,
     /// The id of this server run: 40 hex digits, regenerated at every startup.
     pub run_id: String,
     /// The wall clock and the monotonic clock.
@@ -196,7 +196,7 @@ impl Engine {
             throttle: Arc::default(),
             gate: Gate::new(rows.event_loops),
             rows,
-            refusals: AtomicU8::new(0),
+            refusals: AtomicU16::new(0),
             run_id: new_id().to_string(),
             started: Instant::now(),
             started_ms: clock.unix_ms(),

@@ -202,7 +202,7 @@ pub fn install_libraries(
             .set
             .add(library, existing == Existing::Replace)
             .map_err(|e| LoadError::Library(e.to_string()))?;
-        change.commit(|| {});
+        change.commit(&persistence.engine, || {});
     }
     Ok(())
 }

@@ -39,11 +39,6 @@ impl AdminBackend for Server {
         if engine.role.is_replica() && !self.replication.follower.is_whole() {
             return Some("This replica has not received its primary's data yet.".to_owned());
         }
-        if holdfast_backup::is_restore_incomplete(engine) {
-            return Some(
-                "A restore is incomplete. If 'holdfast restore' was interrupted, run it again.".to_owned(),
-            );
-        }
         // Do not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the
         // probe.
         let cluster = self.cluster.get()?;

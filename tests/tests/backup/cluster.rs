@@ -66,6 +66,17 @@ fn assert_complete(coordinator: &Server, path: &str, expected: &str) -> Result<(
 }
 
 #[test]
+fn every_node_refuses_clients_during_a_restore() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
+    run(nodes[0].server()?, &[SET_MARKER])?;
+    for node in &nodes {
+        wait_for_reply(node.server()?, "SCAN 0", INCOMPLETE)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn slots_that_move_are_backed_up_once() -> Result<()> {
     let (_dir, path) = directory()?;
     let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
@@ -110,6 +121,9 @@ fn slots_that_move_are_backed_up_once() -> Result<()> {
     let (_third, path_of_three) = directory()?;
     let three = cluster(3, &["0 99", "100 12000", "12001 16383"], &path_of_three)?;
     restore(&path, three[1].server()?, &[])?;
+    for node in &three {
+        run(node.server()?, &["SCAN 0"])?;
+    }
     back_up(three[2].server()?)?;
     assert_complete(three[2].server()?, &path_of_three, &expected)
 }

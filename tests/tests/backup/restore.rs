@@ -4,8 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::Result;
-use holdfast_tests::datasets;
 use holdfast_tests::ports::free_port;
+use holdfast_tests::wait::wait_until;
+use holdfast_tests::{ask, datasets};
 
 use crate::support::*;
 
@@ -59,7 +60,11 @@ fn values_above_the_protocol_limit_are_split_or_reported() -> Result<()> {
     assert_has(&restore_error(&path, &target, &[])?, "proto-max-bulk-len");
     run(
         &target,
-        &["CONFIG SET proto-max-bulk-len 1150000", "RPUSH l partial"],
+        &[
+            "CONFIG SET proto-max-bulk-len 1150000",
+            "CLIENT SETNAME holdfast-restore",
+            "RPUSH l partial",
+        ],
     )?;
     restore(&path, &target, &[])?;
     assert_eq!(digest(&target)?, digest(&source)?);
@@ -75,7 +80,7 @@ fn an_interrupted_restore_stays_marked_until_it_is_repeated() -> Result<()> {
     back_up(&source)?;
     let directives = [("backup-destination", &*path), ("dir", &data), ("save", "3600 1")];
     let target = start(&directives)?;
-    let limit = holdfast_tests::ask::number(&mut target.connect()?, "memory", "used_memory")? + 4_000_000;
+    let limit = ask::number(&mut target.connect()?, "memory", "used_memory")? + 4_000_000;
     for (policy, reason) in [("noeviction", "OOM"), ("allkeys-random", "evicted")] {
         run(
             &target,
@@ -87,6 +92,7 @@ fn an_interrupted_restore_stays_marked_until_it_is_repeated() -> Result<()> {
 
     let target = start(&directives)?;
     assert_eq!(info(&target, "restore_incomplete")?, "1");
+    assert_has(&reply(&target, "GET key:1")?, INCOMPLETE);
     assert_has(&reply(&target, "BACKUP START WAIT")?, "incomplete");
     assert_has(
         &restore_error(&path, &target, &["--name", &older])?,
@@ -99,6 +105,49 @@ fn an_interrupted_restore_stays_marked_until_it_is_repeated() -> Result<()> {
     assert_eq!(info(&target, "restore_incomplete")?, "0");
     assert_eq!(digest(&target)?, digest(&source)?);
     Ok(())
+}
+
+#[test]
+fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
+    let (_dir, data) = directory()?;
+    let directives = [
+        ("dir", &*data),
+        ("appendonly", "yes"),
+        ("repl-diskless-sync-delay", "0"),
+    ];
+    let target = start(&directives)?;
+    let (mut blocked, mut transaction) = (target.connect()?, target.connect()?);
+    blocked.send(&["BLPOP", "list", "0"])?;
+    wait_until("the client blocks", || {
+        Ok(ask::number(&mut transaction, "clients", "blocked_clients")? == 1)
+    })?;
+    transaction.command("MULTI")?;
+    transaction.command("DEL list")?;
+    run(
+        &target,
+        &[SET_MARKER, "CLIENT SETNAME holdfast-restore", "RPUSH list a"],
+    )?;
+    assert_has(&ask::text(&mut transaction, "EXEC")?, INCOMPLETE);
+    for line in ["GET k", "SET k v", "SCAN 0", "EVAL return(1) 0", "FCALL f 0"] {
+        assert_has(&reply(&target, line)?, INCOMPLETE);
+    }
+    assert_eq!(reply(&target, "DBSIZE")?, ":1", "no client consumed the list");
+    target.terminate()?;
+
+    let (target, replica) = (start(&directives)?, start(&[])?);
+    run(
+        &replica,
+        &[&format!("REPLICAOF 127.0.0.1 {}", target.address().port())],
+    )?;
+    for server in [&target, &replica] {
+        wait_until("the list is loaded", || Ok(reply(server, "DBSIZE")? == ":1"))?;
+        assert_has(&reply(server, "LLEN list")?, INCOMPLETE);
+    }
+    run(
+        &target,
+        &["PING", "FUNCTION LIST", "FLUSHALL", "FUNCTION FLUSH", "GET k"],
+    )?;
+    wait_until("the replica serves", || Ok(reply(&replica, "LLEN list")? == ":0"))
 }
 
 #[test]

@@ -15,6 +15,10 @@ pub const SECRET_KEY: &str = "test-secret-key";
 /// Slows snapshots down, so that a test can interfere with them.
 pub const SLOW: &str = "CONFIG SET rdb-key-save-delay 10000";
 pub const FAST: &str = "CONFIG SET rdb-key-save-delay 0";
+/// Marks a restore as incomplete, as `holdfast restore` does.
+pub const SET_MARKER: &str =
+    "FUNCTION LOAD \"#!lua name=holdfast_restore_incomplete\\nredis.register_function('f', function() end)\"";
+pub const INCOMPLETE: &str = "LOADING A restore is incomplete";
 
 pub fn directory() -> Result<(TempDir, String)> {
     let dir = tempfile::tempdir()?;

@@ -1,7 +1,8 @@
 //! Writes keys to one primary of the target. Each write replaces the key, so a restore can be repeated.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use holdfast_engine::RESTORE_CLIENT_NAME;
 use holdfast_files::aof::Commands;
 use holdfast_rdb::file::RdbRecord;
 use holdfast_rdb::{Dialect, payload};
@@ -18,6 +19,9 @@ const MAX_COLLECTION_BYTES: usize = 64 << 20;
 /// Bytes reserved in each command for RESP headers and options, in addition to the key and value.
 const COMMAND_OVERHEAD_BYTES: usize = 4096;
 const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a node may take to learn that the marker was set or removed.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
+const MARKER_POLL_PAUSE: Duration = Duration::from_millis(10);
 
 pub struct RestoreNode {
     pub link: ServerLink,
@@ -28,7 +32,8 @@ pub struct RestoreNode {
 }
 
 impl RestoreNode {
-    pub fn new(link: ServerLink) -> Result<Self> {
+    pub fn new(mut link: ServerLink) -> Result<Self> {
+        link.call(&[b"CLIENT", b"SETNAME", RESTORE_CLIENT_NAME.as_bytes()])?;
         let mut node = Self {
             link,
             max_command_bytes: usize::MAX,
@@ -51,6 +56,22 @@ impl RestoreNode {
             .lines()
             .find_map(|line| line.strip_prefix(prefix))
             .map(str::to_owned))
+    }
+
+    /// Waits until the marker is present or absent on this node. Does not wait for a server that does not report the
+    /// marker, such as Redis.
+    pub fn wait_for_marker(&mut self, is_present: bool) -> Result<()> {
+        let outdated = if is_present { "0" } else { "1" };
+        let start = Instant::now();
+        while self.info("persistence", "restore_incomplete:")?.as_deref() == Some(outdated) {
+            if start.elapsed() > MARKER_TIMEOUT {
+                let message =
+                    format!("the node still reports restore_incomplete:{outdated}; check its CLUSTER INFO");
+                return Err(failed(message).about(&self.link.address));
+            }
+            std::thread::sleep(MARKER_POLL_PAUSE);
+        }
+        Ok(())
     }
 
     /// Returns a directive's value, or `None` if CONFIG GET is not allowed. Call this only while the link has no queued

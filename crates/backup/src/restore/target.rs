@@ -62,11 +62,10 @@ impl RestoreTarget {
         match fields.find(|field| marker::matches(field)) {
             Some(code) if code == marker::code(backup).as_bytes() => return Ok(()),
             Some(_) => {
-                return Err(failed(format!(
-                    "the target holds an incomplete restore of another backup; get its name with 'FCALL {} 0' and \
-                     pass it to --name, or empty the target with FLUSHALL and FUNCTION FLUSH",
-                    marker::LIBRARY
-                )));
+                return Err(failed(
+                    "the target holds an incomplete restore of another backup; find its name with 'FUNCTION LIST \
+                     WITHCODE' and pass it to --name, or empty the target with FLUSHALL and FUNCTION FLUSH",
+                ));
             }
             None => {}
         }
@@ -91,7 +90,15 @@ impl RestoreTarget {
                 ))
             })?;
         }
-        self.load_library(marker::code(backup).as_bytes())
+        self.load_library(marker::code(backup).as_bytes())?;
+        self.wait_for_marker(true)
+    }
+
+    /// Waits until the marker is present or absent on every primary. Cluster nodes apply a change at different times.
+    pub fn wait_for_marker(&mut self, is_present: bool) -> Result<()> {
+        self.nodes
+            .iter_mut()
+            .try_for_each(|node| node.wait_for_marker(is_present))
     }
 
     pub fn put(&mut self, record: &RdbRecord) -> Result<()> {

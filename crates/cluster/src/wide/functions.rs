@@ -168,7 +168,7 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     for name in &deleted {
         encode_command(&mut log, &[b"FUNCTION", b"DELETE", name]);
     }
-    change.commit(|| {
+    change.commit(engine, || {
         // This check cannot race with a role change. The role changes only when a view is applied, and views are
         // applied one at a time.
         if !engine.role.is_replica() && !log.is_empty() {

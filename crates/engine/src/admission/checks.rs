@@ -176,10 +176,18 @@ pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry
 /// server's role, and data that is still loading.
 #[inline]
 pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
-    match session.engine.refusal(entry, session.multi.as_ref()) {
+    match session.engine.refusal(entry, Some(session)) {
         Some(text) => Err(Denial::Error(text)),
         None => Ok(()),
     }
+}
+
+/// Refuses a client that blocked before a restore began. It would otherwise consume the restored data.
+#[inline]
+pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
+    w.engine
+        .restore_refusal(&waiter.client)
+        .map_or(Ok(()), |text| Err(text.into()))
 }
 
 /// Refuses to run a script on a stale or read-only replica, unless the script's flags allow it.

@@ -6,34 +6,44 @@
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
-use holdfast_commands::spec::Flags;
+use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_config::{Guard, Param};
 
 use super::Engine;
 use crate::client::Client;
+use crate::observe;
 use crate::registry::CommandEntry;
-use crate::session::Multi;
+use crate::session::{Multi, Session};
 
 /// The bit flags stored in `Engine::refusals`. Each flag is one reason to refuse commands.
 mod refuse {
     /// The data is being loaded.
-    pub const LOADING: u8 = 1;
+    pub const LOADING: u16 = 1;
     /// The last save failed.
-    pub const UNSAVED: u8 = 2;
+    pub const UNSAVED: u16 = 2;
     /// Fewer good replicas than `min-replicas-to-write`.
-    pub const TOO_FEW_REPLICAS: u8 = 4;
+    pub const TOO_FEW_REPLICAS: u16 = 4;
     /// Fewer replicas in sync than `min-in-sync-replicas`.
-    pub const TOO_FEW_IN_SYNC: u8 = 32;
+    pub const TOO_FEW_IN_SYNC: u16 = 32;
     /// This server is a replica.
-    pub const REPLICA: u8 = 16;
+    pub const REPLICA: u16 = 16;
     /// The append-only file cannot be written.
-    pub const AOF: u8 = 8;
+    pub const AOF: u16 = 8;
     /// Writes are refused because the sentinels report another server as the primary.
-    pub const DEPOSED: u8 = 64;
+    pub const DEPOSED: u16 = 64;
     /// This primary lost its data in a restart, but its replicas still have the data.
-    pub const DATA_LOST: u8 = 128;
+    pub const DATA_LOST: u16 = 128;
+    /// A restore is running or was interrupted.
+    pub const RESTORING: u16 = 256;
 }
 
+/// The name of the function library that marks a restore as incomplete.
+pub const RESTORE_MARKER: &str = "holdfast_restore_incomplete";
+/// A connection with this name may use the keys while a restore is incomplete.
+pub const RESTORE_CLIENT_NAME: &str = "holdfast-restore";
+/// The error reply for commands that use keys while a restore is incomplete.
+const RESTORING: &str = "LOADING A restore is incomplete. Wait for 'holdfast restore', or run it again if it was \
+    interrupted. To abandon it, run FLUSHALL on each primary and then FUNCTION FLUSH.";
 /// The error reply of a primary that has lost its data. The reply must make Sentinel start a failover. LOADING and
 /// MASTERDOWN cannot be used, because Sentinel treats them as signs of a healthy server.
 const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
@@ -66,7 +76,7 @@ impl Engine {
         self.aof_error.lock().clone()
     }
 
-    fn set_refusal(&self, bit: u8, on: bool) {
+    fn set_refusal(&self, bit: u16, on: bool) {
         if on {
             self.refusals.fetch_or(bit, Ordering::Relaxed);
         } else {
@@ -89,6 +99,23 @@ impl Engine {
                 owner.load_finished();
             }
         }
+    }
+
+    /// Returns `true` if a restore into this server is running or was interrupted.
+    #[inline]
+    pub fn is_restore_incomplete(&self) -> bool {
+        self.refusals.load(Ordering::Relaxed) & refuse::RESTORING != 0
+    }
+
+    /// Records whether the library [`RESTORE_MARKER`] exists.
+    pub(crate) fn set_restore_incomplete(&self, on: bool) {
+        self.set_refusal(refuse::RESTORING, on);
+    }
+
+    /// Returns the error reply if `client` may not use the keys because a restore is incomplete.
+    #[inline]
+    pub(crate) fn restore_refusal(&self, client: &Client) -> Option<&'static str> {
+        (self.is_restore_incomplete() && !is_restore_client(client)).then_some(RESTORING)
     }
 
     /// Sets whether writes are refused because there are too few good replicas.
@@ -182,22 +209,24 @@ impl Engine {
         refuses
     }
 
-    /// Returns the error reply if the server's state forbids this command.
+    /// Returns the error reply if the server's state forbids this command. Without a `session`, the answer applies to
+    /// a new connection.
     #[inline]
-    pub fn refusal(&self, entry: &CommandEntry, multi: Option<&Multi>) -> Option<Cow<'static, str>> {
+    pub fn refusal(&self, entry: &CommandEntry, session: Option<&Session>) -> Option<Cow<'static, str>> {
         match self.refusals.load(Ordering::Relaxed) {
             0 => None,
-            bits => self.refusal_for(bits, entry, multi),
+            bits => self.refusal_for(bits, entry, session),
         }
     }
 
     #[cold]
     fn refusal_for(
         &self,
-        bits: u8,
+        bits: u16,
         entry: &CommandEntry,
-        multi: Option<&Multi>,
+        session: Option<&Session>,
     ) -> Option<Cow<'static, str>> {
+        let multi = session.and_then(|session| session.multi.as_ref());
         let writes = || {
             entry.is(Flags::WRITE)
                 || entry.is(Flags::HEALTH_CHECK)
@@ -226,8 +255,11 @@ impl Engine {
         {
             return Some(Cow::Borrowed(text));
         }
-        (bits & refuse::LOADING != 0 && !entry.is(Flags::LOADING))
-            .then_some(Cow::Borrowed("LOADING Redis is loading the dataset in memory"))
+        if bits & refuse::LOADING != 0 && !entry.is(Flags::LOADING) {
+            return Some(Cow::Borrowed("LOADING Redis is loading the dataset in memory"));
+        }
+        (bits & refuse::RESTORING != 0 && is_refused_during_restore(entry, session))
+            .then_some(Cow::Borrowed(RESTORING))
     }
 
     /// Returns the error reply if the server currently refuses writes from clients. This check is for commands that are
@@ -310,4 +342,29 @@ impl Engine {
             Guard::No => true,
         }
     }
+}
+
+fn is_restore_client(client: &Client) -> bool {
+    client.names.lock().name == RESTORE_CLIENT_NAME
+}
+
+/// Returns `true` if an incomplete restore forbids the command. The restore tool and slot imports are exempt.
+fn is_refused_during_restore(entry: &CommandEntry, session: Option<&Session>) -> bool {
+    let Some(session) = session else {
+        return needs_complete_data(entry);
+    };
+    let needs_data = match &session.multi {
+        Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| needs_complete_data(e)),
+        Some(_) | None => needs_complete_data(entry),
+    };
+    needs_data && session.importing.is_none() && !is_restore_client(&session.client)
+}
+
+/// Returns `true` if the command may use keys, unless an operator needs it to inspect or abandon a restore.
+fn needs_complete_data(entry: &CommandEntry) -> bool {
+    if entry.spec.group == CommandGroup::Scripting {
+        return observe::runs_script(entry);
+    }
+    entry.spec.flags.any(Flags::READONLY.or(Flags::WRITE))
+        && !matches!(entry.spec.name, "dbsize" | "flushall")
 }

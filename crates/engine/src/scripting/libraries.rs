@@ -9,6 +9,7 @@ use holdfast_scripting::ScriptFlags;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Learned;
+use crate::{Engine, RESTORE_MARKER};
 
 /// A function that a library has registered.
 #[derive(Debug)]
@@ -177,12 +178,14 @@ pub struct Change<'l> {
 
 impl Change<'_> {
     /// Installs the new library set, then calls `log` to write the change to the replication log. The libraries stay
-    /// locked until `log` returns.
-    pub fn commit(mut self, log: impl FnOnce()) {
+    /// locked until `log` returns. Also tells `engine` whether the set marks a restore as incomplete.
+    pub fn commit(mut self, engine: &Engine, log: impl FnOnce()) {
+        let has_marker = self.set.library(RESTORE_MARKER.as_bytes()).is_some();
         self.set.version = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
         let version = self.set.version;
         *self.current = Arc::new(self.set);
         self.version.store(version, Ordering::Release);
         log();
+        engine.set_restore_incomplete(has_marker);
     }
 }

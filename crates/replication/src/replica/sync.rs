@@ -100,7 +100,7 @@ pub fn full_sync(
             .add(library, false)
             .map_err(|e| LoadError::Library(e.to_string()))?;
     }
-    change.commit(|| {});
+    change.commit(&replication.engine, || {});
     replication.persistence.aof.mark_outdated();
     replication.full_sync_done(id, offset);
     let db = loaded

@@ -245,7 +245,7 @@ fn aof_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
 
 fn backup_lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let status = s.server.backups.status();
-    let is_incomplete = holdfast_backup::is_restore_incomplete(&s.server.engine);
+    let is_incomplete = s.server.engine.is_restore_incomplete();
     out.extend([
         gauge("backup_in_progress", Flag, status.in_progress).help("Whether a backup is running."),
         gauge("backup_keys_done", Number, status.counts.keys_done).help("Keys that the backup has scanned."),

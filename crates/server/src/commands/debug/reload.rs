@@ -44,7 +44,7 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
             let mut libraries = server.engine.scripts.libraries.change();
             libraries.set.clear();
-            libraries.commit(|| {});
+            libraries.commit(&server.engine, || {});
             // Do not replicate the flush: replicas already have the data.
             w.effects.dirty = 0;
         }
@@ -84,7 +84,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
         let mut libraries = server.engine.scripts.libraries.change();
         libraries.set.clear();
-        libraries.commit(|| {});
+        libraries.commit(&server.engine, || {});
         // Do not log the flush: the AOF already has the data.
         w.effects.dirty = 0;
         server

@@ -175,7 +175,9 @@ fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if !change.set.remove(args.get(2)) {
         return Err(ServerError::new("ERR Library not found"));
     }
-    change.commit(|| execute::log_call(call.w, call.session.db, args));
+    change.commit(&server.engine, || {
+        execute::log_call(call.w, call.session.db, args)
+    });
     call.ok()
 }
 
@@ -198,7 +200,9 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
     change.set.clear();
-    change.commit(|| execute::log_call(call.w, call.session.db, args));
+    change.commit(&server.engine, || {
+        execute::log_call(call.w, call.session.db, args)
+    });
     call.ok()
 }
 
@@ -314,7 +318,9 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         .set
         .add(library, replace)
         .map_err(|e| ServerError(format!("ERR {e}")))?;
-    change.commit(|| execute::log_call(call.w, call.session.db, args));
+    change.commit(&server.engine, || {
+        execute::log_call(call.w, call.session.db, args)
+    });
     call.w.reply.bulk(name);
     Ok(Flow::Continue)
 }

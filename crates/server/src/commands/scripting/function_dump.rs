@@ -142,7 +142,9 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             .add(library, policy == Policy::Replace)
             .map_err(restore_error)?;
     }
-    change.commit(|| execute::log_call(call.w, call.session.db, args));
+    change.commit(&server.engine, || {
+        execute::log_call(call.w, call.session.db, args)
+    });
     call.ok()
 }
 
