@@ -34,6 +34,21 @@ pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
     node_group.in_sync.len() - have
 }
 
+/// Returns `true` if this node is a replica that could not take over its primary's slots at a shutdown. To take over,
+/// it must be connected and in the in-sync set, regardless of `replication-acks`.
+pub fn is_catching_up(cluster: &Cluster, view: &View) -> bool {
+    let Some(node_group) = view.my_node_group().filter(|_| !view.is_primary()) else {
+        return false;
+    };
+    let is_connected = cluster
+        .engine
+        .role
+        .owner()
+        .is_some_and(|owner| owner.is_link_up());
+    let can_take_over = is_connected && node_group.in_sync.contains(&view.me);
+    view.state.has_slots(node_group.id) && !can_take_over
+}
+
 /// Returns the connected in-sync replicas, most up to date first.
 pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
     let Some(node_group) = view.my_node_group().filter(|_| view.is_primary()) else {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use holdfast_acl::Account;
 use holdfast_admin::row::InfoLine;
 use holdfast_admin::{AdminBackend, HttpPeer};
+use holdfast_cluster::in_sync;
 use holdfast_engine::registry::Registry;
 
 use crate::info::{self, Snapshot};
@@ -42,8 +43,12 @@ impl AdminBackend for Server {
         // Do not say why the cluster is down. The reason names other nodes, and unauthenticated clients can read the
         // probe.
         let cluster = self.cluster.get()?;
-        let is_down = !cluster.routing.is_ok(&engine.config, &cluster.view());
-        is_down.then(|| "The cluster is down. CLUSTER INFO shows the reason.".to_owned())
+        let view = cluster.view();
+        if !cluster.routing.is_ok(&engine.config, &view) {
+            return Some("The cluster is down. CLUSTER INFO shows the reason.".to_owned());
+        }
+        in_sync::is_catching_up(cluster, &view)
+            .then(|| "This replica is not in sync with its primary.".to_owned())
     }
 
     fn connect(self: Arc<Self>, peer: HttpPeer, account: Arc<Account>) -> io::Result<UnixStream> {

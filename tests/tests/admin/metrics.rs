@@ -251,9 +251,10 @@ fn snapshot_progress_is_reported() -> Result<()> {
     admin.server.kill()
 }
 
-#[test]
-fn a_stopped_in_sync_replica_causes_held_replies() -> Result<()> {
+/// Starts a cluster of one primary and its replica. `max_lag_ms` is the primary's `replica-lag-max`.
+pub fn start_node_group(max_lag_ms: u32) -> Result<(AdminFixture, AdminFixture)> {
     let ((primary, _), (replica, bus_port)) = (start_node()?, start_node()?);
+    primary.run(&format!("CONFIG SET replica-lag-max {max_lag_ms}"))?;
     primary.run("CLUSTER ADDSLOTSRANGE 0 16383")?;
     primary.run(&format!(
         "CLUSTER MEET 127.0.0.1 {} {bus_port}",
@@ -264,6 +265,12 @@ fn a_stopped_in_sync_replica_causes_held_replies() -> Result<()> {
     wait_until("the replica joins", || {
         Ok(!client.call(&["CLUSTER", "REPLICATE", &id])?.is_error())
     })?;
+    Ok((primary, replica))
+}
+
+#[test]
+fn a_stopped_in_sync_replica_causes_held_replies() -> Result<()> {
+    let (primary, replica) = start_node_group(500)?;
     // Freeze the replica, so that a reply has to wait and appears in `holdfast_held_replies`. The reply is sent as soon
     // as the replica leaves the in-sync set. Retry if that happens before the metric is read.
     wait_until("a reply is held", || {

@@ -9,6 +9,7 @@ use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
 use serde_json::json;
 
+use crate::metrics::start_node_group;
 use crate::{AdminFixture, assert_contains, connect};
 
 /// Waits until `/readyz` fails with a message that contains `reason`. Then asserts that `/livez` still succeeds.
@@ -64,6 +65,22 @@ fn a_replica_without_data_is_not_ready() -> Result<()> {
     let admin = AdminFixture::start(Options::new())?;
     admin.run(&format!("REPLICAOF 127.0.0.1 {}", free_port()?))?;
     wait_until_unready(&admin, "replica")
+}
+
+#[test]
+fn a_cluster_replica_is_ready_only_when_in_sync() -> Result<()> {
+    // A new primary adds no replica to the in-sync set until a fraction of `replica-lag-max` has passed.
+    let (primary, replica) = start_node_group(2_000_000_000)?;
+    let mut client = replica.server.connect()?;
+    wait_until("the replica is connected", || {
+        Ok(client
+            .text(&["INFO", "replication"])?
+            .contains("master_link_status:up"))
+    })?;
+    wait_until_unready(&replica, "not in sync")?;
+    wait_until_ready(&primary)?;
+    primary.run("CONFIG SET replica-lag-max 500")?;
+    wait_until_ready(&replica)
 }
 
 #[test]

@@ -8,7 +8,7 @@ spec:
   serviceName: {{ include "holdfast.name" . }}-pods
   {{- if $cluster }}
   replicas: {{ add (include "holdfast.initialNodes" .) .Values.cluster.extraNodes }}
-  # A restarted replica needs a few seconds to rejoin the in-sync set.
+  # A restarted replica must stay in sync for this long before the next pod is stopped.
   minReadySeconds: 10
   {{- else }}
   replicas: 1
