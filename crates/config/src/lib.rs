@@ -60,7 +60,7 @@ pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Status};
 pub use sample::sample_conf;
 pub use set::SetError;
 pub use value::{ConfigValue, ValueError, memory as parse_memory};
-pub use version::{REDIS_VERSION, version_line};
+pub use version::{BUILD_ID, GIT_SHA, REDIS_VERSION, version_line};
 
 /// The current configuration values, shared by all threads through an `Arc`.
 ///

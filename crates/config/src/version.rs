@@ -6,15 +6,23 @@ use std::path::Path;
 pub const REDIS_VERSION: &str = "7.4.0";
 /// The Valkey version that `valkey-server --version` prints.
 const VALKEY_VERSION: &str = "9.1.0";
+/// The abbreviated commit of this build. It is all zeros unless `deploy/build-binary` built the binary.
+pub const GIT_SHA: &str = match option_env!("HOLDFAST_GIT_SHA") {
+    Some(sha) => sha,
+    None => "00000000",
+};
+/// A hash of the commit and the compiler version. It is all zeros unless `deploy/build-binary` built the binary.
+pub const BUILD_ID: &str = match option_env!("HOLDFAST_BUILD_ID") {
+    Some(id) => id,
+    None => "0000000000000000",
+};
 
 /// Returns the `--version` line. Imitates Redis or Valkey if `program` is `redis-server` or `valkey-server`.
 pub fn version_line(program: &Path) -> String {
     let own = env!("CARGO_PKG_VERSION");
     let build = format!(
-        "sha={}:0 malloc=jemalloc bits={} build={}",
-        option_env!("HOLDFAST_GIT_SHA").unwrap_or("00000000"),
-        usize::BITS,
-        option_env!("HOLDFAST_BUILD_ID").unwrap_or("0")
+        "sha={GIT_SHA}:0 malloc=jemalloc bits={} build={BUILD_ID}",
+        usize::BITS
     );
     if program.ends_with("redis-server") {
         format!("Redis server v={REDIS_VERSION} {build} holdfast={own}")

@@ -45,6 +45,18 @@ fn the_version_line_depends_on_the_program_name() -> Result<()> {
 }
 
 #[test]
+fn info_and_the_version_line_report_the_same_build() -> Result<()> {
+    let (server, mut client) = start(&Options::new())?;
+    let output = Command::new(server.binary().path()).arg("--version").output()?;
+    let line = String::from_utf8(output.stdout)?;
+    let sha = info(&mut client, "server", "redis_git_sha1")?;
+    let id = info(&mut client, "server", "redis_build_id")?;
+    assert!(line.contains(&format!(" sha={sha}:")), "{sha}: {line}");
+    assert!(line.ends_with(&format!(" build={id}\n")), "{id}: {line}");
+    Ok(())
+}
+
+#[test]
 fn lrm_policies_count_only_writes() -> Result<()> {
     let (_server, mut client) = start(&Options::new().directive("maxmemory-policy", "allkeys-lrm"))?;
     text(&mut client, "SET source v")?;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_config::Param;
+use holdfast_config::{BUILD_ID, GIT_SHA, Param};
 use holdfast_engine::VERSION;
 
 use super::row::InfoUnit::{Days, Flag, Microseconds, Milliseconds, Number, PerSecond, Seconds};
@@ -15,9 +15,9 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         text("redis_version", setting(s, Param::ReportedRedisVersion))
             .help("Redis version that this server is compatible with."),
         text("holdfast_version", VERSION).help("Holdfast version."),
-        text("redis_git_sha1", "00000000").help("Always zeros, as in a Redis built outside a repository."),
+        text("redis_git_sha1", GIT_SHA).help("Commit of this build, or zeros if it is unknown."),
         text("redis_git_dirty", "0").help("Always 0, as in a Redis built outside a repository."),
-        text("redis_build_id", build_id()).help("Hash of the version."),
+        text("redis_build_id", BUILD_ID).help("Hash of the commit and the compiler version, or zeros."),
         text("redis_mode", {
             let clustered = s.server.cluster.get().is_some();
             if clustered { "cluster" } else { "standalone" }
@@ -107,15 +107,6 @@ fn uptime(s: &Snapshot<'_>) -> u64 {
 
 fn hz(s: &Snapshot<'_>) -> i64 {
     s.server.engine.config.int(Param::Hz)
-}
-
-/// Returns 16 hex digits that distinguish builds of different versions.
-fn build_id() -> String {
-    // FNV-1a
-    let hash = VERSION.bytes().fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    format!("{hash:016x}")
 }
 
 /// Returns the OS name, release and machine type, as `uname` prints them.
