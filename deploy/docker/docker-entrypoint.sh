@@ -53,6 +53,11 @@ case ${1##*/} in
     redis-sentinel)
         # Sentinel does not write the file for the health check.
         port=$(sed -n 's/^port  *//p' "${2:-/dev/null}" | tail -n 1)
+        previous=
+        for argument in "$@"; do
+            case $previous in --port) port=$argument ;; esac
+            previous=$argument
+        done
         echo "--port=${port:-26379}" >"$HOLDFAST_HEALTH_FILE" || true
         ;;
     *) exec "$@" ;;

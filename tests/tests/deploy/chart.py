@@ -78,6 +78,9 @@ def wait_for_probes(container, name):
         assert address and time.monotonic() < deadline, f"{url} is not ready: {run('docker', 'logs', name)}"
         time.sleep(0.5)
     run("docker", "exec", name, *container["livenessProbe"]["exec"]["command"], "--timeout-ms=60000")
+    # In an IPv6-only cluster, the probe uses the pod's IPv6 address.
+    if os.path.exists("/proc/net/tcp6"):
+        assert f"{'0' * 32}:{port:04X}" in run("docker", "exec", name, "cat", "/proc/net/tcp6")
 
 
 def check_commands(resources, name):

@@ -83,3 +83,17 @@ fn takes_a_configuration_file_a_password_file_and_extra_flags() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn the_health_check_follows_the_port_option_of_sentinel() -> Result<()> {
+    let script =
+        "echo port 26000 >s.conf; exec docker-entrypoint.sh redis-sentinel /data/s.conf --port 26001";
+    let image = &Images::get()?.server;
+    Container::start(
+        "sentinel-port",
+        &["--health-interval=2s"],
+        image,
+        &["sh", "-c", script],
+    )?
+    .wait_until_healthy()
+}

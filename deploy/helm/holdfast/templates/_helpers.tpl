@@ -28,7 +28,7 @@ labels:
 dir /data
 appendonly yes
 admin-port 9121
-admin-bind 0.0.0.0
+admin-bind * -::*
 {{- $pods := printf "*.%s-pods" (include "holdfast.name" .) }}
 admin-hosts {{ $pods }} {{ $pods }}.{{ .Release.Namespace }}.svc {{ $pods }}.{{ .Release.Namespace }}.svc.cluster.local
 {{- if .Values.tls.existingSecret }}
