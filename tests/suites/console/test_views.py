@@ -184,3 +184,20 @@ def test_cluster(console, start):
     console.shows(redirection)
     console.open(source, "terminal")
     console.run("GET foo", redirection)
+
+
+def test_a_running_save_shows_its_progress(console, server):
+    server.client.mset({f"key:{n}": n for n in range(30_000)})
+    server("CONFIG", "SET", "rdb-key-save-delay", 5000)
+    console.open(server, "tasks")
+    console.button("Save now").click()
+    console.shows("of 30,000 keys")
+    bar = console.page.get_by_role("progressbar")
+    expect(bar).to_be_visible()
+    expect(bar).to_have_js_property("max", 30_000)
+    expect(bar).not_to_have_js_property("value", 0)
+    expect(console.button("Save now")).to_have_count(0)
+
+    server("CONFIG", "SET", "rdb-key-save-delay", 0)
+    console.shows(re.compile(r"Unsaved changes\s+0"))
+    expect(bar).to_have_count(0)
