@@ -341,3 +341,60 @@ fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
     }
     Ok(())
 }
+
+/// Scenario: after one large write, a SET must wait until thousands of small keys are evicted. The only worker must
+/// serve other clients in the meantime.
+#[test]
+fn a_write_that_waits_for_eviction_does_not_block_reads() -> Result<()> {
+    let options = Options::new()
+        .threads(1)
+        .directive("maxmemory-policy", "allkeys-lru");
+    let server = Server::start(Role::Subject, &options)?;
+    let (mut reader, mut writer) = (server.connect()?, server.connect()?);
+    ask::text(&mut writer, "DEBUG POPULATE 60000 small 300")?;
+    wait_until("the small keys are older than any new key", || {
+        Ok(writer.command("OBJECT IDLETIME small:59999")?.integer() >= Some(2))
+    })?;
+    // Queue the reads behind BLPOP. The large write releases them, so the speed of this test does not matter.
+    reader.send_raw(b"BLPOP start 0\r\nGET waiting\r\nINFO memory\r\n")?;
+    wait_until("the reader is blocked", || {
+        Ok(ask::number(&mut writer, "clients", "blocked_clients")? == 1)
+    })?;
+    let limit = ask::number(&mut writer, "memory", "used_memory")?;
+    ask::text(
+        &mut writer,
+        &format!("CONFIG SET maxmemory {limit} maxmemory-eviction-tenacity 0"),
+    )?;
+
+    // Writes wait only if memory use has grown since eviction began. The first write makes eviction begin.
+    let replies = writer.pipeline(&[
+        vec!["SETRANGE", "first", "200000", "x"],
+        vec!["MULTI"],
+        vec!["SETRANGE", "large", "8000000", "x"],
+        vec!["LPUSH", "start", "1"],
+        vec!["EXEC"],
+        vec!["SET", "waiting", "done"],
+    ])?;
+    ensure!(!replies.iter().any(Reply::is_error), "{replies:?}");
+    let used_after_set = ask::number(&mut writer, "memory", "used_memory")?;
+    assert!(
+        used_after_set < limit + 2 * MB,
+        "SET did not wait: {used_after_set} of {limit}"
+    );
+
+    let (_popped, value, info) = (reader.receive()?, reader.receive()?, reader.receive()?);
+    assert!(
+        !value.is_error() && value.text() != Some("done"),
+        "GET returned {value:?}"
+    );
+    let used_after_get: u64 = info
+        .text()
+        .and_then(|text| text.lines().find_map(|line| line.strip_prefix("used_memory:")))
+        .context("INFO has no used_memory")?
+        .parse()?;
+    assert!(
+        used_after_get > limit + 2 * MB,
+        "GET waited: {used_after_get} of {limit}"
+    );
+    Ok(())
+}
