@@ -1,5 +1,5 @@
 //! Runs the examples in a documentation page. In a code block, a line that starts with `$ ` is a shell command, and the
-//! following lines are its expected output.
+//! following lines are its expected output. For pages that show no output, use [`block`] instead of [`Page`].
 //!
 //! Must not know: which page it runs.
 
@@ -72,6 +72,47 @@ impl Page {
         ensure!(next.is_none(), "the page continues with {next:?}");
         Ok(())
     }
+}
+
+/// Returns the heading and the commands of each code block, for a page that shows no output. Comments after commands
+/// are removed.
+pub fn blocks(text: &str) -> Vec<(&str, Vec<&str>)> {
+    let is_fence = |line: &str| line.trim_start().starts_with("```");
+    let mut found = Vec::new();
+    let mut heading = "";
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        if line.starts_with('#') {
+            heading = line.trim_start_matches(['#', ' ']);
+        } else if is_fence(line) {
+            let body = lines.by_ref().take_while(|line| !is_fence(line));
+            let commands = body.map(|line| line.split_once(" #").map_or(line, |(command, _)| command).trim());
+            found.push((heading, commands.collect()));
+        }
+    }
+    found
+}
+
+/// Returns the commands of the first code block under `heading`.
+///
+/// # Errors
+/// Fails unless the block has exactly `N` commands, so that a test cannot miss a new command.
+pub fn block<'a, const N: usize>(text: &'a str, heading: &str) -> Result<[&'a str; N]> {
+    let (_, commands) = blocks(text)
+        .into_iter()
+        .find(|(name, _)| *name == heading)
+        .with_context(|| format!("the page has no code block under {heading:?}"))?;
+    <[&str; N]>::try_from(commands.as_slice())
+        .with_context(|| format!("the test expects {N} commands under {heading:?}, but found {commands:?}"))
+}
+
+/// Replaces the first `from` in a command with `to`.
+///
+/// # Errors
+/// Fails if `from` is missing, so that a changed command cannot use a real port or name by accident.
+pub fn substitute(command: &str, from: &str, to: &str) -> Result<String> {
+    ensure!(command.contains(from), "{command:?} does not contain {from:?}");
+    Ok(command.replacen(from, to, 1))
 }
 
 /// Runs each command in `dir`, retrying until it prints the expected output. `adapt` rewrites a command for the test

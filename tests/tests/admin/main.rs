@@ -4,6 +4,7 @@ mod access;
 mod api;
 #[path = "../authority/mod.rs"]
 mod authority;
+mod guide;
 mod metrics;
 mod probes;
 

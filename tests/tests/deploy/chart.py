@@ -1,6 +1,8 @@
 """Lints, renders and validates the Helm chart, then runs its pods as Docker containers.
 
-Usage: chart.py IMAGE standalone|cluster
+Usage: chart.py IMAGE standalone|cluster GUIDE_COMMAND
+
+GUIDE_COMMAND is the Helm command of docs/install.md, with `template` instead of `install`.
 """
 
 import base64
@@ -16,7 +18,7 @@ import time
 import kubernetes_validate
 import yaml
 
-IMAGE, MODE = sys.argv[1:]
+IMAGE, MODE, GUIDE_COMMAND = sys.argv[1:]
 CHART = "deploy/helm/holdfast"
 NETWORK = f"holdfast-chart-{os.getpid()}"
 CLUSTER_VALUES = "cluster.primaries=1,cluster.replicasPerPrimary=2,tls.existingSecret=tls,tls.requireClientCertificates=true"
@@ -99,6 +101,8 @@ def check_commands(resources, name):
 
 
 def main(cleanup):
+    if MODE == "cluster":
+        assert "cache-holdfast-5.cache-holdfast-pods" in run("sh", "-c", GUIDE_COMMAND)
     resources = render(f"mode={MODE},config=cluster-failover-time 5000," + (CLUSTER_VALUES if MODE == "cluster" else ""))
     assert ("PodDisruptionBudget" in resources) == (MODE == "cluster")
     root = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))

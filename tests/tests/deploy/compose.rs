@@ -5,8 +5,10 @@
 //! because Docker Desktop offers nothing else.
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::docker::poll_slowly;
+use holdfast_tests::docker::{poll_slowly, repository};
+use holdfast_tests::page;
 
+use crate::guide::INSTALL;
 use crate::project::Project;
 use crate::writer::ContainerWriter;
 
@@ -21,7 +23,7 @@ fn single_server_keeps_its_data() -> Result<()> {
         Ok(project.ask("single", "SET key kept") == "OK")
     })?;
     assert!(project.metrics("single")?.contains("redis_connected_clients"));
-    project.compose(&["down"])?;
+    project.down()?;
     project.up()?;
     poll_slowly(
         "the host reads",
@@ -50,6 +52,9 @@ fn sentinel_loses_no_replicated_write() -> Result<()> {
 fn exercise_cluster(project: &Project) -> Result<()> {
     wait_for_cluster(project)?;
     let ports = NODES.map(|node| project.ports[node].to_string());
+    let [_, set, _] = page::block::<3>(INSTALL, "Docker Compose")?;
+    let set = page::substitute(set, "7001", &ports[0])?;
+    page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
     let view = project.ask("node-1", "CLUSTER NODES");
     ensure!(
         ports

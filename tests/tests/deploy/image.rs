@@ -2,9 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use anyhow::Result;
-use holdfast_tests::docker::{Container, Images, docker};
+use holdfast_tests::docker::{Container, Images, docker, repository, run};
+use holdfast_tests::page;
+use holdfast_tests::ports::free_port;
+
+use crate::guide::INSTALL;
 
 fn start(name: &str, options: &[&str], arguments: &str) -> Result<Container> {
     let options = [options, &["--health-interval=2s"]].concat();
@@ -16,6 +21,26 @@ fn start(name: &str, options: &[&str], arguments: &str) -> Result<Container> {
 
 fn shell(container: &Container, script: &str) -> Result<String> {
     container.exec(&["sh", "-ec", script])
+}
+
+#[test]
+fn runs_as_the_guide_describes() -> Result<()> {
+    let [_build, launch, ping] = page::block::<3>(INSTALL, "Docker")?;
+    let image = &Images::get()?.server;
+    let container = Container {
+        name: format!("holdfast-test-{}-guide", std::process::id()),
+    };
+    let launch = page::substitute(launch, "--name holdfast ", &format!("--name {} ", container.name))?;
+    let launch = page::substitute(&launch, ":6379:", &format!(":{}:", free_port()?))?;
+    // Use an anonymous volume, because it is removed with the container.
+    let launch = page::substitute(
+        &launch,
+        "holdfast-data:/data holdfast ",
+        &format!("/data {image} "),
+    )?;
+    run(Command::new("sh").args(["-c", &launch]))?;
+    let ping = page::substitute(ping, "holdfast", &container.name)?;
+    page::run(&[(ping, "PONG".to_owned())], &repository(), str::to_owned)
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests everything in docs/install.md with Docker: the image, the Compose profiles, the packages and the Helm chart.
 
 mod compose;
+mod guide;
 mod image;
 mod project;
 mod writer;
@@ -9,8 +10,10 @@ use std::process::Command;
 
 use anyhow::Result;
 use holdfast_tests::docker::{Container, Images, repository, run};
-use holdfast_tests::machine_lock;
 use holdfast_tests::server::{Binary, Role};
+use holdfast_tests::{machine_lock, page};
+
+use crate::guide::INSTALL;
 
 /// Builds a command that runs `program` in the repository root. Its PATH includes the tools that
 /// `tests/docker/install-tools` installs.
@@ -24,9 +27,12 @@ fn with_tools(program: &str) -> Result<Command> {
 
 #[test]
 fn packages_run_under_systemd_and_never_delete_data() -> Result<()> {
+    let [build, install, status] = page::block::<3>(INSTALL, "Debian package")?;
+    let install = [install, status].join("\n");
+    let replace = page::block::<3>(INSTALL, "Replacing redis-server")?.join("\n");
     let packages = tempfile::tempdir()?;
     for revision in ["1", "2"] {
-        run(Command::new(repository().join("deploy/debian/build"))
+        run(Command::new(repository().join(build))
             .envs([("DEB_REVISION", revision), ("DEB_COMPRESSION", "none")])
             .arg(Binary::find(Role::Subject)?.path())
             .arg(packages.path().join(revision)))?;
@@ -46,13 +52,22 @@ fn packages_run_under_systemd_and_never_delete_data() -> Result<()> {
     let boot = "umount -R /sys/fs/cgroup && exec /lib/systemd/systemd";
     let machine = Container::start("systemd", &options, &Images::get()?.base, &["sh", "-c", boot])?;
     machine
-        .exec(&["bash", "-c", include_str!("package.sh")])
+        .exec(&[
+            "bash",
+            "-c",
+            include_str!("package.sh"),
+            "package.sh",
+            &install,
+            &replace,
+        ])
         .map(drop)
 }
 
 fn check_chart(mode: &str) -> Result<()> {
     let image = &Images::get()?.server;
-    run(with_tools("python3")?.args(["tests/tests/deploy/chart.py", image, mode])).map(drop)
+    let [install] = page::block::<1>(INSTALL, "Kubernetes")?;
+    let template = page::substitute(install, "helm install ", "helm template ")?;
+    run(with_tools("python3")?.args(["tests/tests/deploy/chart.py", image, mode, &template])).map(drop)
 }
 
 #[test]

@@ -1,4 +1,5 @@
 # Runs in a Debian container with systemd and redis-server. /packages/1 and /packages/2 hold two revisions.
+# The arguments are two blocks of docs/install.md. The first installs Holdfast, and the second replaces redis-server.
 set -Eeuo pipefail
 trap 'echo "Line $LINENO failed: $BASH_COMMAND"; journalctl --no-pager -n 40' ERR
 
@@ -14,11 +15,19 @@ eventually() {
 }
 cli() { redis-cli -p 6380 "$@"; }
 property() { systemctl show --value -p "$1" holdfast; }
+sudo() { "$@"; }
+apt() { DEBIAN_FRONTEND=noninteractive command apt --yes "$@"; }
+# Runs the commands $2 with the packages of revision $1.
+follow_guide() {
+    mkdir -p target
+    ln -sfn "/packages/$1" target/debian
+    eval "$2"
+}
 
 echo "== Beside redis-server"
 eventually active systemctl is-active redis-server
 expect OK redis-cli set owner redis
-dpkg -i /packages/1/holdfast_*.deb
+follow_guide 1 "$1"
 expect enabled systemctl is-enabled holdfast
 expect "Ready to accept connections" property StatusText
 expect OK cli eval "return redis.call('set', 'owner', 'holdfast')" 0
@@ -76,8 +85,8 @@ eventually holdfast cli get owner
 expect "*Watchdog timeout*" journalctl -u holdfast
 
 echo "== Instead of redis-server, and back"
-dpkg -i /packages/2/holdfast-redis_*.deb
-systemctl restart redis-server
+follow_guide 2 "$2"
+expect disabled systemctl is-enabled holdfast
 expect "*holdfast_version*" redis-cli info server
 expect redis redis-cli set owner both get
 expect OK redis-cli config rewrite

@@ -7,7 +7,10 @@ use std::time::Duration;
 use anyhow::Result;
 use holdfast_tests::client::Client;
 use holdfast_tests::docker::{Container, Images, docker, run};
+use holdfast_tests::page;
 use holdfast_tests::ports::free_port;
+
+use crate::guide::INSTALL;
 
 /// A Compose project. Its containers, network and volumes are removed on drop.
 pub struct Project {
@@ -32,13 +35,25 @@ impl Project {
     }
 
     pub fn up(&self) -> Result<()> {
+        let [up, _, _] = page::block::<3>(INSTALL, "Docker Compose")?;
         // Compose 1 has no --wait.
-        match self.compose(&["version", "--short"])?.starts_with("1.") {
-            true => self.compose(&["up", "-d"]).map(drop),
-            false => self
-                .compose(&["up", "-d", "--wait", "--wait-timeout=180"])
-                .map(drop),
-        }
+        let wait = match self.compose(&["version", "--short"])?.starts_with("1.") {
+            true => "",
+            false => "--wait --wait-timeout=180",
+        };
+        self.follow_guide(&page::substitute(up, "--wait", wait)?)
+    }
+
+    pub fn down(&self) -> Result<()> {
+        let [_, _, down] = page::block::<3>(INSTALL, "Docker Compose")?;
+        self.follow_guide(down)
+    }
+
+    /// Runs a Compose command of docs/install.md with this project's profile.
+    fn follow_guide(&self, command: &str) -> Result<()> {
+        let arguments = page::substitute(command, "docker compose --profile cluster ", "")?;
+        let words: Vec<_> = arguments.split_whitespace().collect();
+        self.compose(&words).map(drop)
     }
 
     pub fn compose(&self, words: &[&str]) -> Result<String> {
