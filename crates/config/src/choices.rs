@@ -46,7 +46,7 @@ choices! {
     /// The format of a log line.
     LogFormat { Legacy = "legacy", Logfmt = "logfmt", Json = "json" }
     /// The format of the time in a log line.
-    LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
+    LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds", Auto = "auto" }
     /// The eviction policy used when `maxmemory` is reached.
     MaxmemoryPolicy {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",

@@ -415,8 +415,8 @@ table! {
         .ignored("SORT ALPHA compares bytes");
     LogFormat => Directive::new("log-format", Choice(LogFormat::CHOICES), "legacy",
         "Format of log lines.");
-    LogTimestampFormat => Directive::new("log-timestamp-format", Choice(LogTimestampFormat::CHOICES), "legacy",
-        "Format of times in the log: local time, local time with its UTC offset, or Unix time.");
+    LogTimestampFormat => Directive::new("log-timestamp-format", Choice(LogTimestampFormat::CHOICES), "auto",
+        "Format of times in the log; auto means iso8601 for logfmt and json, and legacy otherwise.");
     Logfile => Directive::new("logfile", Text, "", "Log file; empty logs to standard output.").fixed();
     Loglevel => Directive::new("loglevel", Choice(LogLevel::CHOICES), "notice",
         "Minimum severity of logged messages.");

@@ -52,10 +52,21 @@ pub fn start(config: &Config) -> io::Result<()> {
 pub fn configure(config: &Config) {
     LEVEL.store(config.int(Param::Loglevel), Relaxed);
     FORMAT.store(config.int(Param::LogFormat), Relaxed);
-    TIMESTAMP_FORMAT.store(config.int(Param::LogTimestampFormat), Relaxed);
+    TIMESTAMP_FORMAT.store(effective_timestamp_format(config) as i64, Relaxed);
     user_data::set_hidden(config.flag(Param::HideUserDataFromLog));
     // `tracing` caches whether each log statement is enabled. Rebuild that cache, because the level may have changed.
     tracing::callsite::rebuild_interest_cache();
+}
+
+/// Returns `log-timestamp-format`. For logfmt and JSON, `auto` becomes ISO 8601, which includes the UTC offset.
+fn effective_timestamp_format(config: &Config) -> LogTimestampFormat {
+    let chosen = LogTimestampFormat::from_code(config.int(Param::LogTimestampFormat));
+    let is_structured = LogFormat::from_code(config.int(Param::LogFormat)) != LogFormat::Legacy;
+    if chosen == LogTimestampFormat::Auto && is_structured {
+        LogTimestampFormat::Iso8601
+    } else {
+        chosen
+    }
 }
 
 /// Sets the role shown in log lines.
@@ -63,7 +74,7 @@ pub fn set_log_role(is_replica: bool) {
     IS_REPLICA.store(is_replica, Relaxed);
 }
 
-/// Logs the local time with its UTC offset, because the default timestamp format omits the offset.
+/// Logs the local time with its UTC offset, because the legacy timestamp format omits the offset.
 pub fn log_time_zone() {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let time = line::timestamp(now, &local_zone(), LogTimestampFormat::Iso8601);

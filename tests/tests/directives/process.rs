@@ -41,7 +41,6 @@ fn systemd_is_notified() -> Result<()> {
 #[test]
 fn log_formats_escape_messages_and_use_local_time() -> Result<()> {
     let (server, mut client) = start(&Options::new().wrapper(&["env", "TZ=JST-9"]))?;
-    text(&mut client, "CONFIG SET log-timestamp-format iso8601")?;
     for (format, ending) in [
         (
             "json",
@@ -55,6 +54,21 @@ fn log_formats_escape_messages_and_use_local_time() -> Result<()> {
         client.text(&["CONFIG", "SET", "log-format", format])?;
         client.text(&["DEBUG", "LOG", "\"\\\n\x01"])?;
         log_line(&server, ending)?;
+    }
+    for (format, timestamps, has_offset) in [
+        ("json", "legacy", false),
+        ("legacy", "auto", false),
+        ("legacy", "iso8601", true),
+    ] {
+        let settings = format!("log-format {format} log-timestamp-format {timestamps}");
+        text(&mut client, &format!("CONFIG SET {settings}"))?;
+        client.text(&["DEBUG", "LOG", &settings])?;
+        wait_until(&settings, || Ok(server.log().contains(&settings)))?;
+        let log = server.log();
+        let found = log
+            .lines()
+            .any(|line| line.contains(&settings) && line.contains("+09:00"));
+        assert_eq!(found, has_offset, "{settings}: {log}");
     }
     Ok(())
 }

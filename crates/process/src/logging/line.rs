@@ -59,7 +59,9 @@ pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone, format: LogTimes
         since_epoch.subsec_millis()
     );
     match format {
-        LogTimestampFormat::Legacy => format!("{day:02} {} {year} {time}", MONTHS[month - 1]),
+        LogTimestampFormat::Legacy | LogTimestampFormat::Auto => {
+            format!("{day:02} {} {year} {time}", MONTHS[month - 1])
+        }
         LogTimestampFormat::Iso8601 => {
             let offset_minutes = local.local_time_type().ut_offset() / 60;
             let sign = if offset_minutes < 0 { '-' } else { '+' };
