@@ -19,7 +19,7 @@ pub trait BackupStore: Send + Sync {
     fn folders(&self) -> Result<Vec<String>>;
     /// Returns the name and size of each file in a folder. A missing folder has no files.
     fn files(&self, folder: &str) -> Result<Vec<(String, u64)>>;
-    /// Writes a file durably. If reading `content` fails, no file is created.
+    /// Writes a file durably. The file appears only after all of `content` has been read without an error.
     fn write(&self, folder: &str, file: &str, content: &mut dyn Read) -> Result<()>;
     /// Reads the first `bytes` bytes of a file.
     fn read(&self, folder: &str, file: &str, bytes: u64) -> Result<Box<dyn Read + '_>>;

@@ -49,8 +49,8 @@ pub struct KeyWait {
     /// replaces `$` with the stream's last ID at the time of blocking.
     pub resolved: Vec<(usize, Box<[u8]>)>,
     /// Identifies the condition that the command is waiting for, so that the server can avoid useless retries. Suppose
-    /// that the server retries a command and it blocks again. The server then skips all other commands that have the
-    /// same `needs` and wait for the same value type.
+    /// that the server retries a command and it blocks again. The server then skips the other commands that are blocked
+    /// on the same key, have the same `needs` and wait for the same value type.
     pub needs: u64,
     /// If set, the command is retried after this many ms even if no key has changed. XREADGROUP with CLAIM uses this to
     /// wait for entries to become idle.

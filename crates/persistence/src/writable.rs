@@ -9,6 +9,9 @@ use nix::unistd::{AccessFlags, Uid, faccessat};
 
 /// Checks that the server has permission to write to the working directory. Does nothing without save points. Free
 /// space is not checked, because a server with a full disk can still load and serve its data.
+///
+/// # Errors
+/// Returns a message for the operator. With `stop-writes-on-bgsave-error no`, the message is only logged.
 pub fn check(config: &Config) -> Result<(), String> {
     if config.save_points().is_empty() {
         return Ok(());

@@ -12,7 +12,8 @@
 
 use std::collections::HashSet;
 
-/// Maximum length of a script that is analyzed, in bytes. A longer script is assumed to use undeclared keys.
+/// Maximum length of a script that is analyzed, in bytes. A longer script is never proven to use only its declared
+/// keys.
 const MAX_SOURCE_BYTES: usize = 64 << 10;
 
 /// Positions of a command's key arguments. The command name is argument 0.

@@ -52,7 +52,8 @@ fn report(panic: &PanicHookInfo<'_>) {
         _ => "no command".to_owned(),
     };
     bug_report::log_panic(panic, &command);
-    // A panic in a worker's task is not fatal. The runtime catches the panic and drops that task's connection.
+    // The runtime catches a panic in a worker's task and drops that task's connection. Such a panic is fatal only if a
+    // change to the data has not been logged.
     let is_task = holdfast_threads::event_loop::in_task();
     if crash::has_unlogged_change() {
         tracing::error!(

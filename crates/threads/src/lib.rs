@@ -15,7 +15,7 @@ use std::io;
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
 /// Starts a thread. If the thread is long-lived, it must call [`memory::publish`] each time before it blocks, so that
-/// its allocations are counted. Threads that run an async runtime do this automatically.
+/// its allocations are counted. A runtime built by this crate does this automatically.
 ///
 /// # Errors
 /// Returns an error if the OS cannot create a thread.

@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRIES_PER_LOG_LINE: u32 = 60;
 
 /// Starts the thread that writes the Raft log. The thread exits when the returned sender is dropped. After each batch
-/// of writes, it sends the batch's last sequence number to the `written` channel.
+/// of writes, it sends the batch's last sequence number to the `written` channel. No write is reported twice.
 pub(super) fn start(
     store: Box<dyn Store>,
     written: UnboundedSender<u64>,

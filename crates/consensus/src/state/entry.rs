@@ -95,7 +95,7 @@ pub enum ClusterEntry {
     RemoveSlots {
         /// The slots; each must have an owner.
         slots: SlotSet,
-        /// The expected owner, for CLUSTER FLUSHSLOTS. The entry is rejected unless this node's group owns all of
+        /// The expected owner, for CLUSTER FLUSHSLOTS. The entry is rejected unless the given node's group owns all of
         /// `slots`. `None` skips the check.
         node: Option<NodeId>,
     },

@@ -145,7 +145,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
 }
 
 /// Evicts keys if memory usage exceeds `maxmemory`. A command that needs memory is refused if eviction fails. It is
-/// postponed if eviction is working but has not freed enough yet.
+/// postponed if eviction is working but cannot keep up (see `Engine::eviction_keeps_up`).
 #[inline]
 pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     if w.maxmemory == 0 {

@@ -70,7 +70,7 @@ impl Learned {
     }
 
     /// Returns `true` if the script is expected to use only its declared keys. That is the case if static analysis has
-    /// proven it, or if no run so far has used an undeclared key.
+    /// proven it, or if the script has run before and has never used an undeclared key.
     pub fn is_declared(&self) -> bool {
         matches!(
             self.0.load(std::sync::atomic::Ordering::Relaxed),

@@ -253,8 +253,8 @@ impl Increment {
         }
     }
 
-    /// Preallocates space at the end of the file and syncs it. Returns `false` if the disk is too full. The caller must
-    /// have synced all earlier writes.
+    /// Preallocates space at the end of the file and syncs it. Returns `false` if the disk is too full or the file does
+    /// not support preallocation. The caller must have synced all earlier writes.
     fn make_room(&mut self) -> io::Result<bool> {
         let end = (self.len + ROOM).next_multiple_of(BLOCK);
         let made = self.file.write_at(self.len, &room(self.len, end, self.id));

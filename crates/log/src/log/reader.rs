@@ -64,7 +64,8 @@ impl LogReader {
     }
 
     /// Returns up to `max` bytes starting at `offset`, without moving the reader. `offset` may be ahead of the reader's
-    /// position. The caller can therefore read ahead, and move the reader only when it has safely stored the data.
+    /// position. The caller can therefore read ahead, and move the reader only when it has safely stored the data. The
+    /// log retains that data until the reader moves past it.
     ///
     /// # Errors
     /// Returns [`OffsetGone`] if the log was reset.

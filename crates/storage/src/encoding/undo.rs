@@ -227,7 +227,8 @@ impl<C, V: UndoPayload> Undo<C, V> {
         self.origin.cut.add_bytes(bytes);
     }
 
-    /// Returns `true` if the element has changed since the snapshot started. The scan must skip such an element.
+    /// Returns `true` if the element was added or changed before the snapshot's scan reached it. The scan must skip
+    /// such an element.
     pub(crate) fn is_changed(&self, name: &[u8]) -> bool {
         !self.changed.is_empty() && self.changed.contains(name)
     }

@@ -152,8 +152,8 @@ impl<'r> Nemesis<'r> {
             ClusterFault::RandomLinks => pairs.filter(|_| rng.random_ratio(1, 3)).for_each(cut),
             ClusterFault::SlowLinks => network.slow(target, Duration::from_millis(400).mul_f64(fraction)),
             ClusterFault::ClockStep => match machines.cluster.clock(target) {
-                // Unlike other faults, the clock jump is never reverted. A server reads the fake clock's offset only
-                // once per second, so it could miss a jump that lasts only briefly.
+                // The clock jump is not reverted when the faults are healed. A server reads the fake clock's offset
+                // only once per second, so it could miss a jump that lasts only briefly.
                 Ok(clock) => clock.set(3600 * (fraction * 48.0 - 24.0) as i64)?,
                 Err(_) => return Ok(false),
             },

@@ -102,7 +102,7 @@ impl Dedup {
         self.limits
     }
 
-    /// Returns `true` if the stream has recorded a message id, or has custom deduplication limits.
+    /// Returns `true` if the stream currently stores a message id, or has custom deduplication limits.
     pub fn is_in_use(&self) -> bool {
         !self.producers.is_empty() || self.limits != DedupLimits::DEFAULT
     }

@@ -46,8 +46,8 @@ impl Stream {
     /// stored.
     ///
     /// # Errors
-    /// Returns an error if `bytes` is not a valid node, or if `first` is not greater than all ids in the existing
-    /// nodes.
+    /// Returns an error if `bytes` is not a valid node, or if `first` is not greater than the previous node's last live
+    /// id. If that node has no live entry, the id under which it is stored is used instead.
     pub fn restore_node(&mut self, first: StreamId, bytes: &[u8]) -> Result<(), Damaged> {
         let pack = Listpack::from_bytes(bytes)?;
         let (counts, last) = node::check(first, &pack).map_err(|_| Damaged::Node)?;
