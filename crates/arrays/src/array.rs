@@ -175,8 +175,8 @@ impl SparseArray {
 
     /// Merges adjacent chunks near `index` where they fit into one.
     fn merge_around(&mut self, index: u64) {
-        // Check two chunks on each side of `index`. The direct neighbors may have changed too, so each of them may now
-        // be small enough to merge with the next chunk.
+        // Check two chunks on each side of `index`. The caller may have shrunk the direct neighbors. A neighbor may
+        // then be small enough to merge with the chunk beyond it.
         let Some(mut key) = self
             .chunks
             .range(..=index)

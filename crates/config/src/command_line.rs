@@ -71,8 +71,8 @@ pub fn parse_command_line(
 /// Converts command-line options to lines in the configuration file format.
 ///
 /// For example, `--port 6380` becomes the line `port "6380"`. The quotes keep a value with spaces in one piece. The
-/// argument after an option's name is its value, even if that argument starts with `--`. Only `--save` may have no
-/// value, which disables snapshots.
+/// argument after an option's name is its value, even if that argument starts with `--`. The exception is
+/// `--save`: without a value, it disables snapshots.
 fn option_lines(args: &[&[u8]]) -> Vec<u8> {
     let mut text: Vec<u8> = Vec::new();
     let mut value_due = false;

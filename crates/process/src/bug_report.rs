@@ -1,6 +1,6 @@
 //! Writes the report of a panic or crash to the log.
 //!
-//! Must not know: whether the server can continue.
+//! The caller decides whether the server continues.
 
 use std::backtrace::Backtrace;
 use std::io::{self, Write};

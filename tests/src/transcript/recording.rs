@@ -42,8 +42,8 @@ pub struct TranscriptRecording {
 }
 
 impl TranscriptRecording {
-    /// Runs a transcript and records the replies that differ from the expected ones. If the recording `earlier` shows
-    /// that a step blocked or failed in a previous run, this run stops before that step.
+    /// Runs a transcript and records the replies that differ from the expected ones. Stops before any step that
+    /// blocked or failed in the previous recording (`earlier`).
     pub fn observe(transcript: &Transcript, endpoint: &mut dyn Endpoint, earlier: Option<&Self>) -> Self {
         let mut recording = Self {
             fingerprint: transcript.fingerprint(),

@@ -87,8 +87,8 @@ struct NodeGroupSimulation {
     tick: u64,
     nodes: [ModelNode; NODES],
     state: ClusterState,
-    /// One item per committed entry: the resulting state of the node group, and the pair (proposing node, proposal
-    /// number) if the entry was an accepted proposal.
+    /// The state of the node group after each committed entry. An accepted proposal also records its node and its
+    /// proposal number.
     agreed: Vec<(NodeGroup, Option<(usize, u64)>)>,
     in_flight: Vec<ModelProposal>,
     /// The longest prefix of the log that clients have observed through replies.

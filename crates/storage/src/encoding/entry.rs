@@ -244,8 +244,8 @@ impl Entry {
         None
     }
 
-    /// If the value is a stream or has an extension type, returns the features that it uses, such as XNACK. The
-    /// features determine which RDB version can store the value. Returns no features for other types.
+    /// Returns the features of this value that older RDB versions cannot store. Only streams and extension types have
+    /// such features.
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
         match self.byte(0) {
