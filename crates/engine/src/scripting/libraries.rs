@@ -9,7 +9,6 @@ use holdfast_scripting::ScriptFlags;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Learned;
-use crate::{Engine, RESTORE_MARKER};
 
 /// A function that a library has registered.
 #[derive(Debug)]
@@ -177,15 +176,12 @@ pub struct Change<'l> {
 }
 
 impl Change<'_> {
-    /// Installs the new library set, then calls `log` to write the change to the replication log. The libraries stay
-    /// locked until `log` returns. Also tells `engine` whether the set marks a restore as incomplete.
-    pub fn commit(mut self, engine: &Engine, log: impl FnOnce()) {
-        let has_marker = self.set.library(RESTORE_MARKER.as_bytes()).is_some();
+    /// Installs the new library set, then calls `notify`. The libraries stay locked until `notify` returns.
+    pub(super) fn install(mut self, notify: impl FnOnce()) {
         self.set.version = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
         let version = self.set.version;
         *self.current = Arc::new(self.set);
         self.version.store(version, Ordering::Release);
-        log();
-        engine.set_restore_incomplete(has_marker);
+        notify();
     }
 }

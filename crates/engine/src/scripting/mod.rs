@@ -14,6 +14,7 @@
 
 pub mod busy;
 pub mod cache;
+mod commit;
 mod host;
 pub mod key_use;
 pub mod libraries;
