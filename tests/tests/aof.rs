@@ -499,6 +499,8 @@ fn aof_is_rewritten_on_growth_and_after_a_save() -> Result<()> {
     wait_until("it is rewritten", || {
         Ok(persistence(&mut client, "aof_rewrites")? != "0")
     })?;
+    // A second automatic rewrite would make the BGSAVE below fail.
+    client.command("CONFIG SET auto-aof-rewrite-percentage 0")?;
     rewritten(&mut client)?;
     let size: u64 = persistence(&mut client, "aof_current_size")?.parse()?;
     ensure!(size < 350_000, "{size}");
