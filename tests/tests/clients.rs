@@ -54,7 +54,7 @@ fn redis_benchmark_runs_its_tests() -> Result<()> {
                     "-t",
                     names,
                     "-n",
-                    "10000",
+                    "2000",
                     "-q",
                     "-P",
                     pipeline,

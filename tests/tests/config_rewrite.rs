@@ -134,7 +134,7 @@ fn every_directive_survives_a_rewrite() -> Result<()> {
     // with them.
     let mut lines = String::new();
     for (name, value) in &defaults {
-        let tls = name.starts_with("tls-");
+        let tls = name.starts_with("tls-") || name == "admin-tls";
         if tls || UNCHANGED_DIRECTIVES.contains(&&**name) {
             continue;
         }

@@ -325,6 +325,9 @@ fn open_slot_migration_is_restored() -> Result<()> {
     let two = Two::start(lines, [Some("kept"), Some("moved")], [true; 2])?;
     let there = format!("ASK {slot} 127.0.0.1:{}", two.ports[1].0);
     two.wait_for(0, &["GET", "moved"], &there)?;
+    // The target may apply the cluster state later than the source.
+    two.wait_for(1, &["CLUSTER", "NODES"], "-<-")?;
+    two.wait_for(1, &["CLUSTER", "INFO"], "cluster_state:ok")?;
     let mut client = two.nodes[1].connect()?;
     client.call(&["ASKING"])?;
     assert_eq!(client.text(&["GET", "moved"])?, "1");
