@@ -14,6 +14,8 @@ use holdfast_tests::server::{Options, Role, Server};
 /// Directives that the test does not change, because the server would fail to start or be unreachable.
 const UNCHANGED_DIRECTIVES: &[&str] = &[
     "aclfile",
+    "admin-port",
+    "admin-tls",
     "appenddirname",
     "appendfilename",
     "appendonly",
@@ -134,7 +136,7 @@ fn every_directive_survives_a_rewrite() -> Result<()> {
     // with them.
     let mut lines = String::new();
     for (name, value) in &defaults {
-        let tls = name.starts_with("tls-") || name == "admin-tls";
+        let tls = name.starts_with("tls-");
         if tls || UNCHANGED_DIRECTIVES.contains(&&**name) {
             continue;
         }
