@@ -83,7 +83,7 @@ function clusterFigures(cluster, rows) {
 function clusterRows(nodes, shards, cluster) {
   const details = new Map(shards.flatMap((shard) => toObject(shard).nodes.map(toObject)).map((one) => [one.id, one]));
   const offset = (id) => details.get(id)?.['replication-offset'];
-  const vote = (id) => (cluster.cluster_raft_voter_ids?.includes(id) ? 'Voter' : MISSING);
+  const vote = (id) => (cluster.cluster_raft_voter_ids?.includes(id) ? 'Voter' : 'Non-voter');
   const health = (id) => ({ online: ONLINE, loading: SYNCING })[details.get(id)?.health] ?? FAILED;
   const withReplicas = (primary) => [primary, ...nodes.filter((node) => node.primaryId === primary.id)];
   const primaries = nodes.filter((node) => node.primaryId === '-');
