@@ -2,7 +2,7 @@
 
 import { call, inCluster, info, may } from './api.js';
 import { h, refill, setMessage } from './dom.js';
-import { bytes, count, duration, MISSING, plural } from './format.js';
+import { bytes, count, duration, plural } from './format.js';
 import { infoRows, parseInfo, toObject } from './replies.js';
 import { loadMigrations, loadNodes, printRanges, slotMap, SLOTS } from './slots.js';
 import { table } from './table.js';
