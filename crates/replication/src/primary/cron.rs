@@ -22,7 +22,8 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 #[derive(Debug, Default)]
 pub struct CronTimes {
     second_ms: i64,
-    ping_ms: i64,
+    /// Start of the current ping period. `None` before the first tick.
+    ping_ms: Option<i64>,
 }
 
 /// Runs the periodic replication tasks. Called on every cron tick.
@@ -38,8 +39,8 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     end_silent(replication, steady_ms);
     primary.refresh_good(replication);
     let period_ms = replication.engine.config.int(Param::ReplPingReplicaPeriod) * 1000;
-    if steady_ms - clock.ping_ms >= period_ms {
-        clock.ping_ms = steady_ms;
+    if steady_ms - *clock.ping_ms.get_or_insert(steady_ms) >= period_ms {
+        clock.ping_ms = Some(steady_ms);
         if primary.count() > 0 && replication.append_control(PING).is_some() {
             replication.engine.log.notify();
         }
