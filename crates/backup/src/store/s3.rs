@@ -68,8 +68,9 @@ impl S3Store {
                 "use s3://BUCKET/PREFIX with only letters, digits, '-', '_', '.' and '/'",
             ));
         }
-        let bucket = bucket(segments[0], options)
-            .ok_or_else(|| failed("the S3 endpoint must have the form http[s]://HOST[:PORT]"))?;
+        let bucket = bucket(segments[0], options).ok_or_else(|| {
+            failed("the S3 endpoint must have the form http[s]://HOST[:PORT], with an ASCII host name")
+        })?;
         let credentials = credentials
             .or_else(Credentials::from_env)
             .ok_or_else(|| failed("no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"))?;

@@ -391,21 +391,20 @@ pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<
             shared: Arc::clone(&shared),
         };
         let service = BusServer::new(receiver).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let mut server = Server::builder()
+        let server = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_INTERVAL));
-        let router = server.add_service(service);
         let (tls, shared) = (parts.security.tls(), Arc::clone(&shared));
         let guarded = accept::guard(listener, tls.is_some(), Arc::clone(&shared));
         tokio::spawn(async move {
             let served = match tls {
                 Some(tls) => {
-                    router
-                        .serve_with_incoming(accept::secure(guarded, tls, shared))
+                    server
+                        .serve_with_incoming(service, accept::secure(guarded, tls, shared))
                         .await
                 }
-                None => router.serve_with_incoming(guarded).await,
+                None => server.serve_with_incoming(service, guarded).await,
             };
             if let Err(error) = served {
                 tracing::error!("the cluster bus: {error}");
