@@ -6,7 +6,7 @@ use holdfast_storage::types::extension::ExtensionValue;
 use tikv_jemalloc_ctl::thread::{allocatedp, deallocatedp};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 const PROFILE: &str = r#"{"id":48213,"name":"Ada Lovelace","email":"ada.lovelace@example.com","active":true,"score":93.5,
     "tags":["math","computing","poetry"],"address":{"street":"12 St James's Square","city":"London","zip":"SW1Y 4JH"}}"#;

@@ -23,7 +23,7 @@ use holdfast_tests::wait::poll_until;
 
 /// The allocator of the real server. The server needs jemalloc to measure its memory use.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 /// A server without sockets.
 struct InProcess {

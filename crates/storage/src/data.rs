@@ -234,7 +234,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 let changed_kind = entry.kind() != old_kind;
                 let new_next_field = entry.next_field_expiry_ms();
                 if at != had {
-                    table.note_expiry(pos);
+                    table.note_expiry(pos, had.is_some());
                 }
                 keyspace.note_fields(d, key, next_field, new_next_field);
                 if changed_kind && shard.is_awaited(db, key) {
@@ -350,8 +350,10 @@ impl<'a, 'k> Data<'a, 'k> {
         let shard = self.locked.shard(s);
         save_pre_image(shard, self.db, pos);
         let table = &mut shard.dbs[db].table;
-        table.get_mut(pos).set_expire_at_ms(at);
-        table.note_expiry(pos);
+        let entry = table.get_mut(pos);
+        let had = entry.has_expiry();
+        entry.set_expire_at_ms(at);
+        table.note_expiry(pos, had);
         true
     }
 

@@ -21,3 +21,5 @@ pub mod value;
 pub use holdfast_algorithms::{
     bitfield, bitops, digest, geo, geosearch, glob, grisu, hll, longdouble, numeric,
 };
+
+pub use encoding::allocator::Allocator;

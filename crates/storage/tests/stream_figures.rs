@@ -4,7 +4,7 @@
 use holdfast_storage::types::stream::{Stream, StreamId, StreamLimits};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 const STREAMS: u64 = 100;
 const ENTRIES: u64 = 1_000_000;

@@ -13,7 +13,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 const MEMBERS: usize = 1_000_000;
 const PROBES: usize = 300_000;

@@ -7,7 +7,7 @@ use holdfast_threads::{blocking, memory, runtime, spawn};
 use tikv_jemalloc_ctl::{epoch, stats};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 const MB: usize = 1 << 20;
 

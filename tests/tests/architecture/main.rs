@@ -67,8 +67,9 @@ fn dependencies_point_downward() {
         let user = short_name(&package.name);
         for dependency in package.dependencies.iter().filter(|d| d.path.is_some()) {
             let used = short_name(&dependency.name);
-            let is_test_support =
-                used == "tests" && dependency.kind == cargo_metadata::DependencyKind::Development;
+            // Tests that measure memory need the allocator, which is in `storage`.
+            let is_test_support = matches!(used, "tests" | "storage")
+                && dependency.kind == cargo_metadata::DependencyKind::Development;
             assert!(
                 is_test_support || may_use(user, used),
                 "{user} must not depend on {used}"
@@ -108,6 +109,16 @@ fn unsafe_stays_in_one_folder() {
         });
         let may = path.contains("crates/storage/src/encoding/") || path.contains("crates/storage/tests/");
         assert!(!has || may, "{path} has unsafe code");
+    });
+}
+
+#[test]
+fn jemalloc_is_used_only_through_the_wrapper_that_keeps_alignments() {
+    each_source(&["crates", "tests", "fuzz"], |path, text| {
+        assert!(
+            !text.contains("tikv_jemallocator") || path.ends_with("encoding/allocator.rs"),
+            "{path}: use holdfast_storage::Allocator"
+        );
     });
 }
 

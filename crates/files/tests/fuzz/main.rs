@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tikv_jemalloc_ctl::thread;
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 /// Runs `read` and asserts that it allocates at most `1 MiB + 100 * input.len()` bytes. The factor is large because a
 /// one-byte argument takes 40 bytes on the heap, and because a buffer is counted again each time it grows.

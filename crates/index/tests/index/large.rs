@@ -9,7 +9,7 @@ use tikv_jemalloc_ctl::thread;
 use crate::support::{definition, hash, plan, run, slot};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 const SCHEMA: &str = "PREFIX 1 doc: SCHEMA text TEXT color TAG shop TAG price NUMERIC time NUMERIC";
 const VOCABULARY: f64 = 50_000.0;

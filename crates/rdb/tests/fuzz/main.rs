@@ -26,7 +26,7 @@ use holdfast_storage::value::Value;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 
 /// Returns the number of bytes that the decoder may allocate for an input of `input` bytes, including all copies and
 /// reallocations. This budget covers fixed buffers, the worst-case LZF expansion (a factor of 88), and the overhead of

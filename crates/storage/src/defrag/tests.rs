@@ -8,7 +8,7 @@ use crate::types::{hash::Hash, list::List, set::Set, zset::Zset};
 use crate::value::{Value, ValueRef};
 
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: crate::Allocator = crate::Allocator;
 
 /// Returns a value of each core type, with `count` elements of `len` bytes.
 fn values(count: u64, len: usize) -> [Value; 6] {

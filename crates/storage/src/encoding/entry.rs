@@ -19,6 +19,8 @@
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
+use std::marker::PhantomData;
+use std::num::NonZeroU32;
 use std::ptr::NonNull;
 
 use bytes::Bytes;
@@ -68,11 +70,23 @@ const _: () = {
     assert!(size_of::<Stream>() == 8 && align_of::<Stream>() <= 8);
     assert!(size_of::<Extension>() == 8 && align_of::<Extension>() <= 8);
     assert!(size_of::<Box<HeapStr>>() == 8);
-    assert!(size_of::<Option<Entry>>() == 8);
+    assert!(size_of::<Option<Entry>>() == 6);
 };
 
-/// An owning pointer to an entry.
-pub struct Entry(NonNull<u8>);
+/// An owning pointer to an entry. It takes 6 bytes, because addresses have 48 bits (ADR 0046).
+#[repr(C, packed(2))]
+pub struct Entry {
+    /// Bits 3 to 31 of the address, plus [`POINTER_PRESENT`] and [`POINTER_EXPIRES`].
+    low: NonZeroU32,
+    /// Bits 32 to 47 of the address.
+    high: u16,
+    owns: PhantomData<NonNull<u8>>,
+}
+
+/// Always set in a pointer, so that `Option<Entry>` needs no extra byte.
+const POINTER_PRESENT: NonZeroU32 = NonZeroU32::MIN;
+/// A copy of the header's `TTL` flag. With it, a search for expired keys need not read the other entries.
+const POINTER_EXPIRES: u32 = 2;
 
 // SAFETY: an entry owns all the data that it points to, and every owned type is `Send` (checked below).
 unsafe impl Send for Entry {}
@@ -107,18 +121,23 @@ impl EntryHeader {
             vlen,
         }
     }
+    #[inline]
     fn lens_at(self) -> usize {
         HEADER + if self.flags & TTL != 0 { 8 } else { 0 }
     }
+    #[inline]
     fn word_at(self) -> usize {
         self.lens_at() + if self.flags & LONG != 0 { 8 } else { 0 }
     }
+    #[inline]
     fn key_at(self) -> usize {
         self.word_at() + if self.payload == P_INLINE { 0 } else { 8 }
     }
+    #[inline]
     fn value_at(self) -> usize {
         self.key_at() + self.klen
     }
+    #[inline]
     fn layout(self) -> Layout {
         let size = size_class::round_up(self.value_at() + self.vlen);
         Layout::from_size_align(size, ALIGN).expect("a key and an inline value are far below isize::MAX")
@@ -152,7 +171,7 @@ impl Entry {
         let entry = Self::alloc(shape, key, expire_at_ms);
         // SAFETY: every payload kind except `P_INLINE` reserves an 8-byte word at this 8-aligned offset. `value` is
         // moved into that word.
-        unsafe { entry.0.as_ptr().add(shape.word_at()).cast::<T>().write(value) };
+        unsafe { entry.start().add(shape.word_at()).cast::<T>().write(value) };
         entry
     }
 
@@ -170,12 +189,19 @@ impl Entry {
     }
 
     /// Returns the key.
-    #[inline]
+    #[inline(always)]
     pub fn key(&self) -> &[u8] {
         let s = self.shape();
         // SAFETY: `key_at..key_at + klen` is initialized. The range lies inside the allocation, because `alloc` sized
         // the allocation for this layout.
-        unsafe { std::slice::from_raw_parts(self.0.as_ptr().add(s.key_at()), s.klen) }
+        unsafe { std::slice::from_raw_parts(self.start().add(s.key_at()), s.klen) }
+    }
+
+    /// Returns `true` if the key has an expiry. Does not read the entry's memory.
+    #[inline]
+    pub fn has_expiry(&self) -> bool {
+        let low = self.low;
+        low.get() & POINTER_EXPIRES != 0
     }
 
     /// Returns the key's expiry as Unix time in milliseconds.
@@ -185,7 +211,7 @@ impl Entry {
             return None;
         }
         // SAFETY: the TTL flag means that an initialized i64 follows the header; the offset is a multiple of 8.
-        Some(unsafe { self.0.as_ptr().add(HEADER).cast::<i64>().read() })
+        Some(unsafe { self.start().add(HEADER).cast::<i64>().read() })
     }
 
     /// Sets the expiry, or removes it if `at` is `None`. May move the entry's bytes.
@@ -193,7 +219,7 @@ impl Entry {
         let old = self.shape();
         if let (true, Some(ms)) = (old.flags & TTL != 0, at) {
             // SAFETY: the TTL flag is set, so an 8-aligned i64 follows the header.
-            unsafe { self.0.as_ptr().add(HEADER).cast::<i64>().write(ms) };
+            unsafe { self.start().add(HEADER).cast::<i64>().write(ms) };
             return;
         }
         if (old.flags & TTL != 0) == at.is_some() {
@@ -213,12 +239,12 @@ impl Entry {
     /// Prefetches the entry's first two cache lines, which hold the key and a short value.
     #[inline]
     pub fn prefetch(&self) {
-        super::prefetch::prefetch(self.0.as_ptr());
-        super::prefetch::prefetch(self.0.as_ptr().wrapping_add(64));
+        super::prefetch::prefetch(self.start());
+        super::prefetch::prefetch(self.start().wrapping_add(64));
     }
 
     /// Returns the type of the value.
-    #[inline]
+    #[inline(always)]
     pub fn kind(&self) -> Kind {
         match self.byte(0) {
             P_INT | P_INLINE | P_HEAP => Kind::String,
@@ -265,7 +291,7 @@ impl Entry {
     pub fn set_access(&mut self, clock: u32) {
         let v = (self.word4() & 0xFF00_0000) | (clock & 0x00FF_FFFF);
         // SAFETY: bytes 4..8 belong to the header; the offset is aligned to 4.
-        unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
+        unsafe { self.start().add(4).cast::<u32>().write(v) };
     }
 
     /// Returns the entry's snapshot generation number (its epoch). A running snapshot still has to save every entry
@@ -280,22 +306,22 @@ impl Entry {
     pub fn set_epoch(&mut self, epoch: u8) {
         let v = (self.word4() & 0x00FF_FFFF) | u32::from(epoch) << 24;
         // SAFETY: bytes 4..8 belong to the header, and the offset is aligned to 4.
-        unsafe { self.0.as_ptr().add(4).cast::<u32>().write(v) };
+        unsafe { self.start().add(4).cast::<u32>().write(v) };
     }
 
     /// Returns the value.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self) -> ValueRef<'_> {
         let s = self.shape();
         // SAFETY: the payload kind identifies the type stored in the 8-aligned word. `new_word` initialized the word,
         // and it stays valid until `take_owned` or drop. The bytes of an inline value are initialized. The borrow is
         // tied to `&self`.
         unsafe {
-            let word = self.0.as_ptr().add(s.word_at());
+            let word = self.start().add(s.word_at());
             match s.payload {
                 P_INT => ValueRef::Int(word.cast::<i64>().read()),
                 P_INLINE => ValueRef::Str {
-                    bytes: std::slice::from_raw_parts(self.0.as_ptr().add(s.value_at()), s.vlen),
+                    bytes: std::slice::from_raw_parts(self.start().add(s.value_at()), s.vlen),
                     raw: s.flags & RAW != 0 || s.vlen > MAX_EMBSTR_BYTES,
                 },
                 P_HEAP => ValueRef::Heap(&*word.cast::<Box<HeapStr>>()),
@@ -311,17 +337,17 @@ impl Entry {
     }
 
     /// Returns a mutable reference to the value.
-    #[inline]
+    #[inline(always)]
     pub fn value_mut(&mut self) -> ValueMut<'_> {
         let s = self.shape();
         // SAFETY: the payload is initialized, aligned and of the type given by its kind (see `value`). `&mut self`
         // makes the borrow exclusive.
         unsafe {
-            let word = self.0.as_ptr().add(s.word_at());
+            let word = self.start().add(s.word_at());
             match s.payload {
                 P_INT => ValueMut::Int(&mut *word.cast::<i64>()),
                 P_INLINE => ValueMut::Str(std::slice::from_raw_parts_mut(
-                    self.0.as_ptr().add(s.value_at()),
+                    self.start().add(s.value_at()),
                     s.vlen,
                 )),
                 P_HEAP => ValueMut::Heap(&mut *word.cast::<Box<HeapStr>>()),
@@ -359,7 +385,8 @@ impl Entry {
         debug_assert!(value.len() <= MAX_INLINE_BYTES);
         let old = self.shape();
         let new = EntryHeader::new(P_INLINE, old.klen, value.len(), expire_at_ms.is_some(), raw);
-        if old.payload == P_INLINE && old.key_at() == new.key_at() && old.layout() == new.layout() {
+        let fits = || old.vlen == new.vlen || old.layout() == new.layout();
+        if old.payload == P_INLINE && old.key_at() == new.key_at() && fits() {
             self.write_header(new, expire_at_ms);
             self.inline_mut(new).copy_from_slice(value);
             return None;
@@ -372,11 +399,14 @@ impl Entry {
     }
 
     /// Replaces the value with an integer. If the old value was also an integer, the entry is updated in place.
+    #[inline]
     pub fn replace_int(&mut self, value: i64, expire_at_ms: Option<i64>) -> Option<Value> {
         let same_shape = self.expire_at_ms().is_some() == expire_at_ms.is_some();
         if let (ValueMut::Int(v), true) = (self.value_mut(), same_shape) {
             *v = value;
-            self.set_expire_at_ms(expire_at_ms);
+            if expire_at_ms.is_some() {
+                self.set_expire_at_ms(expire_at_ms);
+            }
             return None;
         }
         self.replace(Value::Int(value), expire_at_ms)
@@ -438,6 +468,27 @@ impl Entry {
         self.shape().layout().size()
     }
 
+    /// Returns the address of the allocation.
+    #[inline(always)]
+    fn start(&self) -> *mut u8 {
+        let (low, high) = (self.low, self.high);
+        let address = u64::from(high) << 32 | u64::from(low.get() & !(ALIGN as u32 - 1));
+        std::ptr::with_exposed_provenance_mut(address as usize)
+    }
+
+    /// Stores the address of the allocation, which must be aligned to [`ALIGN`]. Aborts the process if the address is
+    /// null or has more than 48 bits. Linux returns longer addresses only to programs that ask for them.
+    #[inline]
+    fn set_start(&mut self, start: *mut u8, layout: Layout) {
+        let address = start.expose_provenance() as u64;
+        let (Ok(high), false) = (u16::try_from(address >> 32), start.is_null()) else {
+            handle_alloc_error(layout)
+        };
+        let expires = if self.has_expiry() { POINTER_EXPIRES } else { 0 };
+        (self.low, self.high) = (POINTER_PRESENT | address as u32 | expires, high);
+    }
+
+    #[inline(always)]
     fn shape(&self) -> EntryHeader {
         let flags = self.byte(1);
         let (klen, vlen) = if flags & LONG == 0 {
@@ -446,7 +497,7 @@ impl Entry {
             let at = HEADER + if flags & TTL != 0 { 8 } else { 0 };
             // SAFETY: the LONG flag means that two initialized u32 values are stored at this 8-aligned offset.
             unsafe {
-                let p = self.0.as_ptr().add(at).cast::<u32>();
+                let p = self.start().add(at).cast::<u32>();
                 (p.read() as usize, p.add(1).read() as usize)
             }
         };
@@ -462,19 +513,20 @@ impl Entry {
     fn byte(&self, i: usize) -> u8 {
         debug_assert!(i < HEADER);
         // SAFETY: the header's 8 bytes are always allocated and initialised.
-        unsafe { self.0.as_ptr().add(i).read() }
+        unsafe { self.start().add(i).read() }
     }
 
     #[inline]
     fn word4(&self) -> u32 {
         // SAFETY: bytes 4..8 belong to the header; the offset is aligned to 4.
-        unsafe { self.0.as_ptr().add(4).cast::<u32>().read() }
+        unsafe { self.start().add(4).cast::<u32>().read() }
     }
 
+    #[inline(always)]
     fn inline_mut(&mut self, s: EntryHeader) -> &mut [u8] {
         // SAFETY: `s` describes this entry's layout, so the range lies inside the allocation. The bytes are initialized
         // even in a new entry, because `alloc` zeroes the value range.
-        unsafe { std::slice::from_raw_parts_mut(self.0.as_ptr().add(s.value_at()), s.vlen) }
+        unsafe { std::slice::from_raw_parts_mut(self.start().add(s.value_at()), s.vlen) }
     }
 
     /// Allocates an entry and writes its header, lengths and key. The space for an inline value is zeroed. The 8-byte
@@ -482,27 +534,36 @@ impl Entry {
     fn alloc(shape: EntryHeader, key: &[u8], expire_at_ms: Option<i64>) -> Self {
         assert!(key.len() <= KEY_MAX, "key longer than the protocol allows");
         let layout = shape.layout();
-        // SAFETY: the layout has a size of at least 16.
+        // SAFETY: the layout has a size of at least 8.
         let p = unsafe { alloc(layout) };
-        let Some(p) = NonNull::new(p) else {
-            handle_alloc_error(layout)
+        let mut entry = Self {
+            low: POINTER_PRESENT,
+            high: 0,
+            owns: PhantomData,
         };
+        entry.set_start(p, layout);
         // SAFETY: `p` points to a new allocation of at least `value_at + vlen` bytes.
         unsafe {
-            p.as_ptr().cast::<u64>().write(0);
-            p.as_ptr()
-                .add(shape.key_at())
+            p.cast::<u64>().write(0);
+            p.add(shape.key_at())
                 .copy_from_nonoverlapping(key.as_ptr(), key.len());
-            p.as_ptr().add(shape.value_at()).write_bytes(0, shape.vlen);
+            p.add(shape.value_at()).write_bytes(0, shape.vlen);
         }
-        let mut entry = Self(p);
         entry.write_header(shape, expire_at_ms);
         entry
     }
 
+    #[inline(always)]
     fn write_header(&mut self, s: EntryHeader, expire_at_ms: Option<i64>) {
         debug_assert_eq!(s.flags & TTL != 0, expire_at_ms.is_some());
-        let p = self.0.as_ptr();
+        let p = self.start();
+        let expires = if expire_at_ms.is_some() {
+            POINTER_EXPIRES
+        } else {
+            0
+        };
+        let low = self.low;
+        self.low = POINTER_PRESENT | low.get() & !POINTER_EXPIRES | expires;
         // SAFETY: the header, expiry and lengths lie inside the allocation, because it has the layout that `s`
         // requires.
         unsafe {
@@ -538,13 +599,13 @@ impl Entry {
         // moved.
         unsafe {
             if grow {
-                let p = realloc(self.0.as_ptr(), from, to.size());
-                self.0 = NonNull::new(p).unwrap_or_else(|| handle_alloc_error(to));
+                let p = realloc(self.start(), from, to.size());
+                self.set_start(p, to);
             }
-            shift(self.0.as_ptr(), self.0.as_ptr());
+            shift(self.start(), self.start());
             if to.size() < from.size() {
-                let p = realloc(self.0.as_ptr(), from, to.size());
-                self.0 = NonNull::new(p).unwrap_or_else(|| handle_alloc_error(to));
+                let p = realloc(self.start(), from, to.size());
+                self.set_start(p, to);
             }
         }
         self.write_header(new, at);
@@ -561,7 +622,7 @@ impl Entry {
         // twice, because the payload kind is changed to `P_INT` right after the read. That change keeps the entry's
         // layout.
         unsafe {
-            let word = self.0.as_ptr().add(s.word_at());
+            let word = self.start().add(s.word_at());
             let value = match s.payload {
                 P_HEAP => Value::Heap(word.cast::<Box<HeapStr>>().read()),
                 P_LIST => Value::List(word.cast::<List>().read()),
@@ -572,7 +633,7 @@ impl Entry {
                 P_EXTENSION => Value::Extension(word.cast::<Extension>().read()),
                 other => unreachable!("entry with payload kind {other}"),
             };
-            self.0.as_ptr().write(P_INT);
+            self.start().write(P_INT);
             word.cast::<u64>().write(0);
             Some(value)
         }
@@ -582,8 +643,10 @@ impl Entry {
 impl Defragment for Entry {
     fn defragment(&mut self, step: usize, relocator: &mut Relocator) -> bool {
         if step == 0 {
+            let layout = self.shape().layout();
             // SAFETY: the entry owns an allocation with this layout, and nothing else points into it.
-            self.0 = unsafe { relocator.raw(self.0, self.shape().layout()) };
+            let start = unsafe { relocator.raw(NonNull::new_unchecked(self.start()), layout) };
+            self.set_start(start.as_ptr(), layout);
         }
         match self.value_mut() {
             ValueMut::Int(_) | ValueMut::Str(_) | ValueMut::Extension(_) => false,
@@ -606,7 +669,7 @@ impl Drop for Entry {
         drop(self.take_owned());
         let layout = self.shape().layout();
         // SAFETY: the pointer came from `alloc` or `realloc`, called with exactly the entry's current layout.
-        unsafe { dealloc(self.0.as_ptr(), layout) };
+        unsafe { dealloc(self.start(), layout) };
     }
 }
 
@@ -641,7 +704,7 @@ mod tests {
         );
         assert_eq!(
             Entry::new_str(&[b'k'; 16], &[b'v'; 32], None, false).allocation_size(),
-            64
+            56
         );
         assert_eq!(
             Entry::new_str(&[b'k'; 16], &[b'v'; 32], Some(1), false).allocation_size(),
@@ -673,7 +736,9 @@ mod tests {
                         (e.key(), text(&e), e.expire_at_ms()),
                         (&key[..], vb.clone(), Some(78))
                     );
+                    assert!(e.has_expiry());
                     e.set_expire_at_ms(None);
+                    assert!(!e.has_expiry());
                     assert_eq!(
                         (e.key(), text(&e), e.expire_at_ms()),
                         (&key[..], vb.clone(), None)

@@ -2,6 +2,7 @@
 //!
 //! Must not know: commands, replies.
 
+pub mod allocator;
 pub mod big_zset;
 pub mod block_map;
 mod chunked;

@@ -1,5 +1,5 @@
-//! The allocator's size classes. Up to 128 bytes, they are multiples of 16. Above that, there are four classes for each
-//! power of two.
+//! The allocator's size classes. Up to 64 bytes, they are multiples of 8. Above that, there are four classes for each
+//! power of two. `.cargo/config.toml` configures jemalloc accordingly.
 
 /// The largest class that jemalloc packs into slabs, in bytes. A larger allocation starts at a random offset in its
 /// first page, so it occupies an extra 4 KiB of resident memory.
@@ -19,7 +19,7 @@ pub(super) fn round_down(size: usize) -> usize {
 
 #[inline]
 fn spacing(size: usize) -> usize {
-    1 << ((size | 64).ilog2() - 2)
+    1 << ((size | 32).ilog2() - 2)
 }
 
 #[cfg(test)]
@@ -29,7 +29,7 @@ mod tests {
     #[test]
     fn sizes_round_to_the_neighboring_classes() {
         for pair in [
-            0, 16, 32, 48, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640,
+            0, 8, 16, 24, 32, 40, 48, 56, 64, 80, 96, 112, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640,
         ]
         .windows(2)
         {

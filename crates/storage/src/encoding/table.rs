@@ -2,53 +2,54 @@
 //!
 //! ```text
 //! chunks:  [ 64 buckets ][ 64 buckets ][ ... ]      grows one bucket at a time, never fully rehashed
-//! bucket:  | tag x 7 | ttl bits | entry x 7 |        64 bytes; tags are 8 hash bits, all 7 compared together
+//! bucket:  | tag x 9 | stash filter | entry x 9 |    64 bytes; a tag is 8 hash bits, an entry is a 6-byte pointer
 //! stash:   [(bucket, tag, entry), ...] per chunk      entries that overflowed their bucket
 //! ```
 //!
 //! A lookup reads the bucket's cache line and, if a tag matches, the entry.
 //!
-//! Unlike Redis, Holdfast has no separate table of keys with a TTL. Instead, each bucket has one TTL bit per key, and
+//! Unlike Redis, Holdfast has no separate table of keys with a TTL. Instead, each entry pointer has a TTL bit, and
 //! each chunk stores a lower bound on its expiry times. A search for expired keys reads only the keys whose bit is set.
 //!
 //! Must not know: time (the caller passes it), databases, effects.
+
+use std::num::NonZeroU64;
 
 use rand::Rng;
 
 use super::entry::Entry;
 use super::relocate::{Defragment, Relocator};
 
-const SLOTS: usize = 7;
+const SLOTS: usize = 9;
 const CHUNK: usize = 64;
 const CHUNK_BITS: u32 = CHUNK.trailing_zeros();
-/// Maximum load factor, as a fraction (11/2). The table grows when the average number of entries per bucket exceeds it.
+/// Maximum load factor, as a fraction (15/2). The table grows when the average number of entries per bucket exceeds it.
 ///
-/// At this load, about a tenth of the entries do not fit in their bucket and go to an overflow list (the stash). The
-/// table then takes 13.7 bytes per entry. A higher load would save one byte but double the overflow.
-const MAX_LOAD_FACTOR: (usize, usize) = (11, 2);
+/// At this load, up to a seventh of the entries do not fit in their bucket and go to an overflow list (the stash). The
+/// table then takes about 10 bytes per entry.
+const MAX_LOAD_FACTOR: (usize, usize) = (15, 2);
 /// Minimum load factor. The table shrinks when the average number of entries per bucket falls below it.
-const MIN_LOAD_FACTOR: usize = 2;
+const MIN_LOAD_FACTOR: usize = 3;
 /// Number of buckets added to a chunk's capacity each time it grows.
 const GROWTH_STEP_BUCKETS: usize = 8;
-const STASHED: u8 = 0x80;
 
-#[repr(align(64))]
+#[repr(C, align(64))]
 #[derive(Default)]
 struct Bucket {
     /// Hash tag of each slot; 0 means empty.
     tags: [u8; SLOTS],
-    /// Flag bits. Bit i (0 to 6) is set if the entry in slot i has an expiry. Bit 7 is set if some of the bucket's
-    /// entries are in the chunk's overflow list (`stash`).
-    marks: u8,
+    /// The union of [`stash_bit`] over the bucket's entries in the chunk's stash. It is 0 unless the bucket is full.
+    stash_filter: u8,
     slots: [Option<Entry>; SLOTS],
 }
 
 struct Stashed {
     bucket: u8,
     tag: u8,
-    ttl: bool,
     entry: Entry,
 }
+
+const _: () = assert!(size_of::<Bucket>() == 64 && size_of::<Stashed>() == 8);
 
 struct BucketChunk {
     buckets: Vec<Bucket>,
@@ -57,13 +58,28 @@ struct BucketChunk {
     min_expire_ms: i64,
 }
 
-/// An entry's position, valid until the next insertion or removal.
+/// An entry's position, valid until the next insertion or removal. It is one word, so that it is passed in a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pos {
-    chunk: u32,
-    bucket: u8,
-    /// The slot in the bucket, or `SLOTS + i` for entry i of the overflow list (`stash`).
-    slot: u32,
+pub struct Pos(NonZeroU64);
+
+impl Pos {
+    /// Creates the position of a slot in bucket number `index`. Slot `SLOTS + i` is entry i of the chunk's stash.
+    #[inline(always)]
+    fn new(index: usize, slot: usize) -> Self {
+        const PRESENT: NonZeroU64 = NonZeroU64::new(1 << 63).unwrap();
+        Self(PRESENT | (index as u64) << 24 | slot as u64)
+    }
+
+    /// Returns the chunk, the bucket within that chunk, and the slot.
+    #[inline(always)]
+    fn parts(self) -> (usize, usize, usize) {
+        let index = (self.0.get() << 1 >> 25) as usize;
+        (
+            index >> CHUNK_BITS,
+            index & (CHUNK - 1),
+            self.0.get() as usize & 0xFF_FFFF,
+        )
+    }
 }
 
 /// The hash table of keys for one database in one shard.
@@ -71,12 +87,61 @@ pub struct Pos {
 pub struct KeyTable {
     chunks: Vec<BucketChunk>,
     buckets: usize,
+    /// The hash bits that select a bucket: the next power of two from `buckets`, minus 1.
+    mask: usize,
     len: usize,
     volatile: usize,
 }
 
+#[inline(always)]
 fn tag_of(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)
+}
+
+#[inline(always)]
+fn stash_bit(tag: u8) -> u8 {
+    1 << (tag % 8)
+}
+
+impl BucketChunk {
+    /// Iterates over the entries of bucket `b` that are in the stash.
+    fn stashed(&self, b: usize) -> impl Iterator<Item = &Stashed> {
+        let stash = if self.buckets[b].stash_filter == 0 {
+            &[]
+        } else {
+            &self.stash[..]
+        };
+        stash.iter().filter(move |s| usize::from(s.bucket) == b)
+    }
+
+    /// Iterates over all entries of bucket `b`.
+    fn entries(&self, b: usize) -> impl Iterator<Item = &Entry> {
+        let slots = self.buckets[b].slots.iter().flatten();
+        slots.chain(self.stashed(b).map(|s| &s.entry))
+    }
+
+    /// Iterates over all entries of the chunk.
+    fn iter(&self) -> impl Iterator<Item = &Entry> {
+        let slots = self.buckets.iter().flat_map(|b| b.slots.iter().flatten());
+        slots.chain(self.stash.iter().map(|s| &s.entry))
+    }
+
+    /// Returns the stash index of the first entry of bucket `b` that has this tag and satisfies `is_match`.
+    #[inline(never)]
+    fn find_stashed(&self, b: usize, tag: u8, is_match: impl Fn(&Entry) -> bool) -> Option<usize> {
+        let wanted = [b as u8, tag];
+        self.stash
+            .iter()
+            .position(|s| [s.bucket, s.tag] == wanted && is_match(&s.entry))
+    }
+
+    /// Removes entry `index` from the stash.
+    fn unstash(&mut self, index: usize) -> Stashed {
+        let taken = self.stash.swap_remove(index);
+        let b = usize::from(taken.bucket);
+        self.buckets[b].stash_filter = self.stashed(b).fold(0, |filter, s| filter | stash_bit(s.tag));
+        taken
+    }
 }
 
 impl KeyTable {
@@ -114,85 +179,86 @@ impl KeyTable {
 
     /// Returns the bucket index for a hash. The index is the hash's low bits, with one extra bit if the bucket has
     /// already been split.
+    #[inline(always)]
     fn bucket_of(&self, hash: u64) -> usize {
-        let low = self.buckets.next_power_of_two() >> 1; // for example, 4 if there are 5 to 8 buckets
-        let wide = (hash as usize) & ((low << 1).max(1) - 1);
+        let wide = hash as usize & self.mask;
         if wide < self.buckets {
             wide
         } else {
-            wide & low.wrapping_sub(1)
+            wide & (self.mask >> 1)
         }
     }
 
     /// Finds the position of the entry with this key.
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<Pos> {
-        if self.buckets == 0 {
-            return None;
-        }
+        self.find_entry(hash, key).map(|(pos, _)| pos)
+    }
+
+    /// Finds the entry with this key, and its position.
+    #[inline(always)]
+    pub fn find_entry(&self, hash: u64, key: &[u8]) -> Option<(Pos, &Entry)> {
         let index = self.bucket_of(hash);
-        let chunk = &self.chunks[index >> CHUNK_BITS];
+        let chunk = self.chunks.get(index >> CHUNK_BITS)?;
         let b = index & (CHUNK - 1);
-        let bucket = &chunk.buckets[b];
-        let tag = tag_of(hash);
+        let (bucket, tag) = (&chunk.buckets[b], tag_of(hash));
         let mut hits = match_tags(&bucket.tags, tag);
-        while hits != 0 {
-            let slot = (hits.trailing_zeros() / 8) as usize;
-            if bucket.slots[slot].as_ref().is_some_and(|e| e.key() == key) {
-                return Some(Pos {
-                    chunk: (index >> CHUNK_BITS) as u32,
-                    bucket: b as u8,
-                    slot: slot as u32,
-                });
+        loop {
+            let slot = first_candidate(hits);
+            if bucket.tags[slot] == tag
+                && let Some(entry) = &bucket.slots[slot]
+                && keys_equal(entry.key(), key)
+            {
+                return Some((Pos::new(index, slot), entry));
+            }
+            if hits == 0 {
+                break;
             }
             hits &= hits - 1;
         }
-        if bucket.marks & STASHED != 0 {
-            let at = chunk
-                .stash
-                .iter()
-                .position(|s| s.bucket == b as u8 && s.tag == tag && s.entry.key() == key)?;
-            return Some(Pos {
-                chunk: (index >> CHUNK_BITS) as u32,
-                bucket: b as u8,
-                slot: (SLOTS + at) as u32,
-            });
+        if bucket.stash_filter & stash_bit(tag) == 0 {
+            return None;
         }
-        None
+        let at = chunk.find_stashed(b, tag, |entry| entry.key() == key)?;
+        Some((Pos::new(index, SLOTS + at), &chunk.stash[at].entry))
     }
 
     /// Prefetches the bucket for this hash.
-    #[inline]
+    #[inline(always)]
     pub fn prefetch_bucket(&self, hash: u64) {
-        if self.buckets > 0 {
-            let index = self.bucket_of(hash);
-            let bucket = &raw const self.chunks[index >> CHUNK_BITS].buckets[index & (CHUNK - 1)];
-            super::prefetch::prefetch(bucket.cast());
+        let index = self.bucket_of(hash);
+        if let Some(chunk) = self.chunks.get(index >> CHUNK_BITS) {
+            super::prefetch::prefetch(chunk.buckets.as_ptr().wrapping_add(index & (CHUNK - 1)).cast());
         }
     }
 
     /// Prefetches the entry that most likely matches this hash. This reads the bucket, so the bucket should already be
     /// in the CPU cache.
-    #[inline]
+    #[inline(always)]
     pub fn prefetch_entry(&self, hash: u64) {
-        if self.buckets > 0 {
-            let index = self.bucket_of(hash);
-            let bucket = &self.chunks[index >> CHUNK_BITS].buckets[index & (CHUNK - 1)];
-            let hits = match_tags(&bucket.tags, tag_of(hash));
-            if hits != 0
-                && let Some(entry) = &bucket.slots[(hits.trailing_zeros() / 8) as usize]
-            {
-                entry.prefetch();
-            }
+        let index = self.bucket_of(hash);
+        let Some(chunk) = self.chunks.get(index >> CHUNK_BITS) else {
+            return;
+        };
+        let b = index & (CHUNK - 1);
+        let (bucket, tag) = (&chunk.buckets[b], tag_of(hash));
+        let slot = first_candidate(match_tags(&bucket.tags, tag));
+        if bucket.tags[slot] == tag {
+            bucket.slots[slot].iter().for_each(Entry::prefetch);
+        } else if bucket.stash_filter & stash_bit(tag) != 0
+            && let Some(at) = chunk.find_stashed(b, tag, |_| true)
+        {
+            chunk.stash[at].entry.prefetch();
         }
     }
 
     /// Returns the entry at a position obtained from `find` or `insert`.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, pos: Pos) -> &Entry {
-        let chunk = &self.chunks[pos.chunk as usize];
-        match (pos.slot as usize).checked_sub(SLOTS) {
-            None => chunk.buckets[pos.bucket as usize].slots[pos.slot as usize]
+        let (chunk, b, slot) = pos.parts();
+        let chunk = &self.chunks[chunk];
+        match slot.checked_sub(SLOTS) {
+            None => chunk.buckets[b].slots[slot]
                 .as_ref()
                 .expect("a position names an occupied slot"),
             Some(i) => &chunk.stash[i].entry,
@@ -201,11 +267,12 @@ impl KeyTable {
 
     /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`KeyTable::note_expiry`] after
     /// changing the expiry.
-    #[inline]
+    #[inline(always)]
     pub fn get_mut(&mut self, pos: Pos) -> &mut Entry {
-        let chunk = &mut self.chunks[pos.chunk as usize];
-        match (pos.slot as usize).checked_sub(SLOTS) {
-            None => chunk.buckets[pos.bucket as usize].slots[pos.slot as usize]
+        let (chunk, b, slot) = pos.parts();
+        let chunk = &mut self.chunks[chunk];
+        match slot.checked_sub(SLOTS) {
+            None => chunk.buckets[b].slots[slot]
                 .as_mut()
                 .expect("a position names an occupied slot"),
             Some(i) => &mut chunk.stash[i].entry,
@@ -213,20 +280,10 @@ impl KeyTable {
     }
 
     /// Updates the table's record of which entries can expire. Call this after changing the expiry time of the entry at
-    /// `pos`.
-    pub fn note_expiry(&mut self, pos: Pos) {
+    /// `pos`. `had` is `true` if the entry had an expiry before the change.
+    pub fn note_expiry(&mut self, pos: Pos, had: bool) {
         let at = self.get(pos).expire_at_ms();
-        let chunk = &mut self.chunks[pos.chunk as usize];
-        let had = match (pos.slot as usize).checked_sub(SLOTS) {
-            None => {
-                let marks = &mut chunk.buckets[pos.bucket as usize].marks;
-                let bit = 1u8 << pos.slot;
-                let had = *marks & bit != 0;
-                *marks = if at.is_some() { *marks | bit } else { *marks & !bit };
-                had
-            }
-            Some(i) => std::mem::replace(&mut chunk.stash[i].ttl, at.is_some()),
-        };
+        let chunk = &mut self.chunks[pos.parts().0];
         if let Some(ms) = at {
             chunk.min_expire_ms = chunk.min_expire_ms.min(ms);
         }
@@ -242,7 +299,7 @@ impl KeyTable {
             self.split(&rehash);
         }
         self.len += 1;
-        self.volatile += usize::from(entry.expire_at_ms().is_some());
+        self.volatile += usize::from(entry.has_expiry());
         self.place(self.bucket_of(hash), tag_of(hash), entry)
     }
 
@@ -250,7 +307,7 @@ impl KeyTable {
     pub fn remove(&mut self, pos: Pos, rehash: impl Fn(&[u8]) -> u64) -> Entry {
         let entry = self.take(pos);
         self.len -= 1;
-        self.volatile -= usize::from(entry.expire_at_ms().is_some());
+        self.volatile -= usize::from(entry.has_expiry());
         if self.buckets > 1 && self.len < self.buckets * MIN_LOAD_FACTOR {
             self.merge(&rehash);
         }
@@ -280,17 +337,12 @@ impl KeyTable {
     }
 
     fn visit_bucket(&self, index: usize, visit: &mut impl FnMut(&Entry)) {
-        let chunk = &self.chunks[index >> CHUNK_BITS];
-        let b = index & (CHUNK - 1);
-        let bucket = &chunk.buckets[b];
-        bucket.slots.iter().flatten().for_each(&mut *visit);
-        if bucket.marks & STASHED != 0 {
-            chunk
-                .stash
-                .iter()
-                .filter(|s| s.bucket == b as u8)
-                .for_each(|s| visit(&s.entry));
-        }
+        self.entries(index).for_each(visit);
+    }
+
+    /// Iterates over the entries of bucket number `index`.
+    fn entries(&self, index: usize) -> impl Iterator<Item = &Entry> {
+        self.chunks[index >> CHUNK_BITS].entries(index & (CHUNK - 1))
     }
 
     /// Performs a scan step like [`KeyTable::scan`], with mutable access to the entries. Their keys and expiry times must
@@ -317,7 +369,7 @@ impl KeyTable {
         // long.
         bucket.slots.iter().flatten().for_each(Entry::prefetch);
         bucket.slots.iter_mut().flatten().for_each(&mut *visit);
-        if bucket.marks & STASHED != 0 {
+        if bucket.stash_filter != 0 {
             let stashed = chunk.stash.iter_mut().filter(|s| s.bucket == b as u8);
             stashed.for_each(|s| visit(&mut s.entry));
         }
@@ -325,12 +377,7 @@ impl KeyTable {
 
     /// Iterates over all entries.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.chunks.iter().flat_map(|c| {
-            c.buckets
-                .iter()
-                .flat_map(|b| b.slots.iter().flatten())
-                .chain(c.stash.iter().map(|s| &s.entry))
-        })
+        self.chunks.iter().flat_map(BucketChunk::iter)
     }
 
     /// Returns a random entry. If `volatile` is set, only entries with an expiry are considered. The choice is nearly
@@ -343,46 +390,20 @@ impl KeyTable {
         // again. The more entries a bucket has, the more likely it is to be used. Buckets with more than
         // `FULL_BUCKET_ENTRIES` entries are used too seldom, but such buckets are rare. After many failed attempts,
         // scan from a random bucket instead.
-        const FULL_BUCKET_ENTRIES: usize = 16;
+        const FULL_BUCKET_ENTRIES: usize = 20;
+        let is_eligible = |entry: &&Entry| !volatile || entry.has_expiry();
         for _ in 0..64 {
             let index = rng.random_range(0..self.buckets);
-            let (chunk, b) = (&self.chunks[index >> CHUNK_BITS], index & (CHUNK - 1));
-            let slots = chunk.buckets[b].slots.iter().flatten();
-            let stashed = chunk.buckets[b].marks & STASHED != 0;
-            let stash = if stashed { &chunk.stash[..] } else { &[] };
-            let stash = stash.iter().filter(|s| s.bucket == b as u8).map(|s| &s.entry);
-            let all: smallvec::SmallVec<[&Entry; FULL_BUCKET_ENTRIES]> = slots.chain(stash).collect();
-            let pick = rng.random_range(0..FULL_BUCKET_ENTRIES.max(all.len()));
-            if let Some(e) = all.get(pick).filter(|e| !volatile || e.expire_at_ms().is_some()) {
-                return Some(e);
+            let pick = rng.random_range(0..FULL_BUCKET_ENTRIES.max(self.entries(index).count()));
+            if let Some(entry) = self.entries(index).nth(pick).filter(is_eligible) {
+                return Some(entry);
             }
         }
         let start = rng.random_range(0..self.buckets);
-        for i in 0..self.buckets {
-            let mut found = None;
-            let index = (start + i) % self.buckets;
-            let chunk = &self.chunks[index >> CHUNK_BITS];
-            if volatile && chunk.min_expire_ms == i64::MAX {
-                continue;
-            }
-            let bucket = &chunk.buckets[index & (CHUNK - 1)];
-            for (s, e) in bucket.slots.iter().enumerate() {
-                if e.is_some() && (!volatile || bucket.marks & (1 << s) != 0) {
-                    found = e.as_ref();
-                }
-            }
-            if bucket.marks & STASHED != 0 && found.is_none() {
-                found = chunk
-                    .stash
-                    .iter()
-                    .find(|s| s.bucket as usize == index & (CHUNK - 1) && (!volatile || s.ttl))
-                    .map(|s| &s.entry);
-            }
-            if found.is_some() {
-                return found;
-            }
-        }
-        None
+        (start..self.buckets)
+            .chain(0..start)
+            .filter(|index| !volatile || self.chunks[index >> CHUNK_BITS].min_expire_ms != i64::MAX)
+            .find_map(|index| self.entries(index).find(is_eligible))
     }
 
     /// Returns the number of chunks. [`KeyTable::expired_in_chunk`] processes one chunk per call.
@@ -407,15 +428,7 @@ impl KeyTable {
         }
         let mut min = i64::MAX;
         let mut room = max;
-        let in_buckets = chunk.buckets.iter().flat_map(|b| {
-            b.slots
-                .iter()
-                .enumerate()
-                .filter(|(i, _)| b.marks & (1 << i) != 0)
-                .filter_map(|(_, e)| e.as_ref())
-        });
-        let in_stash = chunk.stash.iter().filter(|s| s.ttl).map(|s| &s.entry);
-        for entry in in_buckets.chain(in_stash) {
+        for entry in chunk.iter().filter(|entry| entry.has_expiry()) {
             let Some(at) = entry.expire_at_ms() else { continue };
             min = min.min(at);
             if at <= now_ms {
@@ -447,17 +460,12 @@ impl KeyTable {
         }
         let b = index & (CHUNK - 1);
         let bucket = &chunk.buckets[b];
-        let is_due = |entry: &Entry| entry.expire_at_ms().is_some_and(|at| at <= now_ms);
-        let mut slots = bucket.slots.iter().enumerate();
-        let slot = slots.find_map(|(slot, entry)| {
-            let has_expiry = bucket.marks & (1 << slot) != 0;
-            (has_expiry && entry.as_ref().is_some_and(is_due)).then_some(slot)
-        })?;
-        Some(Pos {
-            chunk: (index >> CHUNK_BITS) as u32,
-            bucket: b as u8,
-            slot: slot as u32,
-        })
+        let is_due = |entry: &Entry| entry.has_expiry() && entry.expire_at_ms() <= Some(now_ms);
+        let slot = bucket
+            .slots
+            .iter()
+            .position(|slot| slot.as_ref().is_some_and(is_due))?;
+        Some(Pos::new(index, slot))
     }
 
     fn push_bucket(&mut self) {
@@ -481,7 +489,11 @@ impl KeyTable {
                 });
         }
         chunk.buckets.push(Bucket::default());
-        self.buckets += 1;
+        self.set_bucket_count(self.buckets + 1);
+    }
+
+    fn set_bucket_count(&mut self, buckets: usize) {
+        (self.buckets, self.mask) = (buckets, buckets.next_power_of_two() - 1);
     }
 
     /// Splits one bucket: appends a new bucket and redistributes the old bucket's entries between the two.
@@ -499,7 +511,7 @@ impl KeyTable {
     fn merge(&mut self, rehash: &impl Fn(&[u8]) -> u64) {
         let last = self.buckets - 1;
         let moved = self.drain_bucket(last);
-        self.buckets -= 1;
+        self.set_bucket_count(last);
         let emptied = {
             let chunk = self
                 .chunks
@@ -518,18 +530,20 @@ impl KeyTable {
     }
 
     fn redistribute(&mut self, index: usize, rehash: &impl Fn(&[u8]) -> u64) {
-        for entry in self.drain_bucket(index) {
+        let entries = self.drain_bucket(index);
+        entries.iter().for_each(Entry::prefetch);
+        for entry in entries {
             let hash = rehash(entry.key());
             self.place(self.bucket_of(hash), tag_of(hash), entry);
         }
     }
 
-    fn drain_bucket(&mut self, index: usize) -> smallvec::SmallVec<[Entry; 12]> {
+    fn drain_bucket(&mut self, index: usize) -> smallvec::SmallVec<[Entry; 24]> {
         let chunk = &mut self.chunks[index >> CHUNK_BITS];
         let b = index & (CHUNK - 1);
         let bucket = std::mem::take(&mut chunk.buckets[b]);
-        let stashed = bucket.marks & STASHED != 0;
-        let mut out: smallvec::SmallVec<[Entry; 12]> = bucket.slots.into_iter().flatten().collect();
+        let stashed = bucket.stash_filter != 0;
+        let mut out: smallvec::SmallVec<[Entry; 24]> = bucket.slots.into_iter().flatten().collect();
         if stashed {
             let mut i = 0;
             while i < chunk.stash.len() {
@@ -558,60 +572,40 @@ impl KeyTable {
             Some(slot) => {
                 bucket.tags[slot] = tag;
                 bucket.slots[slot] = Some(entry);
-                if expire.is_some() {
-                    bucket.marks |= 1 << slot;
-                }
                 slot
             }
             None => {
-                bucket.marks |= STASHED;
+                bucket.stash_filter |= stash_bit(tag);
                 if chunk.stash.len() == chunk.stash.capacity() {
-                    chunk.stash.reserve_exact(4);
+                    chunk.stash.reserve_exact(8);
                 }
                 chunk.stash.push(Stashed {
                     bucket: b as u8,
                     tag,
-                    ttl: expire.is_some(),
                     entry,
                 });
                 SLOTS + chunk.stash.len() - 1
             }
         };
-        Pos {
-            chunk: (index >> CHUNK_BITS) as u32,
-            bucket: b as u8,
-            slot: slot as u32,
-        }
+        Pos::new(index, slot)
     }
 
     fn take(&mut self, pos: Pos) -> Entry {
-        let chunk = &mut self.chunks[pos.chunk as usize];
-        let bucket = &mut chunk.buckets[pos.bucket as usize];
-        if let Some(i) = (pos.slot as usize).checked_sub(SLOTS) {
-            let entry = chunk.stash.swap_remove(i).entry;
-            if !chunk.stash.iter().any(|s| s.bucket == pos.bucket) {
-                bucket.marks &= !STASHED;
-            }
-            return entry;
+        let (chunk, b, slot) = pos.parts();
+        let chunk = &mut self.chunks[chunk];
+        if let Some(index) = slot.checked_sub(SLOTS) {
+            return chunk.unstash(index).entry;
         }
-        let slot = pos.slot as usize;
-        let entry = bucket.slots[slot]
-            .take()
-            .expect("a position names an occupied slot");
-        bucket.tags[slot] = 0;
-        bucket.marks &= !(1 << slot);
-        if bucket.marks & STASHED != 0
-            && let Some(i) = chunk.stash.iter().position(|s| s.bucket == pos.bucket)
-        {
-            let s = chunk.stash.swap_remove(i);
-            bucket.tags[slot] = s.tag;
-            bucket.marks |= u8::from(s.ttl) << slot;
-            bucket.slots[slot] = Some(s.entry);
-            if !chunk.stash.iter().any(|s| s.bucket == pos.bucket) {
-                bucket.marks &= !STASHED;
-            }
-        }
-        entry
+        // Fill the vacant slot from the stash, if possible.
+        let stashed = match chunk.buckets[b].stash_filter {
+            0 => None,
+            _ => chunk.stash.iter().position(|s| usize::from(s.bucket) == b),
+        };
+        let refill = stashed.map(|index| chunk.unstash(index));
+        let bucket = &mut chunk.buckets[b];
+        bucket.tags[slot] = refill.as_ref().map_or(0, |s| s.tag);
+        std::mem::replace(&mut bucket.slots[slot], refill.map(|s| s.entry))
+            .expect("a position names an occupied slot")
     }
 }
 
@@ -634,15 +628,33 @@ pub(crate) fn next_cursor(cursor: u64, mask: u64) -> u64 {
     ((cursor | !mask).reverse_bits().wrapping_add(1)).reverse_bits()
 }
 
-/// Compares all tags with `tag` at once. Returns one byte per slot, whose top bit is set if the slot's tag matches.
-/// Rarely, a slot that follows a real match is flagged by mistake. This is harmless because the caller also compares
-/// the keys.
-#[inline]
+/// Compares the first eight tags with `tag` at once. Returns one byte per slot, whose top bit is set if the slot's tag
+/// matches. Rarely, a slot that follows a real match is flagged by mistake, so the caller checks the tag again.
+#[inline(always)]
 fn match_tags(tags: &[u8; SLOTS], tag: u8) -> u64 {
-    let mut bytes = [0u8; 8];
-    bytes[..SLOTS].copy_from_slice(tags);
-    let x = u64::from_le_bytes(bytes) ^ (0x0001_0101_0101_0101 * u64::from(tag));
-    x.wrapping_sub(0x0001_0101_0101_0101) & !x & 0x0080_8080_8080_8080
+    const ONES: u64 = 0x0101_0101_0101_0101;
+    let [first @ .., _] = *tags;
+    let x = u64::from_le_bytes(first) ^ (ONES * u64::from(tag));
+    x.wrapping_sub(ONES) & !x & (ONES << 7)
+}
+
+/// Returns the first slot in a result of [`match_tags`]. If no slot matches, returns the ninth, which was not compared.
+#[inline(always)]
+fn first_candidate(hits: u64) -> usize {
+    (hits.trailing_zeros() / 8) as usize
+}
+
+/// Returns `true` if two keys are equal. Keys of up to 16 bytes are compared without a function call.
+#[inline(always)]
+pub fn keys_equal(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len()
+        && match a.len() {
+            0 => true,
+            1..4 => [a[0], a[a.len() / 2], a[a.len() - 1]] == [b[0], b[a.len() / 2], b[a.len() - 1]],
+            4..8 => a.last_chunk::<4>() == b.last_chunk() && a.first_chunk::<4>() == b.first_chunk(),
+            8..=16 => a.last_chunk::<8>() == b.last_chunk() && a.first_chunk::<8>() == b.first_chunk(),
+            _ => a.last_chunk::<8>() == b.last_chunk() && a == b,
+        }
 }
 
 impl std::fmt::Debug for KeyTable {
@@ -693,8 +705,9 @@ mod tests {
             if rng.random_bool(if grow { 0.7 } else { 0.2 }) {
                 match t.find(hash(&key), &key) {
                     Some(pos) => {
+                        let had = t.get(pos).has_expiry();
                         t.get_mut(pos).set_expire_at_ms(ttl);
-                        t.note_expiry(pos);
+                        t.note_expiry(pos, had);
                     }
                     None => insert(&mut t, &key, ttl),
                 }
@@ -768,6 +781,34 @@ mod tests {
     }
 
     #[test]
+    fn keys_that_differ_in_one_byte_are_unequal() {
+        for len in 0..40 {
+            let key = vec![b'k'; len];
+            assert!(keys_equal(&key, &key.clone()) && !keys_equal(&key, &vec![b'k'; len + 1]));
+            for at in 0..len {
+                let mut other = key.clone();
+                other[at] = b'x';
+                assert!(!keys_equal(&key, &other), "{len} {at}");
+            }
+        }
+    }
+
+    #[test]
+    fn keys_with_the_same_hash_are_all_found_and_removed() {
+        let (mut t, same) = (KeyTable::default(), |_: &[u8]| 7 << 56);
+        let keys: Vec<_> = (0..300u32).map(u32::to_le_bytes).collect();
+        for key in &keys {
+            t.insert(same(key), Entry::new_str(key, b"", None, false), same);
+        }
+        for key in &keys {
+            let pos = t.find(same(key), key).unwrap();
+            assert_eq!(t.remove(pos, same).key(), key);
+            assert_eq!(t.find(same(key), key), None);
+        }
+        assert!(t.is_empty());
+    }
+
+    #[test]
     fn random_reaches_every_entry() {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(3);
         let mut t = KeyTable::default();
@@ -788,12 +829,12 @@ mod tests {
     }
 
     #[test]
-    fn overhead_is_below_fifteen_bytes_an_entry() {
+    fn overhead_is_below_eleven_bytes_an_entry() {
         let mut t = KeyTable::default();
         for i in 0..200_000u32 {
             insert(&mut t, &i.to_le_bytes(), None);
         }
         let per = t.overhead() as f64 / 200_000.0;
-        assert!(per < 14.5, "{per}");
+        assert!(per < 11.0, "{per}");
     }
 }
