@@ -302,10 +302,10 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
         db: 0,
         may_block: false,
         no_touch: true,
-        known: None,
+        known: &[],
     };
     let mark = w.reply.mark();
-    execute::run_locked(w, &caller, entry, handler, Args::new(frame), &mut all);
+    execute::run_locked(w, &caller, entry, handler, Args::new(&frame), &mut all);
     w.reply.truncate_to(mark);
     cluster.to_empty.store(false, Ordering::Release);
     drop(all);

@@ -78,7 +78,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         let locked = keyspace.lock_one(shard as u16);
-        for db in &locked.shard_ref(shard as u16).dbs {
+        for db in locked.shard_ref(shard as u16).dbs.iter() {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }
@@ -91,7 +91,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
     let mut counts = vec![0u64; usize::from(holdfast_consensus::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
-        for db in &locked.shard_ref(shard as u16).dbs {
+        for db in locked.shard_ref(shard as u16).dbs.iter() {
             for entry in db.table.iter() {
                 counts[usize::from(key_slot(entry.key()))] += 1;
             }

@@ -32,7 +32,7 @@ fn find(keyspace: &Keyspace, shard: u16, slots: &SlotSet) -> Found {
     }
     let locked = keyspace.lock_one(shard);
     let mut keys = Vec::new();
-    for (db, data) in (0..).zip(&locked.shard_ref(shard).dbs) {
+    for (db, data) in (0..).zip(locked.shard_ref(shard).dbs.iter()) {
         let all = data.table.iter().map(|entry| entry.key());
         keys.extend(
             all.filter(|key| slots.contains(key_slot(key)))

@@ -10,21 +10,24 @@ use crate::error::CmdError;
 
 /// The arguments of one command. Argument 0 is the command name.
 #[derive(Clone, Copy, Debug)]
-pub struct Args<'a>(Frame<'a>);
+pub struct Args<'a>(&'a Frame<'a>);
 
 impl<'a> Args<'a> {
     /// Wraps a decoded command.
-    pub fn new(frame: Frame<'a>) -> Self {
+    #[inline]
+    pub fn new(frame: &'a Frame<'a>) -> Self {
         Self(frame)
     }
 
     /// Returns the decoded command.
+    #[inline]
     pub fn frame(&self) -> Frame<'a> {
-        self.0
+        *self.0
     }
 
     /// Returns the number of arguments, including the command name.
     #[expect(clippy::len_without_is_empty, reason = "the name is always there")]
+    #[inline]
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -39,6 +42,7 @@ impl<'a> Args<'a> {
     }
 
     /// Returns argument `i`, if present.
+    #[inline]
     pub fn opt(&self, i: usize) -> Option<&'a [u8]> {
         self.0.get(i)
     }
@@ -49,6 +53,7 @@ impl<'a> Args<'a> {
     }
 
     /// Returns `true` if argument `i` has its own allocation. Such an argument can be stored without copying.
+    #[inline]
     pub fn is_shared(&self, i: usize) -> bool {
         self.0.shared(i).is_some()
     }
@@ -74,13 +79,16 @@ impl<'a> Args<'a> {
         &self,
         i: usize,
     ) -> impl ExactSizeIterator<Item = &'a [u8]> + DoubleEndedIterator + Clone + use<'a> {
-        self.0.iter().skip(i)
+        self.0.iter_from(i)
     }
 
     /// Iterates over pairs of arguments, starting at `i`. An unpaired last argument is skipped.
     pub fn pairs(&self, i: usize) -> impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> + Clone + use<'a> {
         let frame = self.0;
-        (0..frame.len().saturating_sub(i) / 2).map(move |n| (frame.arg(i + 2 * n), frame.arg(i + 2 * n + 1)))
+        (0..frame.len().saturating_sub(i) / 2).map(
+            #[inline(always)]
+            move |n| (frame.arg(i + 2 * n), frame.arg(i + 2 * n + 1)),
+        )
     }
 
     /// Returns a cursor at argument `i`.
@@ -92,7 +100,7 @@ impl<'a> Args<'a> {
 /// Reads arguments one by one.
 #[derive(Clone, Debug)]
 pub struct ArgCursor<'a> {
-    frame: Frame<'a>,
+    frame: &'a Frame<'a>,
     at: usize,
 }
 
@@ -103,16 +111,19 @@ impl<'a> ArgCursor<'a> {
     }
 
     /// Returns the number of remaining arguments.
+    #[inline]
     pub fn left(&self) -> usize {
         self.frame.len().saturating_sub(self.at)
     }
 
     /// Returns the next argument without consuming it.
+    #[inline]
     pub fn peek(&self) -> Option<&'a [u8]> {
         self.frame.get(self.at)
     }
 
     /// Consumes the next argument if it equals `word`, ignoring case. Pass `word` in upper case.
+    #[inline]
     pub fn accept(&mut self, word: &str) -> bool {
         let hit = self
             .peek()

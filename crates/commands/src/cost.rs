@@ -130,7 +130,7 @@ mod tests {
         ] {
             let frame = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
             assert_eq!(
-                traversal.is_short(Args::new(frame.frame().unwrap())),
+                traversal.is_short(Args::new(&frame.frame().unwrap())),
                 is_short,
                 "{line}"
             );

@@ -607,6 +607,7 @@ impl Spec {
     }
 
     /// Returns `true` if the arity allows `argc` arguments, including the command name.
+    #[inline]
     pub const fn arity_ok(&self, argc: usize) -> bool {
         if self.arity >= 0 {
             argc == self.arity as usize

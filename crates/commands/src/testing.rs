@@ -244,7 +244,7 @@ impl Fixture {
             may_block: self.may_block,
             in_script: self.in_script,
         };
-        let ran = match (command.run)(&mut ctx, Args::new(frame)) {
+        let ran = match (command.run)(&mut ctx, Args::new(&frame)) {
             Ok(Outcome::Done) => None,
             Ok(Outcome::Block(wait)) => {
                 assert!(reply.is_empty(), "{argv:?} blocks and has written a reply");

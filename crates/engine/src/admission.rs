@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark};
 use holdfast_scripting::ScriptFlags;
-use holdfast_storage::keyspace::{KeyHash, Locked};
+use holdfast_storage::keyspace::{HashedKey, Locked};
 
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
@@ -39,9 +39,9 @@ pub enum Moment<'a, 'k> {
 /// The source of a command, such as a client or EXEC. Each variant holds the state that the admission checks need.
 #[derive(Debug)]
 pub enum Requester<'a> {
-    /// A command sent by a client. The second field is the key's hash if the command has exactly one key. Routing
-    /// computes the hash if it is missing.
-    Client(&'a mut Session, &'a mut Option<KeyHash>),
+    /// A command sent by a client. The second field holds the key of a single-key command. For other
+    /// commands, it holds only a guess at the keys.
+    Client(&'a mut Session, &'a [HashedKey<'a>]),
     /// An EXEC that is about to start. Its queued commands are checked together.
     Exec(&'a mut Session, &'a [(&'static CommandEntry, OwnedFrame)]),
     /// One command of the queue that EXEC is running.
@@ -120,7 +120,7 @@ pub fn admit(
         BeforeLock, ScriptCall(s, script)        => checks::script_acl(s, script, w, entry, frame);
         BeforeLock, ScriptCall(_, script)        => checks::script_may_write(script, entry);
         // Check that this node serves the keys.
-        BeforeLock, Client(s, hash)              => checks::slot(s, w, entry, frame, hash);
+        BeforeLock, Client(s, keys)              => checks::slot(s, w, entry, frame, keys);
         BeforeLock, Client(s, _)                 => checks::bus_capacity(s, w, entry);
         // Check the server's state: memory, disk, role and replicas.
         BeforeLock, Client(s, _)                 => checks::memory(s, w, entry);

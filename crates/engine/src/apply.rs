@@ -442,13 +442,13 @@ impl Applier {
             db: self.session.db,
             may_block: false,
             no_touch: false,
-            known: None,
+            known: &[],
         };
         let w = &mut self.w;
         w.counters.commands += 1;
         w.issuer.client_id = 0;
         w.issuer.tracker = None;
-        let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(frame), locked);
+        let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(&frame), locked);
         self.check_reply(entry)
     }
 
@@ -495,7 +495,7 @@ impl Applier {
         self.w.issuer.tracker = None;
         let _its_own = self
             .session
-            .run_server(entry, handler, Args::new(frame), &mut self.w, locked);
+            .run_server(entry, handler, Args::new(&frame), &mut self.w, locked);
         self.check_reply(entry)
     }
 

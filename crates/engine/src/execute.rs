@@ -6,51 +6,61 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::ctx::{Ctx, Handler, KeyWait, Outcome};
+use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_commands::spec::{Flags, KeyFlags};
 use holdfast_config::Param;
 use holdfast_log::LogRecord;
-use holdfast_resp::{Frame, OwnedFrame, encode_command};
+use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::RemovalCause;
-use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashCache, HashedKey, KeyHash, Keyspace, Locked, ShardSet};
 use smallvec::SmallVec;
 
-use crate::admission::{Moment, Requester, admit};
+use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking;
 use crate::changes::ChangeContext;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
-use crate::observe::{self, CommandEnd};
+use crate::observe::{self, CommandEnd, CommandStart};
 use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
 use crate::routing::OutgoingMessage;
 use crate::worker::{Source, Transaction, Worker};
 
 /// The caller's context for a data command.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller {
+pub struct Caller<'a> {
     /// Selected database.
     pub db: u32,
     /// Whether the command may block on keys.
     pub may_block: bool,
     /// Whether to leave access times unchanged.
     pub no_touch: bool,
-    /// Index and hash of a key argument, if the hash has already been computed.
-    pub known: Option<(u8, KeyHash)>,
+    /// The keys whose hashes have already been computed.
+    pub known: &'a [HashedKey<'a>],
 }
 
 /// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
 /// the error.
 pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> ShardSet {
-    let mut set = ShardSet::none();
+    shards_of_hashed(keyspace, entry, frame, &[])
+}
+
+/// Returns the shards that a command needs, like [`shards_of`]. Reuses the hashes in `known`.
+pub(crate) fn shards_of_hashed(
+    keyspace: &Keyspace,
+    entry: &CommandEntry,
+    frame: &Frame<'_>,
+    known: &[HashedKey<'_>],
+) -> ShardSet {
+    let (mut set, hashes) = (ShardSet::none(), HashCache::new(known));
     match entry.keys {
         KeyPlan::None => {}
         KeyPlan::All => return ShardSet::All,
         KeyPlan::ShardByShard => set.add(0),
         KeyPlan::One(i) => {
             if let Some(key) = frame.get(i as usize) {
-                set.add(keyspace.shard_of(keyspace.hash(key).slot));
+                set.add(keyspace.shard_of(hashes.hash(keyspace, key).slot));
             }
         }
         KeyPlan::Specs => {
@@ -61,9 +71,10 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
             // Ignore the error, because the handler will report the malformed arguments. `keys` still holds the keys
             // that were found before the error, and the handler uses no others.
             let _malformed = find_keys(entry.spec, frame, &mut keys);
-            for key in keys {
-                set.add(keyspace.shard_of(keyspace.hash(frame.arg(key.index as usize)).slot));
-            }
+            let slots = keys
+                .iter()
+                .map(|key| hashes.hash(keyspace, frame.arg(key.index as usize)).slot);
+            return ShardSet::of(slots.map(|slot| keyspace.shard_of(slot)));
         }
     }
     set
@@ -73,32 +84,31 @@ pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -
 /// writes no reply and returns the keys to wait for.
 pub fn run_locked(
     w: &mut Worker,
-    caller: &Caller,
+    caller: &Caller<'_>,
     entry: &'static CommandEntry,
     handler: Handler,
     args: Args<'_>,
     locked: &mut Locked<'_>,
-) -> Option<KeyWait> {
+) -> Option<Box<KeyWait>> {
     let began = observe::begin(w);
     let (mark, logged_before) = (w.reply.mark(), w.written_to);
+    let mut ended = CommandEnd {
+        entry,
+        args,
+        db: caller.db,
+        failed: false,
+    };
     w.propagation.clear();
     if w.engine.log.is_skipping() {
         w.propagation.disable();
     }
     if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
-        denial.reply(w);
-        let ended = CommandEnd {
-            entry,
-            args,
-            db: caller.db,
-            failed: true,
-        };
-        observe::end(w, began, &ended);
+        deny(w, denial, began, &ended);
         return None;
     }
     w.collect_changed_keys();
     if entry.is(Flags::WRITE)
-        && let Some((_, hash)) = caller.known
+        && let (KeyPlan::One(_), &[HashedKey { hash, .. }]) = (entry.keys, caller.known)
     {
         let shard = w.engine.keyspace.shard_of(hash.slot);
         if locked.shard(shard).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
@@ -110,9 +120,7 @@ pub fn run_locked(
     data.access = w.access;
     data.access.no_touch = caller.no_touch;
     data.on_expired = on_expired;
-    if let Some((i, hash)) = caller.known {
-        data.cache_hash(args.get(i as usize), hash);
-    }
+    data.cache_hashes(caller.known);
     let mut ctx = Ctx {
         data,
         reply: &mut w.reply,
@@ -124,18 +132,9 @@ pub fn run_locked(
     if entry.is(Flags::WRITE) {
         crash::begin_change();
     }
-    let result = handler(&mut ctx, args);
-    let failed = result.is_err();
-    let wait = match result {
+    let wait = match handler(&mut ctx, args) {
         Ok(Outcome::Done) => None,
-        Ok(Outcome::Block(wait)) => Some(wait),
-        Err(error) => {
-            w.reply.truncate_to(mark);
-            let text = error.to_string();
-            w.reply.error(&text);
-            w.count_error(text.as_bytes());
-            None
-        }
+        unusual => block_or_fail(w, unusual, mark, &mut ended),
     };
     if !w.effects.is_clean() {
         crash::point(PanicPhase::Changed);
@@ -159,17 +158,46 @@ pub fn run_locked(
     if w.issuer.tracker.is_some() && entry.is(Flags::READONLY) {
         track_read(w, entry, &args.frame(), locked);
     }
-    let ended = CommandEnd {
-        entry,
-        args,
-        db: caller.db,
-        failed,
-    };
     match wait {
         None => observe::end(w, began, &ended),
         Some(_) => observe::suspend(w, &ended),
     }
     wait
+}
+
+#[cold]
+fn deny(w: &mut Worker, denial: Denial, began: CommandStart, ended: &CommandEnd<'_>) {
+    denial.reply(w);
+    observe::end(
+        w,
+        began,
+        &CommandEnd {
+            failed: true,
+            ..*ended
+        },
+    );
+}
+
+/// Handles a handler's result. Returns the keys to wait for, or replaces the reply at `mark` with the error.
+#[cold]
+fn block_or_fail(
+    w: &mut Worker,
+    result: CmdResult,
+    mark: ReplyMark,
+    ended: &mut CommandEnd<'_>,
+) -> Option<Box<KeyWait>> {
+    match result {
+        Ok(Outcome::Done) => None,
+        Ok(Outcome::Block(wait)) => Some(Box::new(wait)),
+        Err(error) => {
+            w.reply.truncate_to(mark);
+            let text = error.to_string();
+            w.reply.error(&text);
+            w.count_error(text.as_bytes());
+            ended.failed = true;
+            None
+        }
+    }
 }
 
 #[cold]
@@ -201,6 +229,7 @@ pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
 
 /// Writes the command's changes to the replication log. The shards are still locked, so the log order matches the order
 /// of changes to each key.
+#[inline(always)]
 fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     if w.source != Source::Clients {
         w.counters.dirty += std::mem::take(&mut w.effects.dirty);
@@ -208,29 +237,38 @@ fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
         w.effects.field_removals.clear();
         return;
     }
-    log_removals(w);
-    if w.effects.dirty > 0 {
-        w.counters.dirty += std::mem::take(&mut w.effects.dirty);
-        w.log_buf.clear();
-        match w.propagation.rewritten() {
-            None if is_write => match args.frame().raw() {
-                Some(raw) => w.log_buf.extend_from_slice(raw),
-                None => {
-                    let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
-                    encode_command(&mut w.log_buf, &argv);
-                }
-            },
-            None => {}
-            Some((bytes, count)) if count > 1 && w.transaction.is_none() => {
-                encode_command(&mut w.log_buf, &[b"MULTI"]);
-                w.log_buf.extend_from_slice(bytes);
-                encode_command(&mut w.log_buf, &[b"EXEC"]);
+    if w.effects.has_removals() {
+        log_removals(w);
+    }
+    let dirty = std::mem::take(&mut w.effects.dirty);
+    w.counters.dirty += dirty;
+    if dirty > 0 && w.propagation.is_enabled() {
+        log_command(w, db, args, is_write);
+    }
+}
+
+/// Appends the command, or the commands that its handler has substituted, to the replication log.
+#[inline(never)]
+fn log_command(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
+    w.log_buf.clear();
+    match w.propagation.rewritten() {
+        None if is_write => match args.frame().raw() {
+            Some(raw) => w.log_buf.extend_from_slice(raw),
+            None => {
+                let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
+                encode_command(&mut w.log_buf, &argv);
             }
-            Some((bytes, _)) => w.log_buf.extend_from_slice(bytes),
+        },
+        None => {}
+        Some((bytes, count)) if count > 1 && w.transaction.is_none() => {
+            encode_command(&mut w.log_buf, &[b"MULTI"]);
+            w.log_buf.extend_from_slice(bytes);
+            encode_command(&mut w.log_buf, &[b"EXEC"]);
         }
-        if !w.log_buf.is_empty() && !w.unlogged {
-            append(w, db, w.propagation.rewritten().map_or(1, |(_, count)| count));
-        }
+        Some((bytes, _)) => w.log_buf.extend_from_slice(bytes),
+    }
+    if !w.log_buf.is_empty() && !w.unlogged {
+        append(w, db, w.propagation.rewritten().map_or(1, |(_, count)| count));
     }
 }
 
@@ -279,7 +317,7 @@ pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<
         && !w.effects.is_clean()
     {
         w.propagation.clear();
-        propagate(w, db, Args::new(frame), words.len() > 1);
+        propagate(w, db, Args::new(&frame), words.len() > 1);
         locked.note_logged(w.engine.log.last_change_offset());
     }
     report_changes(w, locked);
@@ -390,7 +428,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
 
 /// Finishes a command after its shards are unlocked: updates statistics, publishes events, frees removed values and
 /// serves blocked clients.
-#[inline]
+#[inline(always)]
 pub fn react(w: &mut Worker) {
     after_unlock(w);
     if !w.effects.ready.is_empty() {
@@ -400,6 +438,7 @@ pub fn react(w: &mut Worker) {
 
 /// Handles a command's effects like [`react`], but does not serve blocked clients. The caller may therefore hold shard
 /// locks.
+#[inline(always)]
 pub fn after_unlock(w: &mut Worker) {
     crash::point(PanicPhase::Unlocked);
     if w.logged && !w.in_batch() {
@@ -411,6 +450,13 @@ pub fn after_unlock(w: &mut Worker) {
         w.effects.touched.is_empty() && w.effects.database_changes.is_empty(),
         "changes are reported before unlocking"
     );
+    if !w.effects.events.is_empty() || !w.effects.garbage.is_empty() {
+        publish_and_free(w);
+    }
+}
+
+#[inline(never)]
+fn publish_and_free(w: &mut Worker) {
     if !w.effects.events.is_empty() {
         let events = std::mem::take(&mut w.effects.events);
         // Publish statistics first, so that they are up to date when a subscriber receives the event.
@@ -641,7 +687,7 @@ pub fn add_shards_of_queue(
 }
 
 /// Decides how the running command treats a key that has expired.
-#[inline]
+#[inline(always)]
 fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
     if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.issuer.import_source) {
         // Treat an expired key as live. The server that produced this command is responsible for deleting the key.

@@ -10,7 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_resp::Frame;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
 use smallvec::SmallVec;
 
 use crate::registry::{CommandEntry, KeyPlan};
@@ -53,11 +53,12 @@ pub(crate) fn lock<'k>(
     engine: &'k Engine,
     entry: &CommandEntry,
     frame: &Frame<'_>,
+    known: &[HashedKey<'_>],
     awaited: &mut Option<SlowCommandId>,
     waited_nanos: &mut u64,
 ) -> Result<Locked<'k>, LockFailure> {
     let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy.flag);
-    let set = execute::shards_of(keyspace, entry, frame);
+    let set = execute::shards_of_hashed(keyspace, entry, frame, known);
     let _timer;
     if let ShardSet::Some(shards) = &set
         && entry.keys != KeyPlan::ShardByShard
@@ -100,7 +101,7 @@ pub(crate) fn narrow_if_slow(
     let elements = keys.iter().filter_map(|key| {
         let hash = keyspace.hash(key);
         let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
-        Some(cost::elements(table.get(table.find(hash.hash, key)?).value()))
+        Some(cost::elements(table.find_entry(hash.hash, key)?.1.value()))
     });
     if elements.sum::<usize>() >= MIN_SLOW_ELEMENTS {
         locked.narrow(keys.into_iter());

@@ -8,6 +8,7 @@ use holdfast_commands::cost::Traversal;
 use holdfast_commands::ctx::Handler;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec};
 use holdfast_resp::Frame;
+use holdfast_storage::encoding::table::keys_equal;
 
 /// How a command is run.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,8 @@ pub enum KeyPlan {
 pub struct CommandEntry {
     /// The command's declaration.
     pub spec: &'static Spec,
+    /// A copy of `spec.flags`, which saves a pointer dereference in each check.
+    flags: Flags,
     /// How the command runs.
     pub run: Run,
     /// How to find the shards that the command must lock.
@@ -60,11 +63,11 @@ impl CommandEntry {
     /// Returns `true` if the command is declared with this flag.
     #[inline]
     pub fn is(&self, flag: Flags) -> bool {
-        self.spec.flags.has(flag)
+        self.flags.has(flag)
     }
 
     /// Guesses the indexes of the key arguments, given the argument count `argc`. The guess can be wrong, so use it
-    /// only for prefetching.
+    /// only for work that is optional, such as prefetching and hashing in advance.
     pub fn likely_keys(&self, argc: usize) -> impl Iterator<Item = usize> {
         let (first, step, count) = match self.spec.keys.first().map(|spec| (spec.begin, spec.find)) {
             Some((BeginSearch::Index(first), Find::Range { last: -1, step, .. })) => (first, step, argc),
@@ -187,6 +190,7 @@ impl Registry {
         let mut entry = |spec: &'static Spec, run, subs| {
             let entry = &*Box::leak(Box::new(CommandEntry {
                 spec,
+                flags: spec.flags,
                 run,
                 keys: key_plan(spec),
                 element: element(spec),
@@ -269,19 +273,19 @@ impl Registry {
         resolve_in(self.called(), frame)
     }
 
-    /// Looks up the next command in a pipeline. Pipelines often repeat one command, so `previous` caches the last
-    /// lookup.
-    #[inline]
+    /// Looks up the next command in a pipeline. Returns `None` if it is unknown. Pipelines often repeat one command, so
+    /// `previous` caches the last lookup.
+    #[inline(always)]
     pub(crate) fn resolve_next<'f>(
         &self,
         frame: &Frame<'f>,
         previous: &mut (&'f [u8], Option<&'static CommandEntry>),
-    ) -> Result<&'static CommandEntry, LookupError> {
+    ) -> Option<&'static CommandEntry> {
         let name = frame.name();
-        if !name.iter().eq(previous.0) {
+        if !keys_equal(name, previous.0) {
             *previous = (name, find_by_name(self.called(), name));
         }
-        resolve_sub(previous.1.ok_or(LookupError::Unknown)?, frame)
+        resolve_sub(previous.1?, frame).ok()
     }
 
     /// Looks up a command that was read from a file or received from a primary. A renamed command is found under both
@@ -314,8 +318,9 @@ fn rename_one(called: &mut Names, old: &[u8], new: &[u8]) -> Result<(), RenameEr
 fn find_by_name(names: &Names, name: &[u8]) -> Option<&'static CommandEntry> {
     let mut lower = [0u8; MAX_NAME_BYTES];
     let lower = lower.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
+    for (to, from) in lower.iter_mut().zip(name) {
+        *to = from.to_ascii_lowercase();
+    }
     names.get(&*lower).copied()
 }
 
@@ -327,7 +332,7 @@ fn resolve_in(names: &Names, frame: &Frame<'_>) -> Result<&'static CommandEntry,
     )
 }
 
-#[inline]
+#[inline(always)]
 fn resolve_sub(
     entry: &'static CommandEntry,
     frame: &Frame<'_>,

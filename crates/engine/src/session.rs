@@ -20,13 +20,13 @@ use std::sync::{Arc, Weak};
 
 use holdfast_acl::Login;
 use holdfast_log::Introduction;
-use holdfast_resp::{CommandDecoder, OwnedFrame, Proto};
-use holdfast_storage::keyspace::{KeyHash, WatchFlag};
+use holdfast_resp::{CommandDecoder, Frame, OwnedFrame, Proto};
+use holdfast_storage::keyspace::{HashedKey, WatchFlag};
 
 use crate::Engine;
 use crate::blocking::Waiter;
 use crate::client::{Client, flag};
-use crate::registry::{CommandEntry, LookupError};
+use crate::registry::CommandEntry;
 use crate::routing::import::Importing;
 use crate::worker::Worker;
 
@@ -43,6 +43,19 @@ pub enum Flow {
     Paused(OwnedFrame),
     /// Turn this connection into a replication link, because the client is a replica.
     Replica(Box<dyn std::any::Any + Send>),
+}
+
+/// A [`Flow`] that fits in a register. `None` stands for `Flow::Continue`.
+type Interruption = Option<Box<Flow>>;
+
+impl Flow {
+    #[inline]
+    fn into_interruption(self) -> Interruption {
+        match self {
+            Self::Continue => None,
+            other => Some(Box::new(other)),
+        }
+    }
 }
 
 /// The state of a client that is waiting in a blocking command, such as BLPOP.
@@ -92,15 +105,17 @@ pub enum Arrival {
     TimedOut,
 }
 
-/// The data that is looked up before a command runs: the command's registry entry and the hash of its key.
+/// A command with the data that is looked up before it runs.
 #[derive(Debug)]
-struct Plan<'e> {
+struct Plan<'a> {
     /// A reference to the engine that is shared by the whole batch. Cloning the `Arc` instead would cost two atomic
     /// operations per command.
-    engine: &'e Engine,
-    found: Result<&'static CommandEntry, LookupError>,
-    /// The key's hash, for a single-key command.
-    hash: Option<KeyHash>,
+    engine: &'a Engine,
+    frame: &'a Frame<'a>,
+    /// `None` if the command is unknown.
+    found: Option<&'static CommandEntry>,
+    /// The key of a single-key command. For other commands, the arguments that are probably keys.
+    keys: &'a [HashedKey<'a>],
 }
 
 /// The private state of one connection.
@@ -229,7 +244,9 @@ impl Session {
     /// Tells the worker whether to track this client's reads for client-side caching.
     #[inline]
     pub fn note_tracker(&self, w: &mut Worker) {
-        w.issuer.tracker = if self.tracks { self.client.tracker() } else { None };
+        if self.tracks || w.issuer.tracker.is_some() {
+            w.issuer.tracker = if self.tracks { self.client.tracker() } else { None };
+        }
     }
 
     /// Ends CLIENT TRACKING.

@@ -112,7 +112,7 @@ pub struct CommandTotal {
 
 impl CommandRow {
     /// Records one execution and its duration in ns. If `tracked` is set, also updates the histogram.
-    #[inline]
+    #[inline(always)]
     pub fn call(&self, failed: bool, nanos: u64, tracked: bool) {
         bump(&self.calls, 1);
         bump(&self.nanos, nanos);

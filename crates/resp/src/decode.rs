@@ -97,22 +97,18 @@ struct BatchedCommandEnd {
 }
 
 impl DecodeScratch {
-    /// Returns command `i` of the current batch, and the offset in `input` where that command ends. Call
+    /// Iterates over the commands of the current batch, each with the offset in `input` where it ends. Call
     /// [`CommandDecoder::batch`] with the same `input` first.
-    ///
-    /// # Panics
-    /// Panics if there is no such command.
     #[inline]
-    pub fn frame<'f>(&'f self, input: &'f [u8], i: usize) -> (Frame<'f>, usize) {
-        let BatchedCommandEnd { end, slots_end } = self.batch[i];
-        let (start, slots_start) = match i.checked_sub(1) {
-            None => (0, 0),
-            Some(before) => (self.batch[before].end, self.batch[before].slots_end),
-        };
-        (
-            Frame::in_place(&input[start..end], &self.slots[slots_start..slots_end]),
-            end,
-        )
+    pub fn frames<'f>(&'f self, input: &'f [u8]) -> impl Iterator<Item = (Frame<'f>, usize)> {
+        let (mut start, mut slots_start) = (0, 0);
+        self.batch
+            .iter()
+            .map(move |&BatchedCommandEnd { end, slots_end }| {
+                let frame = Frame::in_place(&input[start..end], &self.slots[slots_start..slots_end]);
+                (start, slots_start) = (end, slots_end);
+                (frame, end)
+            })
     }
 
     /// Creates an empty scratch space. It grows as needed and shrinks again after a huge command.
@@ -204,7 +200,7 @@ impl CommandDecoder {
     /// Finds up to `max` complete, well-formed multibulk commands at the start of `input`, without consuming them. This
     /// lets the caller see the keys of the whole batch before running any command.
     ///
-    /// Returns the number of commands found. Get each command from [`DecodeScratch::frame`], and advance the input past
+    /// Returns the number of commands found. Get the commands from [`DecodeScratch::frames`], and advance the input past
     /// the executed commands. If the result is 0, use [`next`](Self::next) instead.
     pub fn batch(
         &mut self,
@@ -286,54 +282,50 @@ impl CommandDecoder {
 ///
 /// Returns `None` if the command is incomplete, empty, over a limit or malformed. The caller must then ignore any
 /// entries that were added to `slots`.
-#[inline]
+#[inline(always)]
 fn take_complete_command(input: &[u8], slots: &mut Vec<Slot>, limits: &DecodeLimits) -> Option<usize> {
     let window = &input[..input.len().min(limits.max_query_buffer).min(Slot::MAX_OFFSET)];
-    let (count, mut at) = take_length(window, 1)?;
+    let (count, mut rest) = take_length(b'*', window)?;
     if count == 0 || count > limits.args() {
         return None;
     }
     let max_len = limits.bulk_len();
     for _ in 0..count {
-        if *window.get(at)? != b'$' {
-            return None;
-        }
-        let (len, start) = take_length(window, at + 1)?;
-        at = start + len + 2;
-        if len > max_len || at > window.len() {
-            return None;
-        }
-        slots.push(Slot::new(start, len));
+        let (len, argument) = take_length(b'$', rest)?;
+        rest = argument.get(len + 2..).filter(|_| len <= max_len)?;
+        slots.push(Slot::new(window.len() - argument.len(), len));
     }
-    Some(at)
+    Some(window.len() - rest.len())
 }
 
-/// Parses the canonical decimal number at offset `at`. Returns the number and the offset of the next line.
+/// Parses a line that consists of the byte `kind` and a canonical decimal number. Returns the number and the rest of
+/// `text`.
 ///
 /// As in Redis, the byte after `\r` is assumed to be `\n` and is not checked. The number is limited to 10 digits, so
 /// that adding it to an offset cannot overflow.
 #[inline(always)]
-fn take_length(window: &[u8], at: usize) -> Option<(usize, usize)> {
-    match window.get(at..)? {
-        [a @ b'0'..=b'9', b'\r', _, ..] => Some((usize::from(a - b'0'), at + 3)),
-        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, ..] => {
-            Some((usize::from(a - b'0') * 10 + usize::from(b - b'0'), at + 4))
+fn take_length(kind: u8, text: &[u8]) -> Option<(usize, &[u8])> {
+    match text {
+        [first, ..] if *first != kind => None,
+        [_, a @ b'0'..=b'9', b'\r', _, rest @ ..] => Some((usize::from(a - b'0'), rest)),
+        [_, a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, rest @ ..] => {
+            Some((usize::from(a - b'0') * 10 + usize::from(b - b'0'), rest))
         }
-        [b'1'..=b'9', rest @ ..] => {
-            let digits = 1 + rest
-                .iter()
-                .take(10)
-                .take_while(|byte| byte.is_ascii_digit())
-                .count();
-            let end = at + digits;
-            if digits > 10 || window.get(end) != Some(&b'\r') || end + 2 > window.len() {
-                return None;
-            }
-            let value = window[at..end]
-                .iter()
-                .fold(0, |sum, byte| sum * 10 + usize::from(byte - b'0'));
-            Some((value, end + 2))
-        }
+        [_, b'1'..=b'9', ..] => take_long_length(&text[1..]),
         _ => None,
     }
+}
+
+/// Parses the digits at the start of `text`, and the line ending after them.
+#[inline(always)]
+fn take_long_length(text: &[u8]) -> Option<(usize, &[u8])> {
+    let mut value = 0;
+    for (at, byte) in text.iter().enumerate().take(11) {
+        match byte {
+            b'0'..=b'9' => value = value * 10 + usize::from(byte - b'0'),
+            b'\r' => return Some((value, text.get(at + 2..)?)),
+            _ => break,
+        }
+    }
+    None
 }

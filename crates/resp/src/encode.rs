@@ -65,6 +65,7 @@ impl Reply {
 
     /// Sets the buffer size limit, in bytes. A string that does not fit within the limit is omitted, which makes the
     /// reply invalid. Use [`Reply::take_truncated`] to detect this case.
+    #[inline]
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
@@ -94,6 +95,7 @@ impl Reply {
     }
 
     /// Clears the buffer but keeps its capacity.
+    #[inline]
     pub fn clear(&mut self) {
         self.buf.clear();
     }
@@ -123,6 +125,7 @@ impl Reply {
     }
 
     /// Switches the protocol for subsequent replies (HELLO).
+    #[inline]
     pub fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
     }
@@ -188,7 +191,7 @@ impl Reply {
     }
 
     /// Appends a bulk string.
-    #[inline]
+    #[inline(never)]
     pub fn bulk(&mut self, bytes: &[u8]) {
         if !self.has_room(bytes.len()) {
             return;
@@ -383,7 +386,7 @@ impl Reply {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, kind: u8, len: usize) {
         push_header(&mut self.buf, kind, len);
     }
@@ -423,7 +426,7 @@ pub fn encode_command(out: &mut Vec<u8>, argv: &[&[u8]]) {
 }
 
 /// Appends a type byte, a length and CRLF.
-#[inline]
+#[inline(always)]
 fn push_header(out: &mut Vec<u8>, kind: u8, len: usize) {
     if len < 10 {
         return out.extend_from_slice(&[kind, b'0' + len as u8, b'\r', b'\n']);
@@ -438,6 +441,11 @@ fn push_header(out: &mut Vec<u8>, kind: u8, len: usize) {
         ];
         return out.extend_from_slice(&digits);
     }
+    push_long_header(out, kind, len);
+}
+
+#[inline(never)]
+fn push_long_header(out: &mut Vec<u8>, kind: u8, len: usize) {
     let mut digits = itoa::Buffer::new();
     out.push(kind);
     out.extend_from_slice(digits.format(len).as_bytes());

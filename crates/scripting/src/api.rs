@@ -467,8 +467,8 @@ fn redis_table(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
         let s = Rc::clone(state);
         redis.set(
             name,
-            lua.create_function(move |lua, args: Variadic<Value>| {
-                unlimited(lua, &s, || call(lua, &s, &args, raise))
+            lua.create_function(move |lua, mut args: MultiValue| {
+                unlimited(lua, &s, || call(lua, &s, args.make_contiguous(), raise))
             })?,
         )?;
     }

@@ -74,6 +74,10 @@ pub(crate) fn write(
         end: reply.len().saturating_add(most.min(MAX_OUTPUT_BYTES)),
         steps: MAX_STEPS,
     };
+    if !value.is_table() {
+        begin(names, value, resp, reply, &mut budget)?;
+        return budget.spend(0, reply);
+    }
     // Use an explicit stack. With recursion, a script could overflow the native stack by returning deeply nested
     // tables.
     let mut open: Vec<ResultFrame> = Vec::new();

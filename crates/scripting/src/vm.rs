@@ -220,7 +220,11 @@ impl Vm {
             let (low, _) = items.size_hint();
             let table = self.lua.create_table_with_capacity(low, 0)?;
             for (i, item) in items.enumerate() {
-                table.raw_set(i + 1, self.lua.create_string(item)?)?;
+                // `mlua` has a faster path for `str` than for bytes.
+                match std::str::from_utf8(item) {
+                    Ok(text) => table.raw_seti(i + 1, text)?,
+                    Err(_) => table.raw_seti(i + 1, self.lua.create_string(item)?)?,
+                }
             }
             Ok(table)
         };

@@ -192,6 +192,6 @@ pub(crate) fn permit(
 pub(crate) fn log_drop(w: &mut Worker, index: &LiveIndex) {
     let command = OwnedFrame::from_args([b"FT.DROPINDEX", index.definition.name.as_bytes()]);
     if let Some(frame) = command.frame() {
-        execute::log_call(w, INDEXED_DB, Args::new(frame));
+        execute::log_call(w, INDEXED_DB, Args::new(&frame));
     }
 }

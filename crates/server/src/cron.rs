@@ -233,7 +233,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
         let shard = (cron.fields_shard % shards) as u16;
         loop {
             let mut due: Vec<(u32, Box<[u8]>)> = Vec::new();
-            for (db, d) in (0..).zip(&engine.keyspace.lock_one(shard).shard(shard).dbs) {
+            for (db, d) in (0..).zip(engine.keyspace.lock_one(shard).shard(shard).dbs.iter()) {
                 let more = BATCH - due.len();
                 due.extend(d.fields.due(w.now_ms, more).map(|key| (db, key.into())));
             }

@@ -5,6 +5,7 @@
 //! Must not know: which keys exist.
 
 use rand::Rng;
+use rand::rngs::SmallRng;
 
 /// Initial LFU counter of a new key. It is above 0 so that new keys are not the first to be evicted.
 pub const LFU_INIT: u8 = 5;
@@ -29,6 +30,7 @@ pub struct AccessPolicy {
 }
 
 /// Returns the LRU clock value for a Unix time.
+#[inline]
 pub fn lru_clock(now_ms: i64) -> u32 {
     (now_ms / 1000) as u32 & CLOCK_MAX
 }
@@ -83,22 +85,28 @@ impl AccessPolicy {
     }
 
     /// Returns a key's new LRU/LFU clock value after an access. `now_ms` is wall-clock time.
-    #[inline]
-    pub fn touched(&self, clock: u32, now_ms: i64, rng: &mut impl Rng) -> u32 {
+    #[inline(always)]
+    pub fn touched(&self, clock: u32, now_ms: i64, rng: &mut SmallRng) -> u32 {
         let now_ms = self.time_ms(now_ms);
         if self.no_touch {
             clock
         } else if self.lfu {
-            let mut counter = lfu_counter(clock, now_ms, self.lfu_decay_minutes);
-            let base = f64::from(counter.saturating_sub(LFU_INIT));
-            let p = 1.0 / (base * f64::from(self.lfu_log_factor) + 1.0);
-            if counter < 255 && rng.random::<f64>() < p {
-                counter += 1;
-            }
-            lfu_clock(now_ms, counter)
+            self.counted(clock, now_ms, rng)
         } else {
             lru_clock(now_ms)
         }
+    }
+
+    /// Returns the LFU clock value after an access at LFU time `now_ms`.
+    #[inline(never)]
+    fn counted(&self, clock: u32, now_ms: i64, rng: &mut SmallRng) -> u32 {
+        let mut counter = lfu_counter(clock, now_ms, self.lfu_decay_minutes);
+        let base = f64::from(counter.saturating_sub(LFU_INIT));
+        let p = 1.0 / (base * f64::from(self.lfu_log_factor) + 1.0);
+        if counter < 255 && rng.random::<f64>() < p {
+            counter += 1;
+        }
+        lfu_clock(now_ms, counter)
     }
 }
 

@@ -28,7 +28,7 @@ use crate::effects::{Class, Effects, Event, Garbage, Removal, RemovalCause};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
 use crate::features::DataFeatures;
-use crate::keyspace::{Db, KeyHash, Keyspace, Locked, Shard};
+use crate::keyspace::{Db, HashCache, HashedKey, KeyHash, Keyspace, Locked, Shard};
 use crate::snapshot::{self, SnapshotCut};
 use crate::value::{Kind, Value, ValueMut};
 
@@ -75,8 +75,7 @@ pub struct Data<'a, 'k> {
     pub on_expired: OnExpired,
     /// Random number generator.
     pub rng: &'a mut SmallRng,
-    /// Cached hash of the key argument, computed during command dispatch. Stored as (key address, key length, hash).
-    known: (usize, usize, KeyHash),
+    hashes: HashCache<'a>,
 }
 
 impl<'a, 'k> Data<'a, 'k> {
@@ -97,15 +96,14 @@ impl<'a, 'k> Data<'a, 'k> {
             access: AccessPolicy::default(),
             on_expired: OnExpired::Remove,
             rng,
-            known: (0, 0, KeyHash { slot: 0, hash: 0 }),
+            hashes: HashCache::default(),
         }
     }
 
-    /// Caches the hash of `key` to avoid recomputing it. The cached hash is used only for a slice with the same address
-    /// and length.
+    /// Supplies hashes that the caller has already computed, in the order in which the command uses the keys.
     #[inline]
-    pub fn cache_hash(&mut self, key: &[u8], hash: KeyHash) {
-        self.known = (key.as_ptr().addr(), key.len(), hash);
+    pub fn cache_hashes(&mut self, keys: &'a [HashedKey<'a>]) {
+        self.hashes = HashCache::new(keys);
     }
 
     /// Returns the keyspace.
@@ -124,12 +122,9 @@ impl<'a, 'k> Data<'a, 'k> {
         self.locked.switch_shard(shard);
     }
 
-    #[inline]
+    #[inline(always)]
     fn hash(&self, key: &[u8]) -> KeyHash {
-        if (key.as_ptr().addr(), key.len()) == (self.known.0, self.known.1) && !key.is_empty() {
-            return self.known.2;
-        }
-        self.keyspace().hash(key)
+        self.hashes.hash(self.keyspace(), key)
     }
 
     /// Finds a live key. An expired key is handled according to `on_expired`.
@@ -138,13 +133,19 @@ impl<'a, 'k> Data<'a, 'k> {
         self.find_in(self.db, key)
     }
 
-    #[inline]
+    #[inline(never)]
     fn find_in(&mut self, db: u32, key: &[u8]) -> Option<(u16, Pos)> {
+        self.find_inline(db, key)
+    }
+
+    /// Finds a live key in database `db`. Only the most frequent callers inline this code.
+    #[inline(always)]
+    fn find_inline(&mut self, db: u32, key: &[u8]) -> Option<(u16, Pos)> {
         let h = self.hash(key);
         let s = self.keyspace().shard_of(h.slot);
         let d = &self.locked.shard(s).dbs[db as usize];
-        let pos = d.table.find(h.hash, key)?;
-        match d.table.get(pos).expire_at_ms() {
+        let (pos, entry) = d.table.find_entry(h.hash, key)?;
+        match entry.expire_at_ms() {
             Some(at) if at <= self.now_ms => self.expired(db, s, pos, key),
             Some(_) | None if d.fields.is_due(self.now_ms) => self.expire_fields(db, s, pos, key),
             Some(_) | None => Some((s, pos)),
@@ -211,9 +212,9 @@ impl<'a, 'k> Data<'a, 'k> {
         create: impl FnOnce(Option<i64>) -> Entry,
     ) {
         let db = self.db;
-        match self.find(key) {
+        match self.find_inline(db, key) {
             Some((s, pos)) => {
-                let (access, now_ms, keyspace) = (self.access, self.now_ms, self.keyspace());
+                let (access, now_ms, keyspace) = (&self.access, self.now_ms, self.keyspace());
                 let shard = self.locked.shard(s);
                 save_pre_image(shard, db, pos);
                 let d = &mut shard.dbs[db as usize];
@@ -247,7 +248,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 if event.0 != Class::String || event == Event::SET {
                     self.effects.overwritten(db, key, changed_kind);
                 }
-                self.changed_in_shard(s, db, key, event);
+                record_change(shard, self.effects, db, key, event);
             }
             None => {
                 let at = match expiry {
@@ -374,10 +375,7 @@ impl<'a, 'k> Data<'a, 'k> {
 
     #[inline]
     fn changed_in_shard(&mut self, s: u16, db: u32, key: &[u8], event: Event) {
-        self.locked.shard(s).touch(db, key);
-        note_touched(self.effects, db, key);
-        self.effects.dirty += 1;
-        self.effects.event(db, event, key);
+        record_change(self.locked.shard(s), self.effects, db, key, event);
     }
 
     /// Evicts a key. Returns `false` if the key was not evicted or no longer exists.
@@ -439,14 +437,21 @@ impl Db {
 
 /// Called before an entry is changed or removed. If a snapshot is in progress and has not reached the entry yet, saves
 /// the current value for that snapshot.
-#[inline]
+#[inline(always)]
 fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
-    if let Some(cut) = &shard.snapshot {
-        let Db { table, cut_db, .. } = &mut shard.dbs[db as usize];
-        let entry = table.get_mut(pos);
-        if entry.epoch() != shard.epoch {
-            snapshot::keep(cut, entry, shard.epoch, db, *cut_db);
-        }
+    if shard.snapshot.is_some() {
+        save_for_snapshot(shard, db, pos);
+    }
+}
+
+#[cold]
+fn save_for_snapshot(shard: &mut Shard, db: u32, pos: Pos) {
+    let Db { table, cut_db, .. } = &mut shard.dbs[db as usize];
+    let entry = table.get_mut(pos);
+    if let Some(cut) = &shard.snapshot
+        && entry.epoch() != shard.epoch
+    {
+        snapshot::keep(cut, entry, shard.epoch, db, *cut_db);
     }
 }
 
@@ -458,10 +463,18 @@ fn remove_entry(keyspace: &Keyspace, db: &mut Db, pos: Pos) -> Entry {
     entry
 }
 
-#[inline]
+#[inline(always)]
+fn record_change(shard: &mut Shard, effects: &mut Effects, db: u32, key: &[u8], event: Event) {
+    shard.touch(db, key);
+    note_touched(effects, db, key);
+    effects.dirty += 1;
+    effects.event(db, event, key);
+}
+
+#[inline(always)]
 fn note_touched(effects: &mut Effects, db: u32, key: &[u8]) {
     if effects.want_touched {
-        effects.touched.push((db, key.into()));
+        effects.push_touched(db, key);
     }
 }
 

@@ -217,11 +217,19 @@ impl Effects {
     }
 
     /// Returns `true` if the data was not changed.
+    #[inline]
     pub fn is_clean(&self) -> bool {
         self.dirty == 0 && self.removals.is_empty() && self.field_removals.is_empty()
     }
 
+    /// Returns `true` if keys or hash fields have expired or were evicted.
+    #[inline]
+    pub fn has_removals(&self) -> bool {
+        !self.removals.is_empty() || !self.field_removals.is_empty() || self.expired_fields != 0
+    }
+
     /// Records that a key's value has been replaced by another one.
+    #[inline]
     pub fn overwritten(&mut self, db: u32, key: &[u8], changed_kind: bool) {
         self.event(db, Event::OVERWRITTEN, key);
         if changed_kind {
@@ -242,6 +250,11 @@ impl Effects {
         if self.event_mask & event.0 as u16 != 0 {
             self.push_event(db, event, key);
         }
+    }
+
+    #[inline(never)]
+    pub(crate) fn push_touched(&mut self, db: u32, key: &[u8]) {
+        self.touched.push((db, key.into()));
     }
 
     #[cold]

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 
 /// An index of hashes by their earliest field expiry.
 #[derive(Debug)]
+#[repr(C)] // keeps `next_ms`, which every lookup reads, next to the key table
 pub struct FieldIndex {
-    by_time: BTreeSet<(i64, Box<[u8]>)>,
     /// The earliest expiry in the index, or `i64::MAX` if it is empty.
     next_ms: i64,
+    by_time: BTreeSet<(i64, Box<[u8]>)>,
 }
 
 impl Default for FieldIndex {

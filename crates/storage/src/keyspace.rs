@@ -10,7 +10,9 @@
 //!
 //! Must not know: commands, time, effects.
 
+mod db_list;
 mod exchange;
+mod hashed;
 mod hidden;
 mod locks;
 mod shard;
@@ -20,6 +22,8 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+pub use db_list::DbList;
+pub use hashed::{HashCache, HashedKey};
 pub use hidden::Hidden;
 use locks::Remainder;
 pub use locks::{Extender, Locked, ShardSet};
@@ -81,6 +85,7 @@ pub struct Keyspace {
 }
 
 /// Prefetches the first two cache lines of `value`.
+#[inline(always)]
 fn prefetch_start<T>(value: &T) {
     let start = std::ptr::from_ref(value).cast::<u8>();
     prefetch(start);
@@ -168,7 +173,7 @@ impl Keyspace {
 
     /// Records that the earliest expiry time among a hash's fields has changed from `before` to `after`. See
     /// [`crate::field_expiry::FieldIndex::note`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn note_fields(&self, db: &mut Db, key: &[u8], before: Option<i64>, after: Option<i64>) {
         if before != after {
             let more = db.fields.note(key, before, after);
@@ -210,12 +215,12 @@ impl Keyspace {
 
     /// Prefetches the entries of keys that will be looked up soon. Skips shards that another thread has locked.
     ///
-    /// Looking up a key follows four pointers, and each can cause a cache miss. This function follows the first pointer
+    /// Looking up a key follows three pointers, and each can cause a cache miss. This function follows the first pointer
     /// for a whole group of keys, then the second, and so on. The CPU can then wait for several cache misses at once.
     /// The group's shards stay locked throughout, because taking a lock between the steps would stall the CPU. The
     /// larger `threads` is, the smaller the groups are, to limit lock contention.
-    pub fn prefetch_keys(&self, db: u32, keys: &[KeyHash], threads: usize) {
-        let lock_of = |key: &KeyHash| &self.shards[usize::from(self.shard_of(key.slot))].0;
+    pub fn prefetch_keys(&self, db: u32, keys: &[HashedKey<'_>], threads: usize) {
+        let lock_of = |key: &HashedKey<'_>| &self.shards[usize::from(self.shard_of(key.hash.slot))].0;
         for key in keys {
             prefetch_start(lock_of(key));
         }
@@ -226,24 +231,31 @@ impl Keyspace {
                 *guard = lock_of(key).try_lock();
             }
             let mut tables: [Option<&KeyTable>; MAX_PREFETCH_GROUP] = [None; MAX_PREFETCH_GROUP];
-            for (i, key) in group.iter().enumerate() {
-                // Locking fails if this thread has already locked the shard for an earlier key in the same slot. In
-                // that case, use the earlier key's guard.
-                let earlier = || guards[group.iter().position(|other| other.slot == key.slot)?].as_ref();
-                if let Some(shard) = guards[i].as_ref().or_else(earlier) {
+            for ((table, guard), key) in tables.iter_mut().zip(&guards).zip(group) {
+                // Locking fails if this thread has already locked the shard for an earlier key. In that case, use the
+                // earlier key's guard.
+                let earlier = || {
+                    let first = group
+                        .iter()
+                        .position(|other| std::ptr::eq(lock_of(other), lock_of(key)));
+                    guards[first?].as_ref()
+                };
+                if let Some(shard) = guard.as_ref().or_else(earlier) {
                     let db = &shard.dbs[db as usize];
                     prefetch_start(db);
-                    tables[i] = Some(&db.table);
+                    *table = Some(&db.table);
                 }
             }
-            let lookups = tables
-                .iter()
-                .zip(group)
-                .filter_map(|(table, key)| Some(((*table)?, key.hash)));
-            lookups
-                .clone()
-                .for_each(|(table, hash)| table.prefetch_bucket(hash));
-            lookups.for_each(|(table, hash)| table.prefetch_entry(hash));
+            for (table, key) in tables.iter().zip(group) {
+                if let Some(table) = table {
+                    table.prefetch_bucket(key.hash.hash);
+                }
+            }
+            for (table, key) in tables.iter().zip(group) {
+                if let Some(table) = table {
+                    table.prefetch_entry(key.hash.hash);
+                }
+            }
         }
     }
 
@@ -252,15 +264,15 @@ impl Keyspace {
     pub fn prefetch_elements<'e>(
         &self,
         db: u32,
-        key: (&[u8], KeyHash),
+        key: HashedKey<'_>,
         elements: impl Iterator<Item = &'e [u8]> + Clone,
     ) {
-        let (key, hash) = key;
+        let HashedKey { key, hash } = key;
         let Some(shard) = self.shards[self.shard_of(hash.slot) as usize].0.try_lock() else {
             return;
         };
         let table = &shard.dbs[db as usize].table;
-        let Some(entry) = table.find(hash.hash, key).map(|pos| table.get(pos)) else {
+        let Some((_, entry)) = table.find_entry(hash.hash, key) else {
             return;
         };
         for stage in [PrefetchStage::Slot, PrefetchStage::Element] {

@@ -29,7 +29,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 /// Replies with the string at `key`, or null. Returns `true` if the key exists.
-#[inline]
+#[inline(always)]
 pub(crate) fn reply_string(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<bool, WrongType> {
     match ctx.data.string(key)? {
         None => {

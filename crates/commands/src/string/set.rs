@@ -75,7 +75,7 @@ fn set(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 
 /// Stores argument `i` as a string. If the argument is large and has its own allocation, it is shared instead of
 /// copied.
-#[inline]
+#[inline(always)]
 pub(crate) fn store(ctx: &mut Ctx<'_, '_>, key: &[u8], args: Args<'_>, i: usize, how: Expiry, event: Event) {
     if args.is_shared(i) {
         ctx.data.set_shared(key, args.bytes(i), how, event);

@@ -1,15 +1,17 @@
 //! The individual admission checks, in the order in which [`super::admit`] lists them.
+//!
+//! Every command passes most of them, so each check is inlined. A check calls a separate function for any further work.
 
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
-use holdfast_storage::keyspace::{KeyHash, Locked};
+use holdfast_storage::keyspace::{HashedKey, Locked};
 
 use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::engine::eviction::EvictionOutcome;
-use crate::registry::CommandEntry;
+use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::route::Redirect;
 use crate::routing::{check, waiters};
 use crate::session::Session;
@@ -25,7 +27,7 @@ const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const THROTTLE_GRACE_MS: i64 = 1;
 
 /// Checks the number of arguments.
-#[inline]
+#[inline(always)]
 pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     if entry.spec.arity_ok(frame.len()) {
         return Ok(());
@@ -34,7 +36,7 @@ pub(super) fn arity(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
 }
 
 /// Checks that the command has a valid number of arguments and may be called from a script.
-#[inline]
+#[inline(always)]
 pub(super) fn callable_from_script(entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     deny_if(
         !entry.spec.arity_ok(frame.len()),
@@ -47,16 +49,16 @@ pub(super) fn callable_from_script(entry: &CommandEntry, frame: &Frame<'_>) -> C
 }
 
 /// Applies `enable-debug-command` and `enable-module-command`.
-#[inline]
+#[inline(always)]
 pub(super) fn enabled(session: &Session, entry: &CommandEntry) -> Checked {
-    if session.engine.is_protected(entry, &session.client) {
+    if entry.is(Flags::ADMIN) && session.engine.is_protected(entry, &session.client) {
         return Err(protected_text(entry).into());
     }
     Ok(())
 }
 
 /// Checks that the client has logged in.
-#[inline]
+#[inline(always)]
 pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         session.needs_auth() && !entry.is(Flags::NO_AUTH),
@@ -65,7 +67,7 @@ pub(super) fn authenticated(session: &Session, entry: &CommandEntry) -> Checked 
 }
 
 /// Applies the user's ACL rules.
-#[inline]
+#[inline(always)]
 pub(super) fn acl(
     session: &mut Session,
     w: &mut Worker,
@@ -81,7 +83,7 @@ pub(super) fn acl(
 
 /// Checks a script's command against the user's ACL rules. The check is skipped if the user had all permissions when
 /// the script started.
-#[inline]
+#[inline(always)]
 pub(super) fn script_acl(
     session: &mut Session,
     script: &ScriptState,
@@ -96,7 +98,7 @@ pub(super) fn script_acl(
 }
 
 /// Refuses writes in a read-only script.
-#[inline]
+#[inline(always)]
 pub(super) fn script_may_write(script: &ScriptState, entry: &CommandEntry) -> Checked {
     let writes = entry.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
     deny_if(
@@ -106,17 +108,33 @@ pub(super) fn script_may_write(script: &ScriptState, entry: &CommandEntry) -> Ch
 }
 
 /// Routes the command in cluster mode.
-#[inline]
+#[inline(always)]
 pub(super) fn slot(
     session: &Session,
     w: &mut Worker,
     entry: &'static CommandEntry,
     frame: &Frame<'_>,
-    hash: &mut Option<KeyHash>,
+    keys: &[HashedKey<'_>],
 ) -> Checked {
     if w.router.is_none() {
-        return Ok(());
+        Ok(())
+    } else {
+        route(session, w, entry, frame, keys)
     }
+}
+
+#[inline(never)]
+fn route(
+    session: &Session,
+    w: &mut Worker,
+    entry: &'static CommandEntry,
+    frame: &Frame<'_>,
+    keys: &[HashedKey<'_>],
+) -> Checked {
+    let hash = keys
+        .first()
+        .filter(|_| matches!(entry.keys, KeyPlan::One(_)))
+        .map(|key| key.hash);
     match check::command(session, w, entry, frame, hash) {
         // Inside MULTI, queue the command instead of replying ASK. EXEC then routes the whole transaction, and replies
         // ASK only if all of its keys have migrated.
@@ -129,7 +147,7 @@ pub(super) fn slot(
 }
 
 /// Delays PUBLISH while the queues of the cluster bus are full.
-#[inline]
+#[inline(always)]
 pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
     let is_full = || {
         w.engine
@@ -146,11 +164,17 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
 
 /// Evicts keys if memory usage exceeds `maxmemory`. A command that needs memory is refused if eviction fails. It is
 /// postponed if eviction is working but cannot keep up (see `Engine::eviction_keeps_up`).
-#[inline]
+#[inline(always)]
 pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     if w.maxmemory == 0 {
-        return Ok(());
+        Ok(())
+    } else {
+        evict(session, w, entry)
     }
+}
+
+#[inline(never)]
+fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     let needs_memory = || match &session.multi {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) => !entry.is(Flags::NOT_QUEUED),
@@ -174,7 +198,7 @@ pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry
 
 /// Refuses a command that the server's state does not allow. Possible reasons are a disk error, too few replicas, the
 /// server's role, and data that is still loading.
-#[inline]
+#[inline(always)]
 pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.refusal(entry, Some(session)) {
         Some(text) => Err(Denial::Error(text)),
@@ -183,7 +207,7 @@ pub(super) fn server_state(session: &Session, entry: &CommandEntry) -> Checked {
 }
 
 /// Refuses a client that blocked before a restore began. It would otherwise consume the restored data.
-#[inline]
+#[inline(always)]
 pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
     w.engine
         .restore_refusal(&waiter.client)
@@ -191,7 +215,7 @@ pub(super) fn waiter_restore(w: &Worker, waiter: &Waiter) -> Checked {
 }
 
 /// Refuses to run a script on a stale or read-only replica, unless the script's flags allow it.
-#[inline]
+#[inline(always)]
 pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
     deny_if(
         w.engine.is_stale() && !script.flags.has(ScriptFlags::ALLOW_STALE),
@@ -204,7 +228,7 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
 ///
 /// Refuses the script if memory is still full or the server is rejecting writes. This applies only to scripts for which
 /// `declares_writes` returns `true`.
-#[inline]
+#[inline(always)]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
     let is_over = w.maxmemory > 0
         && match script.in_exec {
@@ -223,7 +247,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
 
 /// Refuses a script's command if there are too few replicas, the disk has failed or memory is full. These checks are
 /// skipped after the script's first write, because the script must then run to completion.
-#[inline]
+#[inline(always)]
 pub(super) fn server_state_until_first_write(
     script: &ScriptState,
     w: &Worker,
@@ -246,18 +270,16 @@ pub(super) fn server_state_until_first_write(
 }
 
 /// Limits a subscribed RESP2 client to the subscription commands.
-#[inline]
+#[inline(always)]
 pub(super) fn subscriber_mode(session: &Session, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
-    if session.proto == Proto::Resp2 && session.subscriptions() > 0 && !entry.is(Flags::ALLOW_SUBSCRIBED) {
-        let name = String::from_utf8_lossy(frame.name()).to_lowercase();
-        let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
-        return Err(format!("ERR Can't execute '{name}': only {allowed} are allowed in this context").into());
+    if session.subscriptions() > 0 && session.proto == Proto::Resp2 && !entry.is(Flags::ALLOW_SUBSCRIBED) {
+        return Err(subscriber_text(frame).into());
     }
     Ok(())
 }
 
 /// Refuses data commands on the connection of a replica or a monitor.
-#[inline]
+#[inline(always)]
 pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         (session.is_monitor || session.is_replica) && uses_keyspace(entry),
@@ -266,7 +288,7 @@ pub(super) fn replica_mode(session: &Session, entry: &CommandEntry) -> Checked {
 }
 
 /// Refuses commands with BUSY while a script has been running for longer than `busy-reply-threshold`.
-#[inline]
+#[inline(always)]
 pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked {
     match session.engine.scripts.busy.text() {
         Some(text) => deny_if(!entry.is(Flags::ALLOW_BUSY), text),
@@ -275,10 +297,13 @@ pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked
 }
 
 /// Delays the command during CLIENT PAUSE, a failover, a shutdown, or while writers are throttled.
-#[inline]
+#[inline(always)]
 pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &CommandEntry) -> Checked {
-    let has_waited = w.steady_ms <= session.released_at_ms + THROTTLE_GRACE_MS;
-    if !session.is_replica && session.engine.pauses(entry, session.multi.as_ref(), has_waited) {
+    let has_waited = || w.steady_ms <= session.released_at_ms + THROTTLE_GRACE_MS;
+    if session.engine.may_pause()
+        && !session.is_replica
+        && session.engine.pauses(entry, session.multi.as_ref(), has_waited())
+    {
         session.is_held = true;
         return Err(Denial::Wait);
     }
@@ -286,7 +311,7 @@ pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &CommandEntry
 }
 
 /// Refuses commands that MULTI cannot queue.
-#[inline]
+#[inline(always)]
 pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Checked {
     deny_if(
         session.multi.is_some() && entry.is(Flags::NO_MULTI) && !entry.is(Flags::NOT_QUEUED),
@@ -296,7 +321,7 @@ pub(super) fn allowed_in_multi(session: &Session, entry: &CommandEntry) -> Check
 
 /// Checks again that this node serves the command's slot. The slot may have moved while the command waited for its
 /// locks.
-#[inline]
+#[inline(always)]
 pub(super) fn recheck_slot(
     session: &Session,
     w: &mut Worker,
@@ -314,7 +339,7 @@ pub(super) fn recheck_slot(
 }
 
 /// Checks that this node serves the keys of a script's command, and that they share one slot if required.
-#[inline]
+#[inline(always)]
 pub(super) fn script_slot(
     session: &Session,
     script: &mut ScriptState,
@@ -339,7 +364,7 @@ pub(super) fn script_slot(
 }
 
 /// Redirects a blocked client whose slot has moved. While the move is still in progress, the client stays blocked.
-#[inline]
+#[inline(always)]
 pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     match waiters::elsewhere(&w.engine, waiter) {
         Some(text) => Err(text.into()),
@@ -349,7 +374,7 @@ pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
 }
 
 /// Refuses a client's write if the server has become a read-only replica since the command arrived.
-#[inline]
+#[inline(always)]
 pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
     deny_if(
         entry.is(Flags::WRITE) && w.source == Source::Clients && w.engine.is_read_only(),
@@ -358,12 +383,12 @@ pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
 }
 
 /// Checks that this primary still has its lease, the time-limited right to serve its slots.
-#[inline]
+#[inline(always)]
 pub(super) fn lease(w: &Worker, wrote: bool) -> Checked {
     check::late(w, wrote).map_or(Ok(()), |text| Err(text.into()))
 }
 
-#[inline]
+#[inline(always)]
 fn deny_if(is_denied: bool, text: &'static str) -> Checked {
     if is_denied { Err(text.into()) } else { Ok(()) }
 }
@@ -392,6 +417,14 @@ fn uses_keyspace(entry: &CommandEntry) -> bool {
         || observe::runs_script(entry)
 }
 
+#[cold]
+fn subscriber_text(frame: &Frame<'_>) -> String {
+    let name = String::from_utf8_lossy(frame.name()).to_lowercase();
+    let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+    format!("ERR Can't execute '{name}': only {allowed} are allowed in this context")
+}
+
+#[cold]
 fn protected_text(entry: &CommandEntry) -> String {
     let container = entry.spec.name.split('|').next().unwrap_or(entry.spec.name);
     format!(

@@ -161,7 +161,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         db: waiter.db,
         may_block: true,
         no_touch: waiter.client.has_flag(flag::NO_TOUCH),
-        known: None,
+        known: &[],
     };
     // Build the waiter's reply in a separate buffer, because `w.reply` holds the reply to the command that changed the
     // key.
@@ -175,7 +175,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
     };
     let pusher = std::mem::replace(&mut w.issuer, issuer);
     observe::locked(w);
-    let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(frame), locked);
+    let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(&frame), locked);
     if wait.is_none() && w.router.is_some() {
         let begin = Reply::new(Vec::new(), waiter.proto).mark();
         admission::confirm_reply(w, waiter.entry, &frame, begin, waiter.entry.is(Flags::WRITE));

@@ -118,11 +118,17 @@ impl Engine {
         }
     }
 
+    /// Returns `false` if [`Self::pauses`] would be `false` for every command. Does not read the clock.
+    #[inline(always)]
+    pub(crate) fn may_pause(&self) -> bool {
+        self.has_write_pause() || self.pause_until_ms.load(Ordering::Acquire) != 0 || self.throttle.is_on()
+    }
+
     /// Returns `true` if the command must wait, either because of a pause or because writes are throttled.
     ///
     /// Pass `true` for `waited` if the client has just finished waiting. The client is then not throttled again, unless
     /// the throttle has stopped writes completely.
-    #[inline]
+    #[cold]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.has_write_pause()
             || (self.pause_until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());

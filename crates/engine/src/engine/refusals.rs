@@ -211,7 +211,7 @@ impl Engine {
 
     /// Returns the error reply if the server's state forbids this command. Without a `session`, the answer applies to
     /// a new connection.
-    #[inline]
+    #[inline(always)]
     pub fn refusal(&self, entry: &CommandEntry, session: Option<&Session>) -> Option<Cow<'static, str>> {
         match self.refusals.load(Ordering::Relaxed) {
             0 => None,

@@ -35,7 +35,7 @@ pub fn begin(w: &Worker) -> CommandStart {
 }
 
 /// Records a finished command. Its reply is the last one in the buffer.
-#[inline]
+#[inline(always)]
 pub fn end(w: &mut Worker, began: CommandStart, ended: &CommandEnd<'_>) {
     let now = w.meter.clock.ticks();
     let nanos = w.meter.clock.nanos(began.ticks, now);

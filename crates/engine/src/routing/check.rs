@@ -16,7 +16,7 @@ use super::import::Importing;
 use super::route::{ClientMode, Redirect, Routing};
 use super::router::Router;
 use crate::Engine;
-use crate::registry::{CommandEntry, KeyPlan};
+use crate::registry::CommandEntry;
 use crate::session::Session;
 use crate::worker::Worker;
 
@@ -134,8 +134,8 @@ impl Session {
     }
 }
 
-/// Verifies that the command may run on this node. If the command has a single key and `hash` is `None`, also stores
-/// the key's hash in `hash`. Called only in cluster mode.
+/// Verifies that the command may run on this node. `hash` is the key's hash for a single-key command, and
+/// `None` otherwise. Called only in cluster mode.
 ///
 /// # Errors
 /// Returns the redirect for the client, or the reason no node can serve the command.
@@ -144,7 +144,7 @@ pub fn command(
     w: &mut Worker,
     entry: &'static CommandEntry,
     frame: &Frame<'_>,
-    hash: &mut Option<KeyHash>,
+    hash: Option<KeyHash>,
 ) -> Result<(), Redirect> {
     if entry.spec.keys.is_empty() {
         if entry.is(Flags::RUNS_QUEUE) {
@@ -152,15 +152,8 @@ pub fn command(
         }
         return keyless_command(w, entry);
     }
-    if let KeyPlan::One(at) = entry.keys
-        && hash.is_none()
-    {
-        *hash = frame
-            .get(usize::from(at))
-            .map(|key| session.engine.keyspace.hash(key));
-    }
     let commands = std::iter::once((entry, *frame));
-    decide(session, w, None, commands, *hash, RoutedFor::Client).map(drop)
+    decide(session, w, None, commands, hash, RoutedFor::Client).map(drop)
 }
 
 /// Routes a command that has no keys. Some such commands, like FLUSHALL, modify all slots. They must wait while any

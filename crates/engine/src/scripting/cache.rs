@@ -70,7 +70,10 @@ impl Script {
 
     /// Sets the script's last-used time, in ms on the monotonic clock.
     pub fn used(&self, steady_ms: i64) {
-        self.used_ms.store(steady_ms, Ordering::Relaxed);
+        // Write only if the time has changed, because all threads share this cache line.
+        if self.used_ms.load(Ordering::Relaxed) != steady_ms {
+            self.used_ms.store(steady_ms, Ordering::Relaxed);
+        }
     }
 }
 

@@ -11,7 +11,8 @@ use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::{Called, Host, LogLevel, Tick};
-use holdfast_storage::keyspace::{Extender, KeyHash, Locked, ShardSet};
+use holdfast_storage::encoding::table::keys_equal;
+use holdfast_storage::keyspace::{Extender, HashedKey, Locked, ShardSet};
 
 use super::busy::{RunningScript, ScriptKind};
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
@@ -43,6 +44,8 @@ pub(super) struct ScriptRules<'a> {
     pub(super) command: Frame<'a>,
     /// Shards of the script's declared keys.
     pub(super) declared: &'a ShardSet,
+    /// The first few declared keys, so that a command on one of them need not hash it again.
+    pub(super) first_keys: &'a [HashedKey<'a>],
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
     /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
     pub(super) memory_limit: usize,
@@ -106,7 +109,7 @@ impl ScriptHost<'_, '_> {
             entry,
             &frame,
         )?;
-        let args = Args::new(frame);
+        let args = Args::new(&frame);
         match entry.run {
             Run::Data(handler) => {
                 let known = self.ensure_locked(entry, &frame)?;
@@ -116,7 +119,7 @@ impl ScriptHost<'_, '_> {
                     db: self.session.db,
                     may_block: false,
                     no_touch: self.session.client.has_flag(flag::NO_TOUCH),
-                    known,
+                    known: known.as_slice(),
                 };
                 self.w.counters.commands += 1;
                 execute::run_locked(self.w, &caller, entry, handler, args, self.locked);
@@ -159,13 +162,12 @@ impl ScriptHost<'_, '_> {
         Ok(())
     }
 
-    /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key's index and
-    /// hash.
-    fn ensure_locked(
+    /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key with its hash.
+    fn ensure_locked<'f>(
         &mut self,
         entry: &CommandEntry,
-        frame: &Frame<'_>,
-    ) -> Result<Option<(u8, KeyHash)>, Refusal> {
+        frame: &Frame<'f>,
+    ) -> Result<Option<HashedKey<'f>>, Refusal> {
         let keyspace = self.locked.keyspace();
         match entry.keys {
             KeyPlan::None => Ok(None),
@@ -173,9 +175,14 @@ impl ScriptHost<'_, '_> {
                 let Some(key) = frame.get(i as usize) else {
                     return Ok(None);
                 };
-                let hash = keyspace.hash(key);
+                let declared = self
+                    .rules
+                    .first_keys
+                    .iter()
+                    .find(|known| keys_equal(known.key, key));
+                let hash = declared.map_or_else(|| keyspace.hash(key), |known| known.hash);
                 self.ensure_shard_locked(keyspace.shard_of(hash.slot))?;
-                Ok(Some((i, hash)))
+                Ok(Some(HashedKey { key, hash }))
             }
             KeyPlan::All | KeyPlan::ShardByShard => self.ensure_all_locked().map(|()| None),
             KeyPlan::Specs => {

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_resp::{Proto, Reply};
@@ -28,12 +29,13 @@ pub struct Local {
     pub libraries: Arc<LibrarySet>,
     /// Buffer for the replies to the commands that a script calls.
     pub reply: Reply,
-    by_source: HashMap<u64, CompiledScript, foldhash::fast::FixedState>,
-    by_sha: HashMap<Sha, CompiledScript, foldhash::fast::FixedState>,
+    by_source: HashMap<u64, Rc<CompiledScript>, foldhash::fast::FixedState>,
+    by_sha: HashMap<Sha, Rc<CompiledScript>, foldhash::fast::FixedState>,
     hasher: foldhash::fast::RandomState,
 }
 
-/// A script with its compiled code for this thread.
+/// A script with its compiled code for this thread. Callers share it through an `Rc`, because all threads would contend
+/// for the reference count of `script`.
 #[derive(Clone, Debug)]
 pub struct CompiledScript {
     /// The script.
@@ -90,25 +92,25 @@ impl Local {
     }
 
     /// Finds the script with the given source among this thread's compiled scripts.
-    pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&CompiledScript> {
+    pub fn by_source(&self, hash: u64, source: &[u8]) -> Option<&Rc<CompiledScript>> {
         let loaded = self.by_source.get(&hash)?;
         (*loaded.script.source == *source && loaded.script.is_alive()).then_some(loaded)
     }
 
     /// Finds the script with the given digest among this thread's compiled scripts.
-    pub fn by_sha(&self, sha: &Sha) -> Option<&CompiledScript> {
+    pub fn by_sha(&self, sha: &Sha) -> Option<&Rc<CompiledScript>> {
         self.by_sha.get(sha).filter(|l| l.script.is_alive())
     }
 
     /// Caches a script's compiled code.
-    pub fn keep(&mut self, loaded: &CompiledScript) {
+    pub fn keep(&mut self, loaded: &Rc<CompiledScript>) {
         if self.by_sha.len() >= MAX_COMPILED_SCRIPTS {
             self.by_sha.clear();
             self.by_source.clear();
         }
         let hash = self.hash(&loaded.script.source);
-        self.by_source.insert(hash, loaded.clone());
-        self.by_sha.insert(loaded.script.sha, loaded.clone());
+        self.by_source.insert(hash, Rc::clone(loaded));
+        self.by_sha.insert(loaded.script.sha, Rc::clone(loaded));
     }
 }
 

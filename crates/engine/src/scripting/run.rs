@@ -24,7 +24,8 @@ use holdfast_resp::Frame;
 use holdfast_scripting::{
     Host, LibraryLoadError, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm, library_header,
 };
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
+use smallvec::SmallVec;
 
 use super::Learned;
 use super::busy::ScriptKind;
@@ -60,25 +61,22 @@ const FIRST_KEY: usize = 3;
 
 impl<'j> ScriptJob<'j> {
     /// Returns the key arguments.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
-        self.command.iter().skip(FIRST_KEY).take(self.keys)
+        self.command.iter_from(FIRST_KEY).take(self.keys)
     }
 
     /// Returns the arguments after the keys.
+    #[inline]
     pub fn argv(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
-        self.command.iter().skip(FIRST_KEY + self.keys)
-    }
-
-    fn declared(&self, keyspace: &holdfast_storage::keyspace::Keyspace) -> ShardSet {
-        let mut set = ShardSet::none();
-        for key in self.keys() {
-            set.add(keyspace.shard_of(keyspace.hash(key).slot));
-        }
-        set
+        self.command.iter_from(FIRST_KEY + self.keys)
     }
 }
 
-/// Runs a script or function and writes its reply. `invoke` makes the actual call into Lua.
+/// Makes the call into Lua. The last argument is the memory limit in bytes.
+pub type Invoke<'a> = &'a dyn Fn(&Vm, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>;
+
+/// Runs a script or function and writes its reply.
 ///
 /// # Errors
 /// Returns an error if the script fails or is not allowed to run.
@@ -86,9 +84,19 @@ pub fn run(
     call: &mut ServerRequest<'_, '_>,
     local: &mut Local,
     job: &ScriptJob<'_>,
-    invoke: impl Fn(&Vm, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>,
+    invoke: Invoke<'_>,
 ) -> ServerResult {
     let engine = call.w.engine_handle();
+    let keyspace = &engine.keyspace;
+    let mut keys = SmallVec::<[_; 4]>::new();
+    let mut declared = ShardSet::none();
+    for key in job.keys() {
+        let hash = keyspace.hash(key);
+        declared.add(keyspace.shard_of(hash.slot));
+        if keys.len() < keys.inline_size() {
+            keys.push(HashedKey { key, hash });
+        }
+    }
     let mut state = ScriptState {
         flags: job.flags,
         may_write: !job.read_only && !job.flags.has(ScriptFlags::NO_WRITES),
@@ -96,13 +104,12 @@ pub fn run(
         is_restricted: false,
         out_of_memory: false,
         wrote: false,
-        slot: job.keys().next().map(|key| engine.keyspace.hash(key).slot),
+        slot: keys.first().map(|key| key.hash.slot),
     };
     let refused = |denial: Denial| ServerError(denial.into_text());
     let requester = Requester::Script(call.session, &mut state);
     admit(Moment::BeforeLock, requester, call.w, call.entry, &job.command).map_err(refused)?;
     let initial_state = state;
-    let declared = job.declared(&engine.keyspace);
     let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
 
     let mut once =
@@ -115,6 +122,7 @@ pub fn run(
                     name: job.name,
                     command: job.command,
                     declared: &declared,
+                    first_keys: &keys,
                     beyond,
                     memory_limit: limit,
                     proven_keys: (job.learned.is_certain() && !initial_state.in_exec)
@@ -190,7 +198,7 @@ pub fn run(
             call.w.transaction = Some(Transaction::default());
             let (result, seen, wrote) = once(call, &mut locked, beyond);
             execute::end_transaction(call.w, &mut locked);
-            let has_keys = wrote || job.keys().next().is_some();
+            let has_keys = wrote || !keys.is_empty();
             let confirmed = match has_keys {
                 true => admit(
                     Moment::Done { wrote },

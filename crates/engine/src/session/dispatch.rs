@@ -5,9 +5,9 @@
 use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
 
-use super::{Arrival, Flow, Plan, Session};
+use super::{Arrival, Flow, Interruption, Plan, Session};
 use crate::admission::{Denial, Moment, Requester, admit};
-use crate::registry::{CommandEntry, LookupError};
+use crate::registry::{CommandEntry, LookupError, Registry};
 use crate::routing::{check, route};
 use crate::worker::Worker;
 
@@ -23,39 +23,39 @@ const SLOT_ARRIVAL_TIMEOUT_MS: i64 = 250;
 const MAX_ECHOED_BYTES: usize = 128;
 
 impl Session {
-    pub(super) fn check_and_run(&mut self, frame: Frame<'_>, plan: &mut Plan<'_>, w: &mut Worker) -> Flow {
+    #[inline(always)]
+    pub(super) fn check_and_run(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
         w.counters.commands += 1;
-        let entry = match plan.found {
-            Ok(entry) => entry,
-            Err(LookupError::Unknown) if is_http(frame.name()) => {
+        let Some(entry) = plan.found else {
+            return self.reject_unknown(plan.frame, w).into_interruption();
+        };
+        self.note_command(entry.id);
+        let requester = Requester::Client(self, plan.keys);
+        if let Err(denial) = admit(Moment::BeforeLock, requester, w, entry, plan.frame) {
+            return self.deny(entry, *plan.frame, denial, w).into_interruption();
+        }
+        if self.multi.is_some() && !entry.is(Flags::NOT_QUEUED) {
+            return self.enqueue(entry, *plan.frame, w).into_interruption();
+        }
+        self.run(entry, plan, w)
+    }
+
+    #[cold]
+    fn reject_unknown(&mut self, frame: &Frame<'_>, w: &mut Worker) -> Flow {
+        let text = match Registry::get().resolve(frame) {
+            Err(LookupError::UnknownSub(container)) => {
+                unknown_subcommand(container, frame.get(1).unwrap_or_default())
+            }
+            Ok(_) | Err(LookupError::Unknown) if is_http(frame.name()) => {
                 self.engine.warn_of_attack(&self.client);
                 // Close the connection without replying to the HTTP request.
                 w.reply.clear();
                 return Flow::Close;
             }
-            Err(LookupError::Unknown) => {
-                self.note_command(usize::MAX);
-                return self.reject(w, unknown_command(&frame));
-            }
-            Err(LookupError::UnknownSub(container)) => {
-                self.note_command(usize::MAX);
-                return self.reject(w, unknown_subcommand(container, frame.get(1).unwrap_or_default()));
-            }
+            Ok(_) | Err(LookupError::Unknown) => unknown_command(frame),
         };
-        self.note_command(entry.id);
-        if let Err(denial) = admit(
-            Moment::BeforeLock,
-            Requester::Client(self, &mut plan.hash),
-            w,
-            entry,
-            &frame,
-        ) {
-            return self.deny(entry, frame, denial, w);
-        }
-        if self.multi.is_some() && !entry.is(Flags::NOT_QUEUED) {
-            return self.enqueue(entry, frame, w);
-        }
-        self.run(entry, frame, plan, w)
+        self.note_command(usize::MAX);
+        self.reject(w, text)
     }
 
     /// Handles a command that failed the admission checks. Either replies to the client or makes the command wait.

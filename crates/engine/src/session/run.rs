@@ -5,20 +5,20 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::ctx::{Handler, KeyWait};
 use holdfast_commands::spec::Flags;
-use holdfast_resp::{Frame, ProtocolError};
+use holdfast_resp::{Frame, ProtocolError, ReplyMark};
 use holdfast_storage::keyspace::Locked;
 
 use super::batch::LOOKAHEAD_COMMANDS;
-use super::{Flow, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
-use crate::Engine;
+use super::{Flow, Interruption, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
 use crate::execute::{self, Caller};
 use crate::locking::{self, LockFailure};
 use crate::observe::{self, CommandEnd};
-use crate::registry::{CommandEntry, KeyPlan, Registry, Run};
+use crate::registry::{CommandEntry, KeyPlan, Run};
 use crate::routing::import::Importing;
 use crate::worker::Worker;
 
@@ -43,7 +43,7 @@ impl Session {
                 0
             };
             let flow = if ahead > 0 {
-                self.execute_batch(input, &scratch, ahead, w, reply_budget)
+                self.execute_batch(input, &scratch, w, reply_budget)
             } else {
                 match decoder.next(input, &mut scratch, &limits) {
                     Ok(None) => break Flow::Continue,
@@ -60,6 +60,7 @@ impl Session {
             };
             match flow {
                 Flow::Continue if w.reply.len() > reply_budget => break Flow::Continue,
+                Flow::Continue if ahead > 0 && input.is_empty() => break Flow::Continue,
                 Flow::Continue => {}
                 other => break other,
             }
@@ -72,49 +73,47 @@ impl Session {
         flow
     }
 
-    /// Executes one command, or queues it inside MULTI.
-    pub fn execute(&mut self, frame: Frame<'_>, w: &mut Worker) -> Flow {
-        w.serve(&self.client);
-        let engine = w.engine_handle();
-        let plan = Plan {
-            engine: &engine,
-            found: Registry::get().resolve(&frame),
-            hash: None,
-        };
-        w.meter.skip();
-        self.execute_planned(frame, plan, w)
-    }
-
-    /// Executes a command, and discards its reply if CLIENT REPLY has turned replies off.
-    pub(super) fn execute_planned(&mut self, frame: Frame<'_>, mut plan: Plan<'_>, w: &mut Worker) -> Flow {
+    /// Executes a command, and applies the connection's modes, such as CLIENT REPLY.
+    #[inline(always)]
+    pub(super) fn execute_planned(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
         let mark = w.reply.mark();
         w.issuer.client_id = self.client.id;
         self.note_tracker(w);
         w.issuer.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
-        let is_client = self.tracks
-            && plan
-                .found
-                .as_ref()
-                .is_ok_and(|e| e.spec.name.starts_with("client|"));
         w.written_to = 0;
-        let asked = self.asking;
         if self.importing.is_some() {
-            return self.import(frame, &mut plan, w);
+            return self.import(plan, w);
         }
-        let flow = self.check_and_run(frame, &mut plan, w);
-        if !matches!(flow, Flow::Paused(_)) {
-            self.client.count_command();
-        }
-        if asked && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // Clear ASKING, which lasts for only one command or transaction.
-            self.asking &= plan.found.is_ok_and(|e| e.spec.name == "asking");
-        }
+        let (asked, tracked) = (self.asking, self.tracks);
+        let flow = self.check_and_run(plan, w);
         self.note_seen(w);
-        if self.tracks && !is_client && self.multi.is_none() && !matches!(flow, Flow::Paused(_)) {
-            // Clear CLIENT CACHING, which lasts for only one command or transaction.
+        if !matches!(flow.as_deref(), Some(Flow::Paused(_))) {
+            self.client.count_command();
+            if asked || self.tracks || self.replies != Replies::On {
+                self.end_single_command_modes(plan.found, asked, tracked);
+                self.apply_reply_mode(mark, w);
+            }
+        }
+        flow
+    }
+
+    /// Clears ASKING and CLIENT CACHING, which last for only one command or transaction. `asked` and `tracked` are the
+    /// values of `asking` and `tracks` before the command.
+    #[cold]
+    fn end_single_command_modes(&mut self, command: Option<&CommandEntry>, asked: bool, tracked: bool) {
+        let name = command.map_or("", |entry| entry.spec.name);
+        if asked && self.multi.is_none() {
+            self.asking &= name == "asking";
+        }
+        if self.tracks && !(tracked && name.starts_with("client|")) && self.multi.is_none() {
             self.client.set_flag(flag::TRACKING_CACHING, false);
         }
-        if self.replies != Replies::On && !matches!(flow, Flow::Paused(_)) {
+    }
+
+    /// Discards the reply that starts at `mark` if CLIENT REPLY has turned replies off.
+    #[cold]
+    fn apply_reply_mode(&mut self, mark: ReplyMark, w: &mut Worker) {
+        if self.replies != Replies::On {
             w.reply.truncate_to(mark);
             self.replies = match self.replies {
                 Replies::On | Replies::Skip => Replies::On,
@@ -122,7 +121,6 @@ impl Session {
                 Replies::Off => Replies::Off,
             };
         }
-        flow
     }
 
     /// Updates `seen_to`, the log offset that this client's next WAIT will wait for. Called after each command.
@@ -143,31 +141,28 @@ impl Session {
     /// Executes a command that the source node of a slot migration has sent. No command gets a reply, except CLUSTER
     /// SYNCSLOTS. If a command fails, the commands after it are ignored, and the error is sent as the reply to the next
     /// CLUSTER SYNCSLOTS.
-    fn import(&mut self, frame: Frame<'_>, plan: &mut Plan<'_>, w: &mut Worker) -> Flow {
-        let asks = plan
-            .found
-            .as_ref()
-            .is_ok_and(|e| e.spec.name == "cluster|syncslots");
-        if asks {
-            return self.check_and_run(frame, plan, w);
+    #[cold]
+    fn import(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        if plan.found.is_some_and(|e| e.spec.name == "cluster|syncslots") {
+            return self.check_and_run_imported(plan, w);
         }
         if self
             .importing
             .as_ref()
             .is_some_and(|importing| importing.has_failed())
         {
-            return Flow::Continue;
+            return None;
         }
-        if let (Ok(entry), Some(importing)) = (&plan.found, &mut self.importing)
+        if let (Some(entry), Some(importing)) = (plan.found, &mut self.importing)
             && !entry.may_be_logged()
         {
             let text = format!("-ERR a migration cannot contain '{}'", entry.spec.name);
             importing.fail(text.as_bytes());
-            return Flow::Continue;
+            return None;
         }
         let (mark, begin, errors) = (w.reply.mark(), w.reply.len(), w.errors);
         w.imports_slots = true;
-        let flow = self.check_and_run(frame, plan, w);
+        let flow = self.check_and_run_imported(plan, w);
         w.imports_slots = false;
         self.note_seen(w);
         if w.errors != errors
@@ -175,104 +170,130 @@ impl Session {
         {
             importing.fail(&w.reply.as_bytes()[begin..]);
         }
-        if !matches!(flow, Flow::Paused(_)) {
+        if !matches!(flow.as_deref(), Some(Flow::Paused(_))) {
             w.reply.truncate_to(mark);
         }
         flow
     }
 
+    /// Calls [`Self::check_and_run`] without inlining it.
+    #[inline(never)]
+    fn check_and_run_imported(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
+        self.check_and_run(plan, w)
+    }
+
+    #[inline(always)]
     pub(super) fn run(
         &mut self,
         entry: &'static CommandEntry,
-        frame: Frame<'_>,
         plan: &Plan<'_>,
         w: &mut Worker,
-    ) -> Flow {
-        let args = Args::new(frame);
+    ) -> Interruption {
         if entry.may_take_long {
-            w.engine.activity.note_command(w.id, entry, &frame);
+            w.engine.activity.note_command(w.id, entry, plan.frame);
         }
         match entry.run {
-            Run::Data(handler) => {
-                if self.tracks && w.maxmemory > 0 {
-                    self.deliver_mail_early(w);
-                }
-                let Plan { engine, hash, .. } = *plan;
-                let mut caller = Caller {
-                    db: self.db,
-                    may_block: true,
-                    no_touch: self.client.has_flag(flag::NO_TOUCH),
-                    known: None,
-                };
-                let locked = match entry.keys {
-                    KeyPlan::One(i) => {
-                        let hash = hash.unwrap_or_else(|| engine.keyspace.hash(frame.arg(i as usize)));
-                        caller.known = Some((i, hash));
-                        let shard = engine.keyspace.shard_of(hash.slot);
-                        engine.keyspace.try_lock_one(shard)
-                    }
-                    KeyPlan::None | KeyPlan::Specs | KeyPlan::All | KeyPlan::ShardByShard => None,
-                };
-                let mut locked = match locked {
-                    Some(locked) => locked,
-                    None => match self.lock(engine, entry, frame, w) {
-                        Ok(locked) => locked,
-                        Err(flow) => return flow,
-                    },
-                };
-                self.awaited_command = None;
-                if let Err(denial) = admit(
-                    Moment::Locked(&locked),
-                    Requester::Client(self, &mut None),
-                    w,
-                    entry,
-                    &frame,
-                ) {
-                    drop(locked);
-                    return self.deny(entry, frame, denial, w);
-                }
-                if let Some(traversal) = entry.traversal {
-                    locking::narrow_if_slow(&mut locked, traversal, entry, args, self.db);
-                }
-                let mark = w.reply.mark();
-                let wait = execute::run_locked(w, &caller, entry, handler, args, &mut locked);
-                // Check that this node is still the primary. If the command blocked, the check is postponed until the
-                // client is served.
-                if wait.is_none() && w.router.is_some() && !entry.spec.keys.is_empty() {
-                    admission::confirm_reply(w, entry, &frame, mark, entry.is(Flags::WRITE));
-                }
-                let waiter = wait.as_ref().map(|wait| {
-                    let blocked = Blocked {
-                        entry,
-                        args,
-                        db: self.db,
-                        proto: self.proto,
-                        muted: self.replies != Replies::On,
-                        wait,
-                        steady_ms: w.steady_ms,
-                    };
-                    engine.blocking.enter(&mut locked, &self.client, &blocked)
-                });
-                drop(locked);
-                self.react(w);
-                match (waiter, wait) {
-                    (Some(waiter), Some(wait)) => Flow::Blocked(Wait {
-                        waiter,
-                        timeout_ms: wait.timeout_ms,
-                    }),
-                    _ => Flow::Continue,
-                }
-            }
+            Run::Data(handler) => self.run_data(entry, handler, plan, w),
             Run::Server(handler) => {
-                let flow = self.run_server(entry, handler, args, w, None);
+                let flow = self.run_server(entry, handler, Args::new(plan.frame), w, None);
                 self.react(w);
-                flow
+                flow.into_interruption()
             }
-            Run::Container => {
-                let text = entry.spec.arity_error();
-                self.reject(w, &text)
-            }
+            Run::Container => self.reject(w, entry.spec.arity_error()).into_interruption(),
         }
+    }
+
+    /// Locks the keys of a data command and runs it.
+    #[inline(always)]
+    fn run_data(
+        &mut self,
+        entry: &'static CommandEntry,
+        handler: Handler,
+        plan: &Plan<'_>,
+        w: &mut Worker,
+    ) -> Interruption {
+        let Plan {
+            engine, frame, keys, ..
+        } = *plan;
+        let args = Args::new(frame);
+        if self.tracks && w.maxmemory > 0 {
+            self.deliver_mail_early(w);
+        }
+        // The shards are unlocked at the end of this block.
+        let interruption = {
+            let locked = match (entry.keys, keys) {
+                (KeyPlan::One(_), [key]) => engine
+                    .keyspace
+                    .try_lock_one(engine.keyspace.shard_of(key.hash.slot)),
+                _ => None,
+            };
+            let mut locked = match locked {
+                Some(locked) => locked,
+                None => match self.lock(entry, plan, w) {
+                    Ok(locked) => locked,
+                    Err(flow) => return flow.into_interruption(),
+                },
+            };
+            self.awaited_command = None;
+            if let Err(denial) = admit(
+                Moment::Locked(&locked),
+                Requester::Client(self, keys),
+                w,
+                entry,
+                frame,
+            ) {
+                drop(locked);
+                return self.deny(entry, *frame, denial, w).into_interruption();
+            }
+            if let Some(traversal) = entry.traversal {
+                locking::narrow_if_slow(&mut locked, traversal, entry, args, self.db);
+            }
+            let caller = Caller {
+                db: self.db,
+                may_block: true,
+                no_touch: self.client.has_flag(flag::NO_TOUCH),
+                known: keys,
+            };
+            let mark = w.reply.mark();
+            match execute::run_locked(w, &caller, entry, handler, args, &mut locked) {
+                Some(wait) => self.block(entry, args, &wait, &mut locked, w).into_interruption(),
+                None => {
+                    // Check that this node is still the primary. A blocked command is checked when it is served.
+                    if w.router.is_some() && !entry.spec.keys.is_empty() {
+                        admission::confirm_reply(w, entry, frame, mark, entry.is(Flags::WRITE));
+                    }
+                    None
+                }
+            }
+        };
+        self.react(w);
+        interruption
+    }
+
+    /// Adds the client to the wait queues of its keys.
+    #[cold]
+    fn block(
+        &self,
+        entry: &'static CommandEntry,
+        args: Args<'_>,
+        wait: &KeyWait,
+        locked: &mut Locked<'_>,
+        w: &Worker,
+    ) -> Flow {
+        let blocked = Blocked {
+            entry,
+            args,
+            db: self.db,
+            proto: self.proto,
+            muted: self.replies != Replies::On,
+            wait,
+            steady_ms: w.steady_ms,
+        };
+        let waiter = self.engine.blocking.enter(locked, &self.client, &blocked);
+        Flow::Blocked(Wait {
+            waiter,
+            timeout_ms: wait.timeout_ms,
+        })
     }
 
     /// Moves messages from the mailbox to the reply buffer before a command runs. The server may have just evicted keys
@@ -287,19 +308,24 @@ impl Session {
     }
 
     /// Locks a command's keys. On failure, returns a `Flow` that tells the connection what to do next.
+    #[inline(never)]
     fn lock<'k>(
         &mut self,
-        engine: &'k Engine,
         entry: &CommandEntry,
-        frame: Frame<'_>,
+        plan: &Plan<'k>,
         w: &mut Worker,
     ) -> Result<Locked<'k>, Flow> {
+        let Plan {
+            engine, frame, keys, ..
+        } = *plan;
+        let waited_nanos = &mut w.counters.lock_wait_nanos;
         let locked = locking::lock(
             engine,
             entry,
-            &frame,
+            frame,
+            keys,
             &mut self.awaited_command,
-            &mut w.counters.lock_wait_nanos,
+            waited_nanos,
         );
         observe::locked(w);
         locked.map_err(|failure| match failure {
@@ -307,7 +333,7 @@ impl Session {
             LockFailure::KeyInUse => {
                 // Undo the increment of the command counter, because the command is counted again when it is retried.
                 w.counters.commands = w.counters.commands.saturating_sub(1);
-                Flow::Paused(frame.to_owned())
+                Flow::Paused(Frame::to_owned(frame))
             }
         })
     }
@@ -368,6 +394,7 @@ impl Session {
     }
 
     /// Publishes events, frees removed values and serves blocked clients. Called after the locks are released.
+    #[inline(always)]
     pub fn react(&mut self, w: &mut Worker) {
         execute::react(w);
     }

@@ -184,8 +184,7 @@ impl<R: BufRead> AofReader<R> {
         }
         self.last_annotation = None;
         let mut used = 0;
-        for i in 0..found {
-            let (frame, end) = self.scratch.frame(bytes, i);
+        for (frame, end) in self.scratch.frames(bytes) {
             note_transaction(&mut self.in_multi, frame.name(), self.at)?;
             self.at += (end - used) as u64;
             used = end;

@@ -39,7 +39,8 @@ impl JsonFixture {
     /// Runs a command whose arguments are separated by spaces. Returns the error message if it fails.
     fn run(&self, line: &str) -> Result<(), String> {
         let frame = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
-        let args = Args::new(frame.frame().unwrap());
+        let frame = frame.frame().unwrap();
+        let args = Args::new(&frame);
         let command = COMMANDS
             .iter()
             .find(|command| args.is(0, command.spec.name))

@@ -8,7 +8,7 @@ use holdfast_resp::encode_command;
 use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};
 use holdfast_storage::effects::Effects;
-use holdfast_storage::keyspace::{Keyspace, Locked};
+use holdfast_storage::keyspace::{HashedKey, Keyspace, Locked};
 use holdfast_storage::user_data;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -154,9 +154,10 @@ impl<'o, 'k> Inserter<'o, 'k> {
                 held
             }
         };
+        let hashed = [HashedKey { key: key.name, hash }];
         let mut data = Data::new(locked, key.db, now_ms, effects, &mut self.rng);
         data.access = self.options.access;
-        data.cache_hash(key.name, hash);
+        data.cache_hashes(&hashed);
         let replace = self.options.existing == Existing::Replace;
         if !data.load(key.name, value, key.expire_at_ms, clock, replace) {
             let error = LoadError::Twice(user_data::redact(key.name.escape_ascii()), offset);

@@ -421,8 +421,7 @@ impl Mirror<'_> {
                 false => self.decoder.batch(rest, &mut scratch, &LIMITS, BATCH_COMMANDS),
             };
             let mut begin = 0;
-            for i in 0..ahead {
-                let (frame, end) = scratch.frame(rest, i);
+            for (frame, end) in scratch.frames(rest).take(ahead) {
                 self.command(frame, &rest[begin..end])?;
                 begin = end;
             }

@@ -85,11 +85,15 @@ impl<'d> Frame<'d> {
 
     /// Returns an upper bound on the command's wire size, in bytes. The bound is cheap to compute and close to the real
     /// size.
-    #[inline]
+    #[inline(always)]
     pub fn size_bound(&self) -> usize {
         /// Upper bound on the size of an argument's header and terminator, in bytes.
         const ARG_OVERHEAD_BYTES: usize = 32;
-        let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
+        let shared = if self.shared.is_empty() {
+            0
+        } else {
+            total_len(self.shared)
+        };
         shared + self.base.len() + (self.slots.len() + 1) * ARG_OVERHEAD_BYTES
     }
 
@@ -123,6 +127,7 @@ impl<'d> Frame<'d> {
 
     /// Returns argument `index` if it has its own allocation. This is the case for big arguments that arrived in
     /// several reads. Cloning the result only increments a reference count.
+    #[inline]
     pub fn shared(&self, index: usize) -> Option<&'d Bytes> {
         self.slots
             .get(index)
@@ -142,8 +147,17 @@ impl<'d> Frame<'d> {
 
     /// Iterates over all arguments in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'d [u8]> + DoubleEndedIterator + Clone + use<'d> {
-        let frame = *self;
-        self.slots.iter().map(move |&slot| frame.at(slot))
+        self.iter_from(0)
+    }
+
+    /// Iterates over the arguments from index `first` onward. The iterator is empty if there is no such argument.
+    #[inline]
+    pub fn iter_from(
+        &self,
+        first: usize,
+    ) -> impl ExactSizeIterator<Item = &'d [u8]> + DoubleEndedIterator + Clone + use<'d> {
+        let (frame, slots) = (*self, self.slots.get(first..).unwrap_or_default());
+        slots.iter().map(move |&slot| frame.at(slot))
     }
 
     /// Returns a copy that can outlive the read buffer, as needed for the MULTI queue. Big arguments are shared instead
@@ -168,6 +182,11 @@ impl<'d> Frame<'d> {
         }
         &self.base[slot.start as usize..][..slot.len as usize]
     }
+}
+
+#[cold]
+fn total_len(arguments: &[Bytes]) -> usize {
+    arguments.iter().map(Bytes::len).sum()
 }
 
 impl std::fmt::Debug for Frame<'_> {
@@ -207,6 +226,7 @@ impl OwnedFrame {
     }
 
     /// Removes all arguments but keeps the capacity.
+    #[inline]
     pub fn clear(&mut self) {
         self.base.clear();
         self.slots.clear();
@@ -214,6 +234,7 @@ impl OwnedFrame {
     }
 
     /// Appends a copy of `arg`.
+    #[inline]
     pub fn push(&mut self, arg: &[u8]) {
         if self.base.len() + arg.len() > Slot::MAX_OFFSET {
             return self.push_shared(Bytes::copy_from_slice(arg));
@@ -229,11 +250,13 @@ impl OwnedFrame {
     }
 
     /// Returns the arguments as a frame, or `None` if there are none.
+    #[inline]
     pub fn frame(&self) -> Option<Frame<'_>> {
         (!self.slots.is_empty()).then(|| Frame::assembled(&self.base, &self.slots, &self.shared))
     }
 
     /// Returns the memory used, in bytes, for MULTI queue accounting.
+    #[inline]
     pub fn memory(&self) -> usize {
         self.base.capacity()
             + self.slots.capacity() * size_of::<Slot>()

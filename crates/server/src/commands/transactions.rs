@@ -192,7 +192,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.w.reply.array(multi.queue.len());
             for (entry, owned) in &multi.queue {
                 let Some(frame) = owned.frame() else { continue };
-                let args = Args::new(frame);
+                let args = Args::new(&frame);
                 let requester = Requester::Queued(call.session);
                 if let Err(denial) = admit(Moment::Locked(&locked), requester, call.w, entry, &frame) {
                     denial.reply(call.w);
@@ -204,7 +204,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                             db: call.session.db,
                             may_block: false,
                             no_touch: call.session.client.has_flag(flag::NO_TOUCH),
-                            known: None,
+                            known: &[],
                         };
                         execute::run_locked(call.w, &caller, entry, handler, args, &mut locked);
                     }

@@ -123,7 +123,7 @@ impl<'a> Snapshot<'a> {
             let (watched, awaited) = shard.interest();
             interest.0 += watched;
             interest.1 += awaited;
-            for (sum, db) in databases.iter_mut().zip(&shard.dbs) {
+            for (sum, db) in databases.iter_mut().zip(shard.dbs.iter()) {
                 sum.keys += db.table.len();
                 sum.overhead += db.table.overhead();
                 sum.expires += db.table.volatile_len();

@@ -35,6 +35,7 @@ macro_rules! collection {
             fn empty() -> Self {
                 Self::new()
             }
+            #[inline]
             fn is_empty(&self) -> bool {
                 self.len() == 0
             }
@@ -48,6 +49,7 @@ macro_rules! collection {
                     None
                 }
             }
+            #[inline(always)]
             fn of(value: ValueRef<'_>) -> Option<&Self> {
                 if let ValueRef::$t(v) = value {
                     Some(v)
@@ -55,6 +57,7 @@ macro_rules! collection {
                     None
                 }
             }
+            #[inline(always)]
             fn of_mut(value: ValueMut<'_>) -> Option<&mut Self> {
                 if let ValueMut::$t(v) = value {
                     Some(v)

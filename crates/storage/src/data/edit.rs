@@ -30,7 +30,7 @@ pub struct Edit<'d, T: Collection> {
     done: bool,
     /// The time at which the first hash field was due to expire, recorded before this edit.
     next_expiry_ms: Option<i64>,
-    /// The [`DataFeatures`] that the value used before this edit. They determine which RDB version can store the value.
+    /// The [`DataFeatures`] that a stream used before this edit. They determine which RDB version can store the value.
     features: DataFeatures,
     kind: PhantomData<T>,
 }
@@ -38,43 +38,50 @@ pub struct Edit<'d, T: Collection> {
 impl Data<'_, '_> {
     /// Returns a guard for modifying a collection, if the key exists.
     pub fn edit<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Option<Edit<'d, T>>, WrongType> {
-        let Some((s, pos)) = self.find_for_write(key) else {
+        let Some((s, pos)) = self.find_collection(key, T::KIND)? else {
             return Ok(None);
         };
-        self.check_kind::<T>(s, pos)?;
         Ok(Some(self.guard(s, pos, key, false)))
     }
 
     /// Returns a guard for modifying a collection. If the key does not exist, the collection starts empty, and the key
     /// is created only if elements are added.
     pub fn edit_or_create<'d, T: Collection>(&'d mut self, key: &'d [u8]) -> Result<Edit<'d, T>, WrongType> {
-        match self.find_for_write(key) {
+        match self.find_collection(key, T::KIND)? {
             None => {
                 let (s, pos) = self.insert_entry(self.db, key, T::empty().into_value(), None);
                 Ok(self.guard(s, pos, key, true))
             }
-            Some((s, pos)) => {
-                self.check_kind::<T>(s, pos)?;
-                Ok(self.guard(s, pos, key, false))
-            }
+            Some((s, pos)) => Ok(self.guard(s, pos, key, false)),
         }
     }
 
-    /// Checks that the value has type `T` before it is modified. Also records that the key was accessed.
-    #[inline]
-    fn check_kind<T: Collection>(&mut self, s: u16, pos: Pos) -> Result<(), WrongType> {
-        match self.lend(s, pos) {
-            Some(v) if v.kind() == T::KIND => Ok(()),
-            Some(_) | None => Err(WrongType),
+    /// Finds a collection that is about to be modified, and records the access.
+    #[inline(never)]
+    fn find_collection(&mut self, key: &[u8], kind: Kind) -> Result<Option<(u16, Pos)>, WrongType> {
+        let found = self.find_for_write(key);
+        match found {
+            Some((s, pos)) if self.touch(s, pos).kind() != kind => Err(WrongType),
+            Some(_) | None => Ok(found),
         }
     }
 
+    #[inline(always)]
     fn guard<'d, T: Collection>(&'d mut self, s: u16, pos: Pos, key: &'d [u8], new: bool) -> Edit<'d, T> {
         let keyspace = self.keyspace();
         let db = self.db;
         let shard = self.locked.shard(s);
-        let entry = shard.dbs[db as usize].table.get(pos);
-        let (next_expiry_ms, features) = (entry.next_field_expiry_ms(), entry.counted_features());
+        let entry = || shard.dbs[db as usize].table.get(pos);
+        let next_expiry_ms = if T::KIND == Kind::Hash {
+            entry().next_field_expiry_ms()
+        } else {
+            None
+        };
+        let features = if T::KIND == Kind::Stream {
+            entry().counted_features()
+        } else {
+            DataFeatures::NONE
+        };
         Edit {
             keyspace,
             shard,
@@ -181,10 +188,12 @@ impl<T: Collection> Edit<'_, T> {
         self.effects.dirty += changes;
         self.shard.touch(self.db, self.key);
         note_touched(self.effects, self.db, self.key);
-        let db = &mut self.shard.dbs[self.db as usize];
-        let next_expiry_ms = db.table.get(self.pos).next_field_expiry_ms();
-        self.keyspace
-            .note_fields(db, self.key, self.next_expiry_ms, next_expiry_ms);
+        if T::KIND == Kind::Hash {
+            let db = &mut self.shard.dbs[self.db as usize];
+            let next_expiry_ms = db.table.get(self.pos).next_field_expiry_ms();
+            self.keyspace
+                .note_fields(db, self.key, self.next_expiry_ms, next_expiry_ms);
+        }
         if self.new && !self.is_empty() {
             if self.shard.is_awaited(self.db, self.key) {
                 self.effects.ready.push((self.db, self.key.into()));

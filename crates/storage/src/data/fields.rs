@@ -22,9 +22,9 @@ impl Data<'_, '_> {
 
     /// Looks up a key that is about to be modified. If the key is a hash, first removes all its expired fields. This
     /// can take several calls to [`Data::find`], because each call removes a limited number.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find_for_write(&mut self, key: &[u8]) -> Option<(u16, Pos)> {
-        let (mut s, mut pos) = self.find(key)?;
+        let (mut s, mut pos) = self.find_inline(self.db, key)?;
         while self.hides_fields(s, pos) {
             (s, pos) = self.find(key)?;
         }

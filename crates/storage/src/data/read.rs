@@ -10,9 +10,9 @@ use crate::value::{Kind, ValueRef};
 
 impl Data<'_, '_> {
     /// Returns the value of a key and records the access.
-    #[inline]
+    #[inline(never)]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        let Some((s, pos)) = self.find(key) else {
+        let Some((s, pos)) = self.find_inline(self.db, key) else {
             self.effects.misses += 1;
             self.effects.event(self.db, Event::KEYMISS, key);
             return None;
@@ -45,29 +45,33 @@ impl Data<'_, '_> {
         let h = self.hash(key);
         let shard = self.locked.shard_ref(self.keyspace().shard_of(h.slot));
         let table = &shard.dbs[self.db as usize].table;
-        let entry = table.get(table.find(h.hash, key)?);
+        let (_, entry) = table.find_entry(h.hash, key)?;
         let over = entry.expire_at_ms().is_some_and(|at| at <= self.now_ms);
         (!over || self.on_expired == OnExpired::Ignore).then(|| entry.value())
     }
 
     /// Looks up a key's value on behalf of a write command. Unlike [`Data::get`], this does not count toward
     /// `keyspace_hits` or `keyspace_misses`.
-    #[inline]
     pub fn get_for_write(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let (s, pos) = self.find(key)?;
         self.lend(s, pos)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn lend(&mut self, s: u16, pos: Pos) -> Option<ValueRef<'_>> {
-        let (access, now_ms, db) = (self.access, self.now_ms, self.db as usize);
-        let entry = self.locked.shard(s).dbs[db].table.get_mut(pos);
+        Some(self.touch(s, pos).value())
+    }
+
+    /// Records an access to an entry, and returns the entry.
+    #[inline(always)]
+    pub(super) fn touch(&mut self, s: u16, pos: Pos) -> &mut Entry {
+        let entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
         let clock = entry.access();
-        let touched = access.touched(clock, now_ms, self.rng);
+        let touched = self.access.touched(clock, self.now_ms, self.rng);
         if touched != clock {
             entry.set_access(touched);
         }
-        Some(entry.value())
+        entry
     }
 
     /// Returns the value of a key without recording an access.

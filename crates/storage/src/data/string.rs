@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::text::edit_text;
-use super::{Data, Expiry, WrongType, discard, note_touched, save_pre_image};
+use super::{Data, Expiry, WrongType, discard, note_touched, record_change, save_pre_image};
 use crate::effects::{Effects, Event};
 use crate::encoding::entry::{Entry, MAX_INLINE_BYTES};
 use crate::encoding::table::Pos;
@@ -82,7 +82,7 @@ pub struct EditStr<'d> {
 
 impl Data<'_, '_> {
     /// Returns a string for reading.
-    #[inline]
+    #[inline(always)]
     pub fn string(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         as_string(self.get(key))
     }
@@ -164,13 +164,10 @@ impl Data<'_, '_> {
         let shard = self.locked.shard(s);
         save_pre_image(shard, self.db, pos);
         let entry = shard.dbs[db].table.get_mut(pos);
-        let (access, at) = (entry.access(), entry.expire_at_ms());
-        let old = entry.replace_int(new, at);
-        entry.set_access(access);
-        if let Some(old) = old {
+        if let Some(old) = entry.replace_int(new, entry.expire_at_ms()) {
             discard(self.effects, old);
         }
-        self.changed(self.db, key, event);
+        record_change(shard, self.effects, self.db, key, event);
         Ok(new)
     }
 
@@ -240,7 +237,7 @@ impl EditStr<'_> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn as_string(value: Option<ValueRef<'_>>) -> Result<Option<StrRef<'_>>, WrongType> {
     match value {
         None => Ok(None),

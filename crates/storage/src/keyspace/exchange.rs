@@ -65,7 +65,7 @@ impl Locked<'_> {
             let old = std::mem::replace(&mut shard.dbs, std::mem::take(&mut new.dbs));
             (shard.epoch, shard.unfinished, shard.snapshot) = (new.epoch, new.unfinished, None);
             let tables = old
-                .into_iter()
+                .into_values()
                 .map(|db| db.table)
                 .filter(|table| !table.is_empty());
             effects.garbage.extend(tables.map(Garbage::Table));

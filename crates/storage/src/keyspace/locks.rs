@@ -38,7 +38,7 @@ enum GaveUp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardSet {
     /// The listed shards, sorted and without duplicates.
-    Some(SmallVec<[u16; 8]>),
+    Some(SmallVec<[u16; 16]>),
     /// All shards.
     All,
 }
@@ -47,6 +47,15 @@ impl ShardSet {
     /// Returns an empty set.
     pub fn none() -> Self {
         Self::Some(SmallVec::new())
+    }
+
+    /// Returns the set of these shards, which may come in any order and may repeat.
+    #[inline]
+    pub fn of(shards: impl Iterator<Item = u16>) -> Self {
+        let mut shards: SmallVec<_> = shards.collect();
+        shards.sort_unstable();
+        shards.dedup();
+        Self::Some(shards)
     }
 
     /// Adds a shard, keeping the set sorted.
@@ -81,7 +90,7 @@ pub struct Locked<'k> {
 #[derive(Debug)]
 enum Guards<'k> {
     One(u16, MutexGuard<'k, Shard>),
-    Some(SmallVec<[(u16, MutexGuard<'k, Shard>); 4]>),
+    Some(Vec<(u16, MutexGuard<'k, Shard>)>),
     All(Vec<MutexGuard<'k, Shard>>),
 }
 
@@ -164,7 +173,7 @@ impl Keyspace {
                             .map(|(i, &s)| {
                                 Ok((s, self.guard_unless(s as usize, i > 0, may_back_off, give_up)?))
                             })
-                            .collect::<Result<SmallVec<_>, GaveUp>>()
+                            .collect::<Result<Vec<_>, GaveUp>>()
                             .map(Guards::Some)
                     }
                 },
@@ -241,6 +250,7 @@ impl Keyspace {
 
 impl<'k> Locked<'k> {
     /// Returns the keyspace that the shards belong to.
+    #[inline]
     pub fn keyspace(&self) -> &'k Keyspace {
         self.keyspace
     }
@@ -272,14 +282,14 @@ impl<'k> Locked<'k> {
     ///
     /// # Panics
     /// Panics if the shard is not locked, which means that the command did not declare the key.
-    #[inline]
+    #[inline(always)]
     pub fn shard(&mut self, shard: u16) -> &mut Shard {
         match &mut self.guards {
             Guards::One(s, g) if *s == shard => g,
-            Guards::Some(v) => match v.binary_search_by_key(&shard, |(s, _)| *s) {
-                Ok(i) => &mut v[i].1,
-                Err(_) => undeclared(),
-            },
+            Guards::Some(v) => {
+                let at = position_of(v, shard);
+                &mut v[at].1
+            }
             Guards::All(v) => &mut v[shard as usize],
             Guards::One(..) => undeclared(),
         }
@@ -292,10 +302,7 @@ impl<'k> Locked<'k> {
     pub fn shard_ref(&self, shard: u16) -> &Shard {
         match &self.guards {
             Guards::One(s, g) if *s == shard => g,
-            Guards::Some(v) => match v.binary_search_by_key(&shard, |(s, _)| *s) {
-                Ok(i) => &v[i].1,
-                Err(_) => undeclared(),
-            },
+            Guards::Some(v) => &v[position_of(v, shard)].1,
             Guards::All(v) => &v[shard as usize],
             Guards::One(..) => undeclared(),
         }
@@ -308,7 +315,7 @@ impl<'k> Locked<'k> {
             return;
         }
         if let Guards::One(..) = self.guards {
-            self.guards = Guards::Some(SmallVec::new()); // release the old lock before taking another
+            self.guards = Guards::Some(Vec::new()); // release the old lock before taking another
             self.guards = Guards::One(shard, self.keyspace.guard(shard as usize));
         }
     }
@@ -334,8 +341,8 @@ impl<'k> Locked<'k> {
         let keyspace = self.keyspace;
         keyspace.extending.store(true, Ordering::Release);
         let gate = keyspace.extension.lock();
-        let held = match std::mem::replace(&mut self.guards, Guards::Some(SmallVec::new())) {
-            Guards::One(shard, guard) => SmallVec::from_iter([(shard, guard)]),
+        let held = match std::mem::replace(&mut self.guards, Guards::Some(Vec::new())) {
+            Guards::One(shard, guard) => vec![(shard, guard)],
             Guards::Some(guards) => guards,
             Guards::All(_) => unreachable!("all were not held"),
         };
@@ -380,6 +387,17 @@ impl<'k> Locked<'k> {
             .chain(some.map(|(s, g)| (*s, &mut **g)))
             .chain(all.enumerate().map(|(i, g)| (i as u16, &mut **g)))
     }
+}
+
+#[inline(never)]
+fn position_of(guards: &[(u16, MutexGuard<'_, Shard>)], shard: u16) -> usize {
+    /// Up to this many guards, a linear search is faster than a binary search.
+    const MAX_LINEAR_GUARDS: usize = 24;
+    let found = match guards.len() {
+        ..=MAX_LINEAR_GUARDS => guards.iter().position(|(s, _)| *s == shard),
+        _ => guards.binary_search_by_key(&shard, |(s, _)| *s).ok(),
+    };
+    found.unwrap_or_else(|| undeclared())
 }
 
 #[cold]

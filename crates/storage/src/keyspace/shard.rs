@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::db_list::DbList;
 use super::waiting::{WaitQueue, WaitTicket, Waiting};
 use crate::encoding::table::KeyTable;
 use crate::features::{DataFeatures, FeatureCounts};
@@ -15,6 +16,7 @@ use crate::snapshot::SnapshotCut;
 
 /// The part of a database that is stored in one shard.
 #[derive(Debug, Default)]
+#[repr(C)] // keeps the fields that every lookup uses at the start
 pub struct Db {
     /// The keys.
     pub table: KeyTable,
@@ -68,19 +70,19 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 #[derive(Debug, Default)]
 #[repr(C)] // keeps the fields that every command uses next to the lock
 pub struct Shard {
-    /// This shard's part of each database.
-    pub dbs: Vec<Db>,
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
     /// The running snapshot, if it has not yet finished scanning this shard.
     pub(crate) snapshot: Option<Arc<SnapshotCut>>,
+    /// Keys that are being watched for changes.
+    watched: KeyMap<KeyWatchers>,
+    /// This shard's part of each database.
+    pub dbs: DbList<Db>,
     /// Snapshot generation number, incremented when a snapshot starts. The snapshot copies this number into each entry
     /// that it saves, so that no entry is saved twice.
     pub(crate) epoch: u8,
     /// Number of snapshots aborted since the last completed one.
     pub(crate) unfinished: u8,
-    /// Keys that are being watched for changes.
-    watched: KeyMap<KeyWatchers>,
     /// Queues of blocked clients, indexed by database and key. A queue is removed when it becomes empty.
     awaited: BTreeMap<u32, Queues>,
     /// The keys that a slow command is using. [`Shard::split_off`] has temporarily moved them out of this shard. Empty
@@ -132,7 +134,7 @@ impl Shard {
 
     fn move_key(&mut self, key: &[u8], target: &mut Self, hash: &impl Fn(&[u8]) -> u64) {
         let key_hash = hash(key);
-        for (db, (from, to)) in (0..).zip(self.dbs.iter_mut().zip(&mut target.dbs)) {
+        for (db, (from, to)) in (0..).zip(self.dbs.iter_mut().zip(target.dbs.iter_mut())) {
             if let Some(pos) = from.table.find(key_hash, key) {
                 let entry = from.table.remove(pos, hash);
                 from.fields.note(key, entry.next_field_expiry_ms(), None);

@@ -289,7 +289,7 @@ impl Shard {
         // as saved. Reset all entries before that can happen.
         if self.unfinished == u8::MAX - 1 {
             let epoch = self.epoch;
-            for db in &mut self.dbs {
+            for db in self.dbs.iter_mut() {
                 let mut cursor = 0;
                 loop {
                     cursor = db.table.walk(cursor, |entry| entry.set_epoch(epoch));

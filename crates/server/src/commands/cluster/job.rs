@@ -274,7 +274,7 @@ fn starts_with_slot_takeover(queue: &[(&'static CommandEntry, OwnedFrame)]) -> b
     };
     let slots = |frame: &OwnedFrame| {
         let frame = frame.frame()?;
-        let words = Args::new(frame).from(2).map(<[u8]>::to_vec);
+        let words = Args::new(&frame).from(2).map(<[u8]>::to_vec);
         Some(words.collect::<Vec<_>>())
     };
     (first.short_name(), second.short_name()) == ("delslots", "addslots") && slots(these) == slots(those)
@@ -299,7 +299,7 @@ async fn run_queued_subcommand(
     if let Some(cluster) = server.cluster.get()
         && let Some(wait) = frame
             .frame()
-            .and_then(|frame| reshard_wait(cluster, entry, Args::new(frame)))
+            .and_then(|frame| reshard_wait(cluster, entry, Args::new(&frame)))
     {
         wait.finish(cluster).await;
     }
@@ -310,7 +310,7 @@ async fn run_queued_subcommand(
             cluster,
             view: cluster.view(),
             entry,
-            args: Args::new(frame),
+            args: Args::new(&frame),
             db,
             network,
             locked: None,

@@ -1,5 +1,6 @@
 //! EVAL, EVALSHA, EVAL_RO, EVALSHA_RO.
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
@@ -198,7 +199,7 @@ fn run_loaded(
         command: args.frame(),
         keys,
     };
-    run::run(&mut call.request(), local, &job, |vm, host, limit| {
+    run::run(&mut call.request(), local, &job, &|vm, host, limit| {
         vm.run(&loaded.code, job.keys(), job.argv(), limit, host)
     })
 }
@@ -210,7 +211,7 @@ pub(super) fn load(
     source: &[u8],
     stays: bool,
     steady_ms: i64,
-) -> Result<CompiledScript, ServerError> {
+) -> Result<Rc<CompiledScript>, ServerError> {
     let script = match server.engine.scripts.cache.get(&sha_of(source)) {
         Some(script) => script,
         None => Arc::new(Script::new(source).map_err(|e| ServerError(format!("ERR {e}")))?),
@@ -221,17 +222,20 @@ pub(super) fn load(
         .scripts
         .cache
         .insert(Arc::clone(&loaded.script), stays, steady_ms);
-    let loaded = CompiledScript { script, ..loaded };
+    let loaded = Rc::new(CompiledScript {
+        script,
+        code: loaded.code.clone(),
+    });
     local.keep(&loaded);
     Ok(loaded)
 }
 
-fn compile(local: &mut Local, script: Arc<Script>) -> Result<CompiledScript, ServerError> {
+fn compile(local: &mut Local, script: Arc<Script>) -> Result<Rc<CompiledScript>, ServerError> {
     let code = local
         .vm
         .compile(script.body())
         .map_err(|text| ServerError(format!("ERR Error compiling script (new function): {text}")))?;
-    let loaded = CompiledScript { script, code };
+    let loaded = Rc::new(CompiledScript { script, code });
     local.keep(&loaded);
     Ok(loaded)
 }

@@ -117,7 +117,7 @@ fn run_function(call: &mut Call<'_, '_>, local: &mut Local, args: Args<'_>, read
         command: args.frame(),
         keys,
     };
-    run::run(&mut call.request(), local, &job, |vm, host, limit| {
+    run::run(&mut call.request(), local, &job, &|vm, host, limit| {
         vm.call(&function.name, job.keys(), job.argv(), limit, host)
             .unwrap_or_else(|| Err(ScriptError::new(NONE)))
     })

@@ -159,14 +159,15 @@ fn blocked_client_is_not_served_during_slot_handoff() {
         db: 0,
         may_block: false,
         no_touch: false,
-        known: None,
+        known: &[],
     };
     let server = Arc::clone(&node.fixture.server);
     let mut locked = server
         .engine
         .keyspace
         .lock_one(server.engine.keyspace.shard_of(A));
-    let args = Args::new(frame.frame().expect("a whole one"));
+    let frame = frame.frame().expect("a whole one");
+    let args = Args::new(&frame);
     execute::run_locked(&mut node.fixture.w, &caller, entry, handler, args, &mut locked);
     drop(locked);
     let hold = node
@@ -310,7 +311,8 @@ fn client_subscribing_during_slot_move_is_unsubscribed() {
         panic!("a command of the server")
     };
     let frame = OwnedFrame::from_args([&b"SSUBSCRIBE"[..], b"a"]);
-    let args = Args::new(frame.frame().expect("a whole one"));
+    let frame = frame.frame().expect("a whole one");
+    let args = Args::new(&frame);
     s.run_server(entry, handler, args, &mut node.fixture.w, None);
     assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
     let output = String::from_utf8(s.leave_foreign_channels()).expect("text");

@@ -105,13 +105,15 @@ impl PackedBucket {
         }
     }
 
-    /// Prefetches the tags and lengths, plus one cache line in the middle of the data.
+    /// Prefetches the tags and lengths, and the data of a bucket of typical size.
     #[inline]
     pub(super) fn prefetch(&self) {
         match self {
             PackedBucket::Packed(blob) => {
-                prefetch(blob.as_ptr());
-                prefetch(blob.as_ptr().wrapping_add(blob.len() / 2));
+                const MAX_PREFETCHED_BYTES: usize = 448;
+                let bytes = &blob[..blob.len().min(MAX_PREFETCHED_BYTES)];
+                bytes.chunks(64).for_each(|line| prefetch(line.as_ptr()));
+                prefetch(bytes.as_ptr_range().end.wrapping_sub(1));
             }
             PackedBucket::Mixed(mixed) => prefetch((&raw const **mixed).cast()),
         }

@@ -16,7 +16,6 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
-use smallvec::SmallVec;
 
 use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
 use crate::keyspace::{Keyspace, Shard};
@@ -48,6 +47,9 @@ impl Keyspace {
 
     /// Locks `shards`, which must be sorted. Returns `None` if any of them is already locked.
     pub fn try_lock(&self, shards: &[u16]) -> Option<Locked<'_>> {
+        if let [shard] = shards {
+            return self.try_lock_one(*shard);
+        }
         self.lock_each(shards, |shard| self.shards[usize::from(shard)].0.try_lock())
             .ok()
     }
@@ -84,7 +86,7 @@ impl Keyspace {
         shards: &[u16],
         lock: impl Fn(u16) -> Option<MutexGuard<'k, Shard>>,
     ) -> Result<Locked<'k>, u16> {
-        let mut guards = SmallVec::with_capacity(shards.len());
+        let mut guards = Vec::with_capacity(shards.len());
         for &shard in shards {
             guards.push((shard, lock(shard).ok_or(shard)?));
         }
