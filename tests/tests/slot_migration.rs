@@ -20,6 +20,17 @@ fn set_rate(nodes: &Nodes, node: usize, rate: &str) -> Result<()> {
     Ok(())
 }
 
+/// Waits until a node that had no keys shows its imported ones. It can still hide them just after a migration has
+/// reported success, because another thread applies the new view.
+fn wait_until_visible(target: &mut Client) -> Result<()> {
+    wait_until("the imported keys are visible", || {
+        Ok(target
+            .command("KEYS *")?
+            .elements()
+            .is_some_and(|keys| !keys.is_empty()))
+    })
+}
+
 /// Writes the given number of 1 kB keys.
 fn fill(nodes: &Nodes, keys: usize) -> Result<()> {
     let mut client = nodes.client();
@@ -123,6 +134,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let before = facts::of(&mut client, 16, facts::Clock::Replayed)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    wait_until_visible(&mut target)?;
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
     // Compare digests and ignore encodings, because the encodings may differ. For example, a collection that has shrunk
     // keeps its large encoding on the source, but may get a compact one on the target.
@@ -252,6 +264,7 @@ fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
     set_rate(&nodes, 0, "0")?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    wait_until_visible(&mut target)?;
     assert_eq!(target.text(&["DEBUG", "DIGEST"])?, before);
     Ok(())
 }
@@ -365,6 +378,7 @@ fn flush_restarts_a_migration() -> Result<()> {
     })?;
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
+    wait_until_visible(&mut target)?;
     assert_eq!(size(&mut target)?, 2000);
     // Migrate in the opposite direction, and run FLUSHALL on the sending node during the migration. Both nodes must end
     // up empty.
@@ -501,6 +515,8 @@ fn a_restarted_target_does_not_repeat_a_finished_migration() -> Result<()> {
     let slot = key_slot(b"b");
     nodes.client().one(&["SET", "b", "kept"])?;
     let name = nodes.migrate(0, 1, slot, slot)?;
+    // Ask the source first, because the target may not have heard of the migration yet.
+    nodes.wait_for_end(0, &name)?;
     nodes.wait_for_end(1, &name)?;
     for node in [1, 0, 2] {
         nodes.nodes[node].kill();
