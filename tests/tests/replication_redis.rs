@@ -89,6 +89,9 @@ fn replicate(of: Role, at: Role) -> Result<()> {
         follow(&replica, primary.address())?;
         wait_for_link(&replica)?;
         send(&primary)?;
+        // A Redis 8.8 replica asks for a full sync if it loses its link while it runs FLUSHALL or FLUSHDB. It also does
+        // so with a Redis primary. The flushes of `send` must therefore be complete before the first disconnect.
+        catch_up(&replica, &primary)?;
         let mut client = primary.connect()?;
         for synced in 1..=DISCONNECTS {
             let killed = client
@@ -110,7 +113,12 @@ fn replicate(of: Role, at: Role) -> Result<()> {
     equal(&primary, &replica)?;
     let mut client = primary.connect()?;
     let full = number(&mut client, "stats", "sync_full")?;
-    ensure!(full == 1, "full: {full}");
+    ensure!(
+        full == 1,
+        "{full} full syncs\nprimary:\n{}\nreplica:\n{}",
+        primary.log(),
+        replica.log()
+    );
     let partial = number(&mut client, "stats", "sync_partial_ok")?;
     ensure!(partial >= DISCONNECTS, "partial: {partial}");
     // After promotion, the replica keeps its data and works standalone.
