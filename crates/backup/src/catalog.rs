@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 
-use holdfast_consensus::SlotSet;
+use holdfast_topology::SlotSet;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, failed};

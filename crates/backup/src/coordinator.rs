@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use holdfast_config::Param;
-use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::Endpoint;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::endpoint;
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::Endpoint;
 use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 use crate::catalog::{self, BackupFile, BackupManifest};

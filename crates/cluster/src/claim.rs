@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_consensus::state::{ClusterEntry, Route, View};
-use holdfast_consensus::{SLOTS, SlotSet};
+use holdfast_topology::state::{ClusterEntry, Route, View};
+use holdfast_topology::{SLOTS, SlotSet};
 
 use super::{migration, react, slots};
 use crate::Cluster;

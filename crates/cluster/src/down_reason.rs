@@ -4,9 +4,9 @@
 use std::fmt::Write;
 
 use holdfast_config::Config;
-use holdfast_consensus::SLOTS;
-use holdfast_consensus::state::{Node, View};
 use holdfast_engine::routing::endpoint;
+use holdfast_topology::SLOTS;
+use holdfast_topology::state::{Node, View};
 
 use super::Cluster;
 

@@ -19,12 +19,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::WritePause;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
+use holdfast_topology::NodeId;
+use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, View};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{ClusterEntry, ClusterState, Node};
+use holdfast_topology::NodeId;
+use holdfast_topology::state::{ClusterEntry, ClusterState, Node};
 
 use crate::Cluster;
 
@@ -129,8 +129,8 @@ pub fn warn(cluster: &Cluster) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_consensus::state::{Endpoint, Newcomer};
-    use holdfast_consensus::{ClusterId, NodeGroupId, SlotSet};
+    use holdfast_topology::state::{Endpoint, Newcomer};
+    use holdfast_topology::{ClusterId, NodeGroupId, SlotSet};
 
     use super::*;
 

@@ -9,18 +9,16 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_consensus::engine::{
-    self, BusAddress, ConsensusEvent, DataPlaneReport, Founding, ProposeError, Seeds,
-};
+use holdfast_consensus::engine::{self, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
 use holdfast_consensus::runtime::{
     self, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
 };
-use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, NodeGroup, View, ViewCell};
 use holdfast_consensus::storage::StoreError;
-use holdfast_consensus::{NodeGroupId, NodeId};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeGroup, View, ViewCell};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
 use rustls::{ClientConfig, ServerConfig};

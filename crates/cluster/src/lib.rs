@@ -42,13 +42,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_config::{Config, Param};
-use holdfast_consensus::state::View;
-use holdfast_consensus::{NodeId, SlotSet};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
+use holdfast_topology::state::View;
+use holdfast_topology::{NodeId, SlotSet};
 use parking_lot::Mutex;
 
 use failover::ManualFailover;

@@ -11,8 +11,6 @@ use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_config::Param;
-use holdfast_consensus::state::{Route, View};
-use holdfast_consensus::{SLOTS, SlotSet};
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::execute::{self, Caller};
@@ -25,6 +23,8 @@ use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::slot::key_slot;
+use holdfast_topology::state::{Route, View};
+use holdfast_topology::{SLOTS, SlotSet};
 
 use super::{in_sync, migration, reshard, strays, wide};
 use crate::Cluster;

@@ -1,7 +1,7 @@
 //! Parses the directive `cluster-seeds`.
 
 use holdfast_config::{Config, Param};
-use holdfast_consensus::engine::BusAddress;
+use holdfast_topology::BusAddress;
 
 /// Parses `cluster-seeds`.
 ///

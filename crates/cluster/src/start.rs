@@ -4,7 +4,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
 use holdfast_consensus::engine::ConsensusEvent;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::plane::ControlPlane;
@@ -13,6 +12,7 @@ use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use holdfast_search::SearchService;
 use holdfast_storage::effects::DatabaseChange;
+use holdfast_topology::NodeId;
 use tokio::sync::Notify;
 
 use super::failover::{self, FailoverRequest, ManualFailover};

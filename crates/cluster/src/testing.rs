@@ -5,10 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_consensus::engine::Seeds;
-use holdfast_consensus::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, View, ViewCell};
-use holdfast_consensus::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
+use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, View, ViewCell};
+use holdfast_topology::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
 use parking_lot::Mutex;
 use rand::Rng;
 

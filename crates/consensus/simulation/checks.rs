@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_consensus::ClusterId;
-use holdfast_consensus::state::ClusterState;
+use holdfast_topology::ClusterId;
+use holdfast_topology::state::ClusterState;
 
 use super::world::World;
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use holdfast_consensus::engine::{ProposeError, Token};
-use holdfast_consensus::state::{ClusterEntry, ClusterState};
+use holdfast_topology::state::{ClusterEntry, ClusterState};
 
 use super::world::World;
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use holdfast_consensus::state::ClusterEntry;
-use holdfast_consensus::{NodeGroupId, NodeId};
+use holdfast_topology::state::ClusterEntry;
+use holdfast_topology::{NodeGroupId, NodeId};
 use rand::Rng;
 
 use super::scenes::two_node_groups;

@@ -1,7 +1,7 @@
 //! Measures failover time and network traffic in large clusters.
 
-use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::ClusterEntry;
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::ClusterEntry;
 
 use super::world::World;
 

@@ -1,8 +1,8 @@
 //! Scripted scenarios, each of which exercises one specific event.
 
 use bytes::Bytes;
-use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::ClusterEntry;
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
 use rand::seq::SliceRandom;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_consensus::engine::{ProposeError, Token};
-use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, MigrationPhase};
-use holdfast_consensus::{MigrationId, NodeGroupId, SlotSet};
+use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, MigrationPhase};
+use holdfast_topology::{MigrationId, NodeGroupId, SlotSet};
 use rand::Rng;
 
 use super::checks::PROBES;
@@ -275,7 +275,7 @@ impl RandomScenario {
         let node_group = &node_groups[random.random_range(0..node_groups.len())];
         let other = &node_groups[random.random_range(0..node_groups.len())];
         let some_node = nodes[random.random_range(0..nodes.len())];
-        let fence = |node_group: &holdfast_consensus::state::NodeGroup| Fence {
+        let fence = |node_group: &holdfast_topology::state::NodeGroup| Fence {
             node_group: node_group.id,
             epoch: node_group.epoch,
         };

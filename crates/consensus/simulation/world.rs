@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use holdfast_consensus::engine::{
-    BusAddress, ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput,
-    DataPlaneReport, Founding, ProposeError, Token, recover_alone,
+    ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport,
+    Founding, ProposeError, Token, recover_alone,
 };
 use holdfast_consensus::proto::Envelope;
 use holdfast_consensus::proto::envelope::Payload;
-use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, Fence, NodeGroup};
 use holdfast_consensus::storage::{MemoryStore, Store};
-use holdfast_consensus::{ClusterId, NodeGroupId, NodeId};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, Fence, NodeGroup};
+use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

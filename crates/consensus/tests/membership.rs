@@ -4,10 +4,10 @@
 #[allow(dead_code)]
 mod simulation;
 
-use holdfast_consensus::SlotSet;
 use holdfast_consensus::engine::ConsensusInput;
-use holdfast_consensus::state::ClusterEntry;
 use holdfast_consensus::storage::MemoryStore;
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::ClusterEntry;
 use simulation::world::World;
 
 /// One second, in microseconds.

@@ -9,14 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_consensus::engine::{
-    BusAddress, ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError,
-};
+use holdfast_consensus::engine::{ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
 use holdfast_consensus::runtime::{
     BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security, start,
 };
-use holdfast_consensus::state::{ClusterEntry, Endpoint, Fence, Rejected};
-use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
+use holdfast_topology::state::{ClusterEntry, Endpoint, Fence, Rejected};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
 
 /// Generous timeout for every wait. These tests do not check timing.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_config::ReplicationAcks;
-use holdfast_consensus::NodeId;
 use holdfast_engine::Engine;
 use holdfast_engine::role::{RoleOwner, new_id};
 use holdfast_log::{
@@ -23,6 +22,7 @@ use holdfast_log::{
 use holdfast_persistence::loading::Loaded;
 use holdfast_persistence::{HistoryKeeper, Persistence};
 use holdfast_storage::keyspace::Locked;
+use holdfast_topology::NodeId;
 use parking_lot::Mutex;
 
 use failover::Failover;

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_consensus::engine::{self, StoredStateSummary};
-use holdfast_consensus::state::Node;
 use holdfast_consensus::storage::{DiskStore, Store, StoreError};
+use holdfast_topology::state::Node;
 
 use crate::cli::RecoverCluster;
 

@@ -18,11 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use holdfast_config::{Config, Param};
-use holdfast_consensus::NodeId;
-use holdfast_consensus::engine::{BusAddress, Seeds};
-use holdfast_consensus::state::{ClusterEntry, Former, View};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
+use holdfast_topology::state::{ClusterEntry, Former, View};
+use holdfast_topology::{BusAddress, NodeId, Seeds};
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 

@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_consensus::NodeId;
+use holdfast_topology::NodeId;
 
 /// Maximum time step, in ms. A longer gap between two calls to `step` is reduced to this value. Otherwise, suspending
 /// the primary's process would make the replicas appear to lag.

@@ -12,10 +12,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_consensus::state::{
+use holdfast_topology::state::{
     ClusterEntry, ClusterState, Endpoint, FailoverKind, Fence, Newcomer, NodeGroup,
 };
-use holdfast_consensus::{ClusterId, NodeGroupId, NodeId, SlotSet};
+use holdfast_topology::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

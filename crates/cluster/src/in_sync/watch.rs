@@ -12,13 +12,13 @@
 use std::sync::Arc;
 
 use holdfast_config::{Param, ReplicationAcks};
-use holdfast_consensus::NodeId;
-use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, View};
 use holdfast_engine::acks::InSync;
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::OutgoingMessage;
 use holdfast_replication::primary::AttachedReplica;
+use holdfast_topology::NodeId;
+use holdfast_topology::state::{ClusterEntry, Fence, NodeGroup, View};
 use parking_lot::Mutex;
 
 use super::connected;
@@ -278,7 +278,7 @@ impl Inner {
         });
         let replicas: Vec<Replica> = replicas.collect();
         let max_lag_ms = u64::try_from(cluster.engine.config.int(Param::ReplicaLagMax)).unwrap_or(0);
-        let clock_ms = holdfast_consensus::runtime::monotonic_ms();
+        let clock_ms = holdfast_topology::monotonic_ms();
         self.rule.step(
             clock_ms,
             cluster.engine.log.last_change_offset(),

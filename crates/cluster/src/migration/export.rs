@@ -18,8 +18,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
-use holdfast_consensus::MigrationId;
-use holdfast_consensus::state::{ClusterEntry, Migration, MigrationPhase, View};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
@@ -28,6 +26,8 @@ use holdfast_persistence::snapshots::{Claim, Purpose};
 use holdfast_replication::primary::cron;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
+use holdfast_topology::MigrationId;
+use holdfast_topology::state::{ClusterEntry, Migration, MigrationPhase, View};
 
 use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};

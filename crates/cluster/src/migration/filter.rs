@@ -6,10 +6,10 @@
 
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::KeyFlags;
-use holdfast_consensus::SlotSet;
 use holdfast_engine::registry::Registry;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
+use holdfast_topology::SlotSet;
 
 /// The reason the log cannot be filtered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_consensus::MigrationId;
-use holdfast_consensus::state::{Migration, MigrationPhase, View};
+use holdfast_topology::MigrationId;
+use holdfast_topology::state::{Migration, MigrationPhase, View};
 use parking_lot::Mutex;
 
 use super::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, Rejected, ReshardBatch, ReshardPair, View};
 use holdfast_engine::routing::plane::PlaneError;
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::{ClusterEntry, Fence, NodeGroup, Rejected, ReshardBatch, ReshardPair, View};
 
 use super::run::ReshardRun;
 use super::{is_current, wait};

@@ -25,9 +25,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_consensus::state::{ClusterEntry, Fence, NodeGroup, ReshardPair, View};
-use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
+use holdfast_topology::state::{ClusterEntry, Fence, NodeGroup, ReshardPair, View};
+use holdfast_topology::{NodeGroupId, NodeId, SlotSet};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_consensus::state::{ReshardPair, View};
-use holdfast_consensus::{SLOTS, SlotSet};
+use holdfast_topology::state::{ReshardPair, View};
+use holdfast_topology::{SLOTS, SlotSet};
 
 /// Minimum time to wait for the next SETSLOT command before batching stops.
 pub(super) const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);

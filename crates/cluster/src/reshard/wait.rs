@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_consensus::SlotSet;
+use holdfast_topology::SlotSet;
 
 use super::commit;
 use super::run::MIN_IDLE_TIMEOUT;

@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_consensus::SLOTS;
-use holdfast_consensus::state::View;
 use holdfast_search::{NodeRefusal, NodeScope};
+use holdfast_topology::SLOTS;
+use holdfast_topology::state::View;
 
 use super::messages::{self, NodeRequest, NodeResponse};
 use super::{SearchNode, coverage};

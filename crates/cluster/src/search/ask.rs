@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
 use holdfast_consensus::runtime::BusCallError;
 use holdfast_engine::session::ServerError;
+use holdfast_topology::NodeId;
 
 use super::SearchNode;
 use super::answer::NodeAnswer;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::state::View;
+use holdfast_topology::state::View;
 use parking_lot::Mutex;
 
 /// Holds the value for the most recently used view.

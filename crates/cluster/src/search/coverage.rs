@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_consensus::state::{ClusterState, MigrationPhase, View};
-use holdfast_consensus::{NodeId, SLOTS, SlotSet};
+use holdfast_topology::state::{ClusterState, MigrationPhase, View};
+use holdfast_topology::{NodeId, SLOTS, SlotSet};
 
 use super::messages::SlotCoverage;
 
@@ -147,8 +147,8 @@ pub(super) fn kept_its_keys(before: &View, now: &View) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use holdfast_consensus::state::{ClusterEntry, Endpoint, Newcomer};
-    use holdfast_consensus::{ClusterId, MigrationId, NodeGroupId};
+    use holdfast_topology::state::{ClusterEntry, Endpoint, Newcomer};
+    use holdfast_topology::{ClusterId, MigrationId, NodeGroupId};
 
     use super::*;
 

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_consensus::ClusterId;
 use holdfast_consensus::runtime::BusCallError;
-use holdfast_consensus::state::{ClusterEntry, ClusterState, Rejected, View};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::session::ServerError;
 use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
+use holdfast_topology::ClusterId;
+use holdfast_topology::state::{ClusterEntry, ClusterState, Rejected, View};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

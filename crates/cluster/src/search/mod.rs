@@ -22,13 +22,13 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use holdfast_consensus::SLOTS;
 use holdfast_consensus::runtime::BusCalls;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_search::{
     CatalogEdit, ChangeOutcome, ClusterFuture, ExcludedSlots, SearchCluster, SearchService,
 };
+use holdfast_topology::SLOTS;
 use tokio::sync::Semaphore;
 
 use cache::ViewCache;

@@ -1,13 +1,14 @@
 //! Protobuf encoding of log entries.
 
+use holdfast_topology::NodeId;
+use holdfast_topology::state::{ClusterEntry, FailoverKind, ReshardBatch, ReshardPair};
+
 use super::{
     Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_slots, encode_endpoint,
     encode_fence, encode_former, encode_newcomer, encode_slots, migration_id, node_group_id, node_id,
     node_ids, optional, slot, text,
 };
-use crate::ids::NodeId;
 use crate::proto::{self, Pair, entry as message, entry::Kind};
-use crate::state::{ClusterEntry, FailoverKind, ReshardBatch, ReshardPair};
 
 fn texts(ids: &[NodeId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()

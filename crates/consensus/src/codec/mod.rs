@@ -6,15 +6,14 @@
 mod entry;
 mod state;
 
+use holdfast_topology::state::{Endpoint, Fence, Former, Newcomer};
+use holdfast_topology::{ClusterId, MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 use thiserror::Error;
 
 pub(crate) use entry::{decode_entry, encode_entry};
 pub(crate) use state::{decode_state, encode_state};
 
-use crate::ids::{ClusterId, MigrationId, NodeGroupId, NodeId};
 use crate::proto;
-use crate::slots::{SLOTS, SlotSet};
-use crate::state::{Endpoint, Fence, Former, Newcomer};
 
 /// Error for input that cannot be decoded or fails validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

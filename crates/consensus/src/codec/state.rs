@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_topology::state::{ClusterState, Migration, MigrationPhase, Node, NodeGroup, OpenSlot, Window};
+
 use super::{
     Malformed, cluster_id, decode_endpoint, decode_former, decode_slots, encode_endpoint, encode_former,
     encode_slots, migration_id, node_group_id, node_id, node_ids, optional, slot, text,
 };
 use crate::proto::{self, Pair, state as message};
-use crate::state::{ClusterState, Migration, MigrationPhase, Node, NodeGroup, OpenSlot, Window};
 
 /// Encodes the state as a protobuf message.
 pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
@@ -213,7 +214,7 @@ fn decode_migration(m: &message::Migration) -> Result<Migration, Malformed> {
 mod tests {
     use super::*;
     use crate::codec::{decode_entry, encode_entry};
-    use crate::state::testing::{any_entry, founded};
+    use holdfast_topology::state::testing::{any_entry, founded};
     use proptest::prelude::*;
     use prost::Message;
 

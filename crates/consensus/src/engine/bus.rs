@@ -2,15 +2,13 @@
 //!
 //! Must not know: the transport.
 
+use holdfast_topology::state::{Endpoint, MAX_NODES};
+use holdfast_topology::{BusAddress, NodeId, RaftId};
 use raft::eraftpb::{Message, MessageType};
 
-use super::{
-    BusAddress, ConsensusEngine, ConsensusEvent, Contact, Outgoing, decode_snapshot_state, timing, wire,
-};
+use super::{ConsensusEngine, ConsensusEvent, Contact, Outgoing, decode_snapshot_state, timing, wire};
 use crate::codec::{self, Malformed};
-use crate::ids::{NodeId, RaftId};
 use crate::proto::{self, envelope::Payload};
-use crate::state::{Endpoint, MAX_NODES};
 
 /// Maximum number of messages waiting for a disk write. Beyond this, incoming messages that need a write are dropped.
 const MAX_MESSAGES_AWAITING_DISK: usize = 4096;

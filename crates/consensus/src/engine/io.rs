@@ -2,12 +2,11 @@
 //!
 //! Must not know: which component performs the I/O.
 
-use std::collections::BTreeSet;
+use holdfast_topology::state::{Applied, ClusterChange, ClusterEntry, Endpoint, Rejected, View};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, RaftId, Seeds};
 
 use crate::codec::Malformed;
-use crate::ids::{NodeGroupId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{Applied, ClusterChange, ClusterEntry, Endpoint, Rejected, View};
 
 /// The part of a node's configuration that the control plane needs.
 #[derive(Clone, Debug)]
@@ -24,45 +23,6 @@ pub struct ConsensusConfig {
     pub random: u64,
     /// Interval between snapshots, in log entries. The log is compacted after each snapshot.
     pub snapshot_every: u64,
-}
-
-/// Addresses that a node contacts to find a cluster to join.
-#[derive(Clone, Debug, Default)]
-pub struct Seeds {
-    /// Bus addresses from `cluster-seeds`. The node at the first address creates the cluster.
-    pub at: Vec<BusAddress>,
-    /// The node IDs to accept at the seed addresses. `None` accepts any node.
-    pub known: Option<BTreeSet<NodeId>>,
-}
-
-impl From<Vec<BusAddress>> for Seeds {
-    fn from(at: Vec<BusAddress>) -> Self {
-        Self { at, known: None }
-    }
-}
-
-/// A bus address: host name or IP address, and port.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct BusAddress {
-    /// Host name or IP address.
-    pub host: String,
-    /// Port.
-    pub port: u16,
-}
-
-impl From<&Endpoint> for BusAddress {
-    /// Returns a node's bus address. The host is empty if the node has not announced one.
-    fn from(endpoint: &Endpoint) -> Self {
-        let host = if endpoint.ip.is_empty() {
-            &endpoint.hostname
-        } else {
-            &endpoint.ip
-        };
-        Self {
-            host: host.clone(),
-            port: endpoint.bus_port,
-        }
-    }
 }
 
 /// The state of this node's data set. The leader uses it to choose a replica for promotion.

@@ -8,15 +8,16 @@
 
 use std::cmp::Reverse;
 
+use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, Rejected};
+use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId, RaftId};
+
 use super::proposals::ProposalOrigin;
 use super::{
-    BusAddress, ConsensusEngine, ConsensusEvent, Contact, Serving, founded, members_of, mix, raft_node,
-    random_bytes, random_id,
+    ConsensusEngine, ConsensusEvent, Contact, Serving, founded, members_of, mix, raft_node, random_bytes,
+    random_id,
 };
 use crate::codec::{self, Malformed};
-use crate::ids::{ClusterId, NodeGroupId, NodeId, RaftId};
 use crate::proto::{self, envelope::Payload};
-use crate::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, Rejected};
 use std::net::IpAddr;
 use std::sync::Arc;
 

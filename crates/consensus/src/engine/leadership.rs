@@ -15,11 +15,12 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_topology::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGroup};
+use holdfast_topology::{NodeGroupId, NodeId, RaftId};
+
 use super::serving::Loss;
 use super::timing::Timing;
-use crate::ids::{NodeGroupId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGroup};
 
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_topology::state::{ClusterEntry, Node};
+use holdfast_topology::{NodeId, RaftId};
 use prost::Message as _;
 use raft::eraftpb::ConfChangeV2;
 use raft::{ProgressState, SnapshotStatus};
@@ -13,9 +15,7 @@ use super::proposals::incarnation_of;
 use super::ready::member_changes;
 use super::voters::{self, Health};
 use super::{ConsensusEngine, codec, proto, timing};
-use crate::ids::{NodeId, RaftId};
 use crate::proto::envelope::Payload;
-use crate::state::{ClusterEntry, Node};
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
@@ -374,7 +374,7 @@ impl ConsensusEngine {
             let result = self.state.as_ref().clone().apply(self.state.index, &entry);
             let valid = result.is_ok();
             let can_retire = valid
-                || (matches!(result, Err(crate::state::Rejected::InvalidVoters))
+                || (matches!(result, Err(holdfast_topology::state::Rejected::InvalidVoters))
                     && self.other_eligible_voter().is_some());
             if let (Some(node), true) = (leaving, can_retire) {
                 self.retire(node);

@@ -2,11 +2,12 @@
 //!
 //! Must not know: when the metadata is written.
 
+use holdfast_topology::{ClusterId, NodeGroupId, NodeId, RaftId};
+
 use super::io::Persist;
 use super::joining::JoinTarget;
 use super::{ConsensusEngine, wire};
 use crate::codec::{self, Malformed};
-use crate::ids::{ClusterId, NodeGroupId, NodeId, RaftId};
 use crate::proto;
 
 /// Node metadata stored alongside the log.

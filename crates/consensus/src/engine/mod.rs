@@ -37,21 +37,21 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, View};
+use holdfast_topology::{BusAddress, ClusterId, NodeId, RaftId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
 pub use io::{
-    BusAddress, ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus,
-    DataPlaneReport, Founding, Outgoing, Persist, ProposeError, Restored, Seeds, Token,
+    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, DataPlaneReport,
+    Founding, Outgoing, Persist, ProposeError, Restored, Token,
 };
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
-pub use timing::{MIN_FAILOVER_MS, Timing};
+pub use timing::Timing;
 
 use crate::codec::{self, Malformed};
-use crate::ids::{ClusterId, NodeId, RaftId};
 use crate::proto;
-use crate::state::{ClusterEntry, ClusterState, Endpoint, View};
 
 use fence::LeaseFence;
 use joining::Joining;

@@ -5,15 +5,16 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_topology::RaftId;
+use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
+
 use super::{ConsensusEngine, ConsensusEvent, ConsensusOutput, ProposeError, Token};
 use crate::codec;
-use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
-use crate::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
 
 /// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
-/// Maximum number of proposals in flight. It must stay well below 64, because [`crate::state::Window`] can detect
+/// Maximum number of proposals in flight. It must stay well below 64, because [`holdfast_topology::state::Window`] can detect
 /// duplicates only among a node's last 64 proposals.
 const MAX_IN_FLIGHT: u64 = 32;
 /// Ticks after which a proposal is sent again.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_topology::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 use prost::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry as RaftEntry, EntryType, MessageType, Snapshot,
@@ -18,7 +19,6 @@ use super::{
 };
 use crate::codec::{self, Malformed};
 use crate::proto;
-use crate::state::{Applied, ClusterChange, ClusterEntry, ClusterState, MemberChange, Rejected};
 
 /// Number of log entries that compaction keeps even though the snapshot includes them. A member that lags slightly can
 /// then catch up without receiving a snapshot.

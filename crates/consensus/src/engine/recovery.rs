@@ -4,6 +4,8 @@
 //!
 //! Must not know: files.
 
+use holdfast_topology::NodeId;
+use holdfast_topology::state::{ClusterEntry, ClusterState};
 use prost::Message as _;
 use raft::eraftpb::EntryType;
 
@@ -11,9 +13,7 @@ use super::log::Log;
 use super::ready::decode_proposal;
 use super::{NodeMetadata, Restored, decode_meta, restore, wire};
 use crate::codec::{self, Malformed};
-use crate::ids::NodeId;
 use crate::proto;
-use crate::state::{ClusterEntry, ClusterState};
 
 /// Rewrites the stored state so that this node is the only voter. All other members become learners. If such a member
 /// reconnects, it follows this node and later becomes a voter again.

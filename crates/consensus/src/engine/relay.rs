@@ -18,9 +18,10 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_topology::RaftId;
+
 use super::{ConsensusEngine, timing};
 use crate::codec::Malformed;
-use crate::ids::RaftId;
 use crate::proto::{self, envelope::Payload};
 
 /// How long a node waits for a direct reply from the leader before it uses a relay, in ticks. This corresponds to two

@@ -12,9 +12,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::ids::{NodeId, RaftId};
-use crate::slots::SlotSet;
-use crate::state::{ClusterChange, ClusterState};
+use holdfast_topology::state::{ClusterChange, ClusterState};
+use holdfast_topology::{NodeId, RaftId, SlotSet};
 
 /// A record of a Raft entry that took slots away from a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,7 +231,7 @@ mod tests {
     use super::*;
 
     fn at(index: u64) -> ClusterState {
-        let mut state = crate::state::testing::founded();
+        let mut state = holdfast_topology::state::testing::founded();
         state.index = index;
         state
     }

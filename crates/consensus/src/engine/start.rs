@@ -5,15 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_topology::state::{ClusterState, Endpoint, Newcomer};
+use holdfast_topology::{NodeId, RaftId, SlotSet};
 use raft::RawNode;
 
 use super::log::Log;
 use super::{NodeMetadata, timing, wire};
 use crate::codec::{self, Malformed};
-use crate::ids::{NodeId, RaftId};
 use crate::proto;
-use crate::slots::SlotSet;
-use crate::state::{ClusterState, Endpoint, Newcomer};
 
 use super::io::Restored;
 

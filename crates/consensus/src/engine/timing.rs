@@ -3,9 +3,7 @@
 //!
 //! Must not know: clocks.
 
-/// Minimum configurable failover time, in milliseconds. A lower value would make the tick interval so short that ticks
-/// would arrive late.
-pub const MIN_FAILOVER_MS: u64 = 200;
+use holdfast_topology::MIN_FAILOVER_MS;
 
 /// Interval between leader heartbeats, in ticks. Nodes send their status messages at the same interval.
 pub(crate) const HEARTBEAT_TICKS: usize = 2;

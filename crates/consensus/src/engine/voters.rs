@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::NodeId;
-use crate::state::ClusterState;
+use holdfast_topology::NodeId;
+use holdfast_topology::state::ClusterState;
 
 /// A node's suitability as a voter, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,8 +114,8 @@ fn odd(number: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::ClusterEntry;
-    use crate::state::testing::{founded, newcomer, node};
+    use holdfast_topology::state::ClusterEntry;
+    use holdfast_topology::state::testing::{founded, newcomer, node};
 
     fn cluster(nodes: u8, replicas: &[(u8, u8)]) -> ClusterState {
         let mut state = founded();

@@ -8,15 +8,15 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use holdfast_topology::RaftId;
+use holdfast_topology::state::{Node, View, ViewCell};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
 use super::chunks::{self, Chunks};
 use crate::codec;
-use crate::ids::RaftId;
 use crate::proto::CallChunk;
-use crate::state::{Node, View, ViewCell};
 
 /// Callback that computes the response to a request. The second argument is the caller's deadline, at which the future
 /// is dropped. The future must offload slow work to [`holdfast_threads::blocking`].

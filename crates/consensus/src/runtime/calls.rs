@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_topology::state::ViewCell;
+use holdfast_topology::{BusAddress, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, oneshot};
@@ -20,11 +22,8 @@ use super::auth::Security;
 use super::chunks::{self, MAX_CALL_BYTES};
 use super::connect::{Connector, connect, prove};
 use super::notices::{chain, chain_of_status};
-use crate::engine::BusAddress;
-use crate::ids::NodeId;
 use crate::proto::CallChunk;
 use crate::proto::bus_client::BusClient;
-use crate::state::ViewCell;
 
 /// Interval between pings, and the time after which an unanswered ping closes the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use holdfast_topology::BusAddress;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -22,7 +23,6 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Uri};
 
 use super::auth::{BusTls, HANDSHAKE_TIMEOUT, Security, answer};
-use crate::engine::BusAddress;
 use crate::proto::ChallengeRequest;
 use crate::proto::bus_client::BusClient;
 

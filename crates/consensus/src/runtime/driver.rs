@@ -7,19 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use super::bus;
-use super::clock::monotonic_ms;
 use super::handle::{DriverShared, MeetError};
 use crate::engine::{
-    BusAddress, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, NO_ANSWER,
-    Persist, ProposeError, Seeds, Token,
+    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, NO_ANSWER, Persist,
+    ProposeError, Token,
 };
-use crate::ids::{NodeGroupId, NodeId};
 use crate::proto;
-use crate::state::{Applied, ClusterEntry, Endpoint};
 
 /// A request to the driver.
 pub(super) enum DriverCommand {

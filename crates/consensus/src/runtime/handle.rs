@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, ViewCell};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::calls::BusCalls;
-use super::clock::monotonic_ms;
 use super::driver::DriverCommand;
 use super::peers::Peers;
 use super::publish::Publisher;
-use crate::engine::{BusAddress, ConsensusStatus, DataPlaneReport, ProposeError, Seeds};
-use crate::ids::{NodeGroupId, NodeId};
-use crate::state::{Applied, ClusterEntry, Endpoint, ViewCell};
+use crate::engine::{ConsensusStatus, DataPlaneReport, ProposeError};
 
 /// State that the driver shares with other threads.
 pub(super) struct DriverShared {
@@ -108,7 +107,7 @@ impl ClusterHandle {
         &self.shared.view
     }
 
-    /// Returns `true` if this node holds a valid lease as a primary. Use [`crate::state::View::may_serve`] to check
+    /// Returns `true` if this node holds a valid lease as a primary. Use [`holdfast_topology::state::View::may_serve`] to check
     /// which slots the lease covers.
     #[inline]
     pub fn is_lease_valid(&self) -> bool {

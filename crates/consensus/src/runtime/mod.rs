@@ -15,12 +15,12 @@
 //!
 //! - Call [`ClusterHandle::report`] every `failover_ms / 20`, and immediately whenever the data set becomes complete or
 //!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
-//! - Run a command as a slot's primary only if both [`crate::state::View::may_serve`] and
+//! - Run a command as a slot's primary only if both [`holdfast_topology::state::View::may_serve`] and
 //!   [`ClusterHandle::is_lease_valid`] return `true`. Check both under the slot's lock, before producing the reply.
-//! - On a primary, maintain the in-sync set with [`crate::state::ClusterEntry::InSync`]. Replies must keep waiting for
+//! - On a primary, maintain the in-sync set with [`holdfast_topology::state::ClusterEntry::InSync`]. Replies must keep waiting for
 //!   a lagging replica until it has been removed from the set. Only in-sync replicas are promoted automatically.
 //! - On the source of a migration, pause writing to the slots before proposing
-//!   [`crate::state::ClusterEntry::MigrationCommit`]. Resume writing if the entry is rejected. Stay paused while the
+//!   [`holdfast_topology::state::ClusterEntry::MigrationCommit`]. Resume writing if the entry is rejected. Stay paused while the
 //!   outcome is `Unknown`.
 //! - Provide an observer that re-examines the whole view on [`ConsensusEvent::Replaced`] and
 //!   [`ConsensusEvent::Changed`].
@@ -33,7 +33,6 @@ mod auth;
 mod bus;
 mod calls;
 mod chunks;
-mod clock;
 mod connect;
 mod driver;
 mod handle;
@@ -48,6 +47,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_topology::monotonic_ms;
+use holdfast_topology::state::ViewCell;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -55,12 +56,10 @@ pub use answer::Answerer;
 pub use auth::{BusTls, Security};
 pub use calls::{BusCallError, BusCalls};
 pub use chunks::MAX_CALL_BYTES;
-pub use clock::monotonic_ms;
 pub use handle::{ClusterHandle, MeetError, Peer};
 pub use publish::Published;
 
 use crate::engine::{ConsensusConfig, ConsensusEngine, ConsensusEvent, Founding};
-use crate::state::ViewCell;
 use crate::storage::{DiskStore, Store, StoreError};
 
 /// Options for starting a node's control plane.

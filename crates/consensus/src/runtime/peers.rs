@@ -5,10 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use holdfast_topology::{BusAddress, NodeId};
 use parking_lot::Mutex;
-
-use crate::engine::BusAddress;
-use crate::ids::NodeId;
 
 /// Connection state for one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_threads::memory;
+use holdfast_topology::state::{Node, View};
+use holdfast_topology::{BusAddress, NodeId};
 use tokio::sync::mpsc;
 
 use super::auth::Security;
@@ -20,11 +22,8 @@ use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUED_MESSAGES};
 use super::connect::Connector;
 use super::handle::DriverShared;
 use super::peers::Peers;
-use crate::engine::BusAddress;
-use crate::ids::NodeId;
 use crate::proto::envelope::Payload;
 use crate::proto::{Envelope, Publish};
-use crate::state::{Node, View};
 
 /// Callback for a message published on another node. Its arguments are the channel, the message, and whether the
 /// channel is sharded.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 
 use holdfast_consensus::engine::{
-    BusAddress, ConsensusConfig, ConsensusEngine, ConsensusInput, ConsensusOutput, DataPlaneReport, Founding,
-    Restored, describe, recover_alone,
+    ConsensusConfig, ConsensusEngine, ConsensusInput, ConsensusOutput, DataPlaneReport, Founding, Restored,
+    describe, recover_alone,
 };
 use holdfast_consensus::proto::{self, Envelope, envelope::Payload};
-use holdfast_consensus::state::{ClusterEntry, Endpoint};
 use holdfast_consensus::storage::{MemoryStore, Store};
-use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
+use holdfast_topology::state::{ClusterEntry, Endpoint};
+use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
 use prost::Message;
 
 /// Maximum number of messages that a node may send in response to one message. The limit allows a leader to send a few

@@ -7,9 +7,9 @@
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
-use holdfast_consensus::state::Route;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
+use holdfast_topology::state::Route;
 
 use super::endpoint::ClientNetwork;
 use super::import::Importing;

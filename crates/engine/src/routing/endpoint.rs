@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 
 use holdfast_config::{Config, EndpointType, Param};
-use holdfast_consensus::state::{Endpoint, Node};
 use holdfast_resp::Reply;
+use holdfast_topology::state::{Endpoint, Node};
 
 use crate::client::{Client, flag};
 

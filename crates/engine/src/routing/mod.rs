@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::{Config, Param};
-use holdfast_consensus::state::View;
-use holdfast_consensus::{SLOTS, SlotSet, engine};
+use holdfast_topology::state::View;
+use holdfast_topology::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use parking_lot::RwLock;
 
 use plane::ControlPlane;
@@ -130,7 +130,7 @@ impl SlotRouting {
         if !view.is_primary() {
             return false;
         }
-        let now = i64::try_from(holdfast_consensus::runtime::monotonic_ms()).unwrap_or(i64::MAX);
+        let now = i64::try_from(holdfast_topology::monotonic_ms()).unwrap_or(i64::MAX);
         let since = match self
             .down_since_ms
             .compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed)
@@ -189,7 +189,7 @@ pub fn failover_time(config: &Config) -> Duration {
     // Administrators of Redis expect a lower `cluster-node-timeout` to make failovers faster, so use that
     // directive as an upper limit.
     let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
-    Duration::from_millis(ms.max(engine::MIN_FAILOVER_MS))
+    Duration::from_millis(ms.max(MIN_FAILOVER_MS))
 }
 
 /// A message for the subscribers on other nodes.

@@ -9,9 +9,8 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_consensus::NodeId;
-use holdfast_consensus::engine::Seeds;
-use holdfast_consensus::state::{Applied, ClusterEntry, Endpoint, Rejected, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, Rejected, ViewCell};
+use holdfast_topology::{NodeId, Seeds};
 
 /// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;

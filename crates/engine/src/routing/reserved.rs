@@ -7,8 +7,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_consensus::SlotSet;
-use holdfast_consensus::state::{Fence, NodeGroup, View};
+use holdfast_topology::SlotSet;
+use holdfast_topology::state::{Fence, NodeGroup, View};
 use parking_lot::RwLock;
 
 /// The slots that this node marked as MIGRATING or IMPORTING before CLUSTER SETSLOT asked for it, to speed up

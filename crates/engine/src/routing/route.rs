@@ -15,7 +15,7 @@
 
 use holdfast_commands::spec::Flags;
 use holdfast_config::EndpointType;
-use holdfast_consensus::state::{Node, Route, View};
+use holdfast_topology::state::{Node, Route, View};
 
 use super::endpoint;
 use crate::registry::CommandEntry;

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::spec::Flags;
-use holdfast_consensus::state::{Route, View};
 use holdfast_storage::slot::key_slot;
+use holdfast_topology::state::{Route, View};
 
 use super::endpoint;
 use crate::Engine;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
-use holdfast_consensus::NodeId;
 use holdfast_engine::client::Client;
 use holdfast_log::Introduction;
+use holdfast_topology::NodeId;
 
 /// A replica's synchronization stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
 use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
 use holdfast_log::{LogReader, PsyncRequest, ReplconfOutcome, Why, to_psync_offset};
+use holdfast_topology::NodeId;
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;

@@ -20,11 +20,11 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use holdfast_config::Param;
-use holdfast_consensus::NodeId;
 use holdfast_engine::blocking;
 use holdfast_engine::scripting::libraries::Change;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
+use holdfast_topology::NodeId;
 use parking_lot::{Condvar, Mutex};
 
 use super::ConfiguredRole;

@@ -22,13 +22,13 @@ use std::sync::{Arc, OnceLock};
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_commands::{ScanOptions, flags};
-use holdfast_consensus::SLOTS;
-use holdfast_consensus::state::{Route, View};
 use holdfast_engine::routing::check;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
+use holdfast_topology::SLOTS;
+use holdfast_topology::state::{Route, View};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;

@@ -2,7 +2,7 @@
 
 use holdfast_cluster::Cluster;
 use holdfast_config::Config;
-use holdfast_consensus::state::View;
+use holdfast_topology::state::View;
 
 use super::row::InfoUnit::{Flag, Number};
 use super::row::{InfoLine, InfoLines, counter, gauge, text};

@@ -20,11 +20,11 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use holdfast_cluster::react;
-use holdfast_consensus::state::ClusterEntry;
 use holdfast_engine::blocking;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::{Source, Worker};
 use holdfast_resp::Reply;
+use holdfast_topology::state::ClusterEntry;
 
 use super::{Call, ServerError, ServerResult};
 use crate::server::Server;

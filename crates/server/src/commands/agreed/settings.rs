@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::state::ClusterEntry;
+use holdfast_topology::state::ClusterEntry;
 
 use super::{Answer, later, propose, users};
 use crate::commands::{Call, ServerResult};

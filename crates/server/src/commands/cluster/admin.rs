@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Cluster, failover, react};
-use holdfast_consensus::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
-use holdfast_consensus::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
+use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
+use holdfast_topology::{NodeGroupId, NodeId, SLOTS, SlotSet};
 
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};

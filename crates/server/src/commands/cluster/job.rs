@@ -11,7 +11,6 @@ use futures_util::FutureExt;
 use holdfast_cluster::reshard::ReshardWait;
 use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
-use holdfast_consensus::state::View;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::routing::endpoint::ClientNetwork;
 use holdfast_engine::routing::plane::Pending;
@@ -19,6 +18,7 @@ use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_topology::state::View;
 
 use super::super::{Call, ServerError, ServerResult};
 use super::{admin, keys, migration, setslot, show};

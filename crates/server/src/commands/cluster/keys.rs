@@ -3,11 +3,11 @@
 use holdfast_cluster::{slots, strays};
 use holdfast_commands::args::Args;
 use holdfast_config::Param;
-use holdfast_consensus::SLOTS;
-use holdfast_consensus::state::Route;
 use holdfast_engine::READONLY;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
+use holdfast_topology::SLOTS;
+use holdfast_topology::state::Route;
 
 use super::super::{Call, ServerError, ServerResult, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};

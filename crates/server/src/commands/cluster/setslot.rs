@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use holdfast_cluster::reshard::{self, SlotMark};
 use holdfast_cluster::slots;
-use holdfast_consensus::state::{ClusterEntry, Fence};
-use holdfast_consensus::{NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
+use holdfast_topology::state::{ClusterEntry, Fence};
+use holdfast_topology::{NodeId, SlotSet};
 
 use super::super::ServerError;
 use super::admin::{Outcome, agree, error, propose, slot, text};

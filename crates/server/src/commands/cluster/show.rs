@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use holdfast_config::{EndpointType, Param};
-use holdfast_consensus::state::{Node, NodeGroup};
-use holdfast_consensus::{NodeGroupId, NodeId, SlotSet};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PeerStatus;
+use holdfast_topology::state::{Node, NodeGroup};
+use holdfast_topology::{NodeGroupId, NodeId, SlotSet};
 
 use super::super::ServerError;
 use super::job::{ClusterCall, ClusterReply};

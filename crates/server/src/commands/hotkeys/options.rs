@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_commands::args::{ArgCursor, Args};
 use holdfast_commands::error::CmdError;
-use holdfast_consensus::SLOTS;
 use holdfast_engine::observe::hot_keys::{MAX_REQUESTED_KEYS, Request};
+use holdfast_topology::SLOTS;
 
 /// Default number of keys reported per metric.
 const DEFAULT_COUNT: u64 = 10;

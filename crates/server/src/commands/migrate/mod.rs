@@ -22,7 +22,6 @@ use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 use holdfast_config::Param;
-use holdfast_consensus::state::Route;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY, execute};
@@ -30,6 +29,7 @@ use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
+use holdfast_topology::state::Route;
 use holdfast_wire::bind;
 use rustls::ClientConfig;
 

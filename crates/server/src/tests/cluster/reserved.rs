@@ -1,7 +1,7 @@
 //! Tests how commands for reserved slots are routed. To speed up resharding, a node marks a slot as MIGRATING before it
 //! receives CLUSTER SETSLOT for that slot. Such a slot is called "reserved".
 
-use holdfast_consensus::state::FailoverKind;
+use holdfast_topology::state::FailoverKind;
 
 use super::*;
 

@@ -11,9 +11,9 @@ use holdfast_cluster::{in_sync, strays};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_consensus::MigrationId;
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
+use holdfast_topology::MigrationId;
 
 use super::super::off;
 use super::error;

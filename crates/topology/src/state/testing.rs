@@ -4,15 +4,18 @@ use proptest::prelude::*;
 
 use super::*;
 
-pub(crate) fn node(n: u8) -> NodeId {
+/// Returns the ID of node `n`.
+pub fn node(n: u8) -> NodeId {
     NodeId::from_bytes([n; 20])
 }
 
-pub(crate) fn node_group(n: u8) -> NodeGroupId {
+/// Returns the ID of node group `n`.
+pub fn node_group(n: u8) -> NodeGroupId {
     NodeGroupId::from_bytes([n; 20])
 }
 
-pub(crate) fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
+/// Returns node `n` as the only member of node group `n`. `slots` holds inclusive ranges.
+pub fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
     Newcomer {
         id: node(n),
         raft_id: u64::from(n),
@@ -23,13 +26,13 @@ pub(crate) fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
             ..Endpoint::default()
         },
         node_group: node_group(n),
-        slots: SlotSet::from_ranges(slots.iter().copied()).unwrap(),
+        slots: SlotSet::from_ranges(slots.iter().copied()).expect("the slots exist"),
     }
 }
 
 /// Creates a cluster that contains only node 1.
-pub(crate) fn founded() -> ClusterState {
-    ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[])).unwrap()
+pub fn founded() -> ClusterState {
+    ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[])).expect("the founder is valid")
 }
 
 fn any_slots() -> impl Strategy<Value = SlotSet> {
@@ -40,7 +43,8 @@ fn any_slots() -> impl Strategy<Value = SlotSet> {
     ]
 }
 
-pub(crate) fn any_entry() -> impl Strategy<Value = ClusterEntry> {
+/// Generates random entries, valid or not, for a cluster of up to six nodes.
+pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
     let n = || (1u8..7).prop_map(node);
     let option = || proptest::option::of((1u8..7).prop_map(node));
     let fences = || {

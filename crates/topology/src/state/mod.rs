@@ -21,8 +21,8 @@ mod node_group;
 mod outcome;
 mod view;
 
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
@@ -149,14 +149,14 @@ impl ClusterState {
         Ok(state)
     }
 
-    /// Inserts a node.
-    pub(crate) fn put_node(&mut self, node: Node) {
+    /// Inserts a node while restoring a snapshot.
+    pub fn put_node(&mut self, node: Node) {
         self.rafts.insert(node.raft_id, node.id);
         self.nodes.insert(node.id, node);
     }
 
     /// Inserts a node group and its slots while restoring a snapshot.
-    pub(crate) fn put_node_group(&mut self, node_group: NodeGroup, slots: &SlotSet) {
+    pub fn put_node_group(&mut self, node_group: NodeGroup, slots: &SlotSet) {
         for slot in slots.iter() {
             self.owners[usize::from(slot)] = node_group.number;
         }

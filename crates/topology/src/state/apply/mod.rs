@@ -158,7 +158,7 @@ impl super::Window {
 
     /// Returns `true` if this proposal number counts as already applied. Only the latest 64 numbers are tracked, and
     /// all older numbers count as applied.
-    pub(crate) fn has(&self, number: u64) -> bool {
+    pub fn has(&self, number: u64) -> bool {
         match self.last.checked_sub(number) {
             Some(behind) => behind >= 64 || self.bits >> behind & 1 == 1,
             None => false,

@@ -1,6 +1,11 @@
-//! The clock used for leases. It is monotonic and keeps counting while the machine is suspended.
+//! The clock used for leases, and the shortest failover time. The clock is monotonic and keeps counting while the
+//! machine is suspended.
 //!
 //! Must not know: the time of day.
+
+/// Minimum configurable failover time, in milliseconds. A lower value would make the tick interval so short that ticks
+/// would arrive late.
+pub const MIN_FAILOVER_MS: u64 = 200;
 
 /// Returns the milliseconds since boot, including time spent suspended.
 #[inline]

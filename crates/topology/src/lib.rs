@@ -1,0 +1,23 @@
+//! The state of a cluster, as commands see it. `holdfast-consensus` replicates this state (ADR 0047).
+//!
+//! ```text
+//! ids, slots   identifiers and slot sets
+//! state        the replicated state: entries, their validation, and the view for the data path
+//! seeds        the addresses through which a node finds a cluster
+//! time         the clock of leases, and the shortest failover time
+//! ```
+//!
+//! Must not know: Raft, the bus, keys, values, commands, RESP.
+
+#![forbid(unsafe_code)]
+
+mod ids;
+mod seeds;
+mod slots;
+pub mod state;
+mod time;
+
+pub use ids::{ClusterId, ID_LEN, MigrationId, NodeGroupId, NodeId, RaftId};
+pub use seeds::{BusAddress, Seeds};
+pub use slots::{SLOTS, SlotSet};
+pub use time::{MIN_FAILOVER_MS, monotonic_ms};
