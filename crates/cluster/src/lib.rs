@@ -58,7 +58,6 @@ pub use start::{attach, start};
 pub use wide::settings::ApplySetting;
 
 /// This node's cluster state.
-#[derive(Debug)]
 pub struct Cluster {
     /// The engine, which holds the keyspace and the clients.
     pub engine: Arc<Engine>,
@@ -107,6 +106,12 @@ pub struct Cluster {
     pub key_moves: Arc<KeyMoves>,
     /// The connection between this node's search indexes and the other nodes. Unset in tests without a bus.
     search: OnceLock<Arc<search::SearchNode>>,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cluster").finish_non_exhaustive()
+    }
 }
 
 impl Cluster {

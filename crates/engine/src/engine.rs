@@ -63,7 +63,6 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub const UNREAD_LOG_BYTES: usize = 64 << 10;
 
 /// The shared state that any command may access. It knows nothing about files, replicas or other nodes.
-#[derive(Debug)]
 pub struct Engine {
     /// The data.
     pub keyspace: Keyspace,
@@ -147,6 +146,13 @@ pub struct Engine {
     eviction_low: Mutex<Option<EvictionLow>>,
     /// True while the total pending output of all clients is too large. Updated by a periodic job.
     pub output_crowded: AtomicBool,
+}
+
+// A derived implementation would format the whole server, and each crate with a trait object would compile it again.
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Engine").finish_non_exhaustive()
+    }
 }
 
 /// The lowest memory usage seen at the end of an eviction run that ran out of time.

@@ -34,7 +34,6 @@ use saving::Saving;
 use snapshots::Snapshots;
 
 /// The persistence state of one server.
-#[derive(Debug)]
 pub struct Persistence {
     /// The engine, which holds the keyspace and the client list.
     pub engine: Arc<Engine>,
@@ -50,6 +49,12 @@ pub struct Persistence {
     pub aof: Aof,
     /// The load that is in progress, if any.
     pub loading: Loading,
+}
+
+impl std::fmt::Debug for Persistence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Persistence").finish_non_exhaustive()
+    }
 }
 
 /// Options for disk access, including which file system to use. Tests replace the real file system with an in-memory

@@ -45,7 +45,6 @@ pub enum ConfiguredRole {
 }
 
 /// This server's replication state: role, history, and the primary and replica sides.
-#[derive(Debug)]
 pub struct Replication {
     /// The engine, which holds the keyspace and the clients.
     pub engine: Arc<Engine>,
@@ -60,6 +59,12 @@ pub struct Replication {
     pub follower: replica::Follower,
     /// The state of FAILOVER.
     pub failover: Failover,
+}
+
+impl std::fmt::Debug for Replication {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Replication").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]

@@ -30,12 +30,17 @@ use crate::run::CursorTable;
 pub(crate) const CATALOG_SHARD: u16 = 0;
 
 /// The search indexes of one server.
-#[derive(Debug)]
 pub struct SearchService {
     /// The data, the clients and the configuration.
     pub engine: Arc<Engine>,
     pub(crate) keeper: Arc<CatalogKeeper>,
     pub(crate) cursors: CursorTable,
+}
+
+impl std::fmt::Debug for SearchService {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SearchService").finish_non_exhaustive()
+    }
 }
 
 impl SearchService {

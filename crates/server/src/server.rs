@@ -28,7 +28,6 @@ use crate::shutdown::Shutdown;
 pub type RebindReply = std::sync::mpsc::Sender<Result<(), String>>;
 
 /// A running server.
-#[derive(Debug)]
 pub struct Server {
     /// The data, the clients and the configuration.
     pub engine: Arc<Engine>,
@@ -54,6 +53,12 @@ pub struct Server {
     pub(crate) rates: Mutex<Rates>,
     /// The channel for asking the listening thread to bind its sockets again.
     pub(crate) rebinds: OnceLock<tokio::sync::mpsc::UnboundedSender<RebindReply>>,
+}
+
+impl std::fmt::Debug for Server {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Server").finish_non_exhaustive()
+    }
 }
 
 impl Server {
