@@ -6,7 +6,7 @@
 //! storage      the on-disk log, and an in-memory one that loses unsynced writes
 //! ```
 //!
-//! The replicated state is in `holdfast-topology`. `cargo run --release` does not optimize this crate (ADR 0047).
+//! The replicated state is in `holdfast-topology`.
 //!
 //! Must not know: keys, values, commands, RESP, replication streams.
 
