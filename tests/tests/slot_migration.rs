@@ -20,17 +20,6 @@ fn set_rate(nodes: &Nodes, node: usize, rate: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a node that had no keys shows its imported ones. It can still hide them just after a migration has
-/// reported success, because another thread applies the new view.
-fn wait_until_visible(target: &mut Client) -> Result<()> {
-    wait_until("the imported keys are visible", || {
-        Ok(target
-            .command("KEYS *")?
-            .elements()
-            .is_some_and(|keys| !keys.is_empty()))
-    })
-}
-
 /// Writes the given number of 1 kB keys.
 fn fill(nodes: &Nodes, keys: usize) -> Result<()> {
     let mut client = nodes.client();
@@ -134,7 +123,7 @@ fn every_type_arrives_as_it_was() -> Result<()> {
     let before = facts::of(&mut client, 16, facts::Clock::Replayed)?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    wait_until_visible(&mut target)?;
+    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
     let after = facts::of(&mut target, 16, facts::Clock::Replayed)?;
     // Compare digests and ignore encodings, because the encodings may differ. For example, a collection that has shrunk
     // keeps its large encoding on the source, but may get a compact one on the target.
@@ -264,7 +253,7 @@ fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
     set_rate(&nodes, 0, "0")?;
     let name = nodes.migrate(0, 1, 0, 16383)?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    wait_until_visible(&mut target)?;
+    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
     assert_eq!(target.text(&["DEBUG", "DIGEST"])?, before);
     Ok(())
 }
@@ -378,7 +367,7 @@ fn flush_restarts_a_migration() -> Result<()> {
     })?;
     set_rate(&nodes, 0, "0")?;
     assert_eq!(nodes.wait_for_end(0, &name)?, "success");
-    wait_until_visible(&mut target)?;
+    assert_eq!(nodes.wait_for_end(1, &name)?, "success");
     assert_eq!(size(&mut target)?, 2000);
     // Migrate in the opposite direction, and run FLUSHALL on the sending node during the migration. Both nodes must end
     // up empty.

@@ -109,10 +109,7 @@ pub fn on_view_change(
     before: Option<&View>,
     view: &View,
 ) -> SlotSet {
-    let mut incoming_slots = SlotSet::new();
-    for migration in view.state.migrations.values().filter(|m| is_incoming(view, m)) {
-        incoming_slots.extend_from(&migration.slots);
-    }
+    let incoming_slots = view.incoming_slots();
     migrations.sessions.lock().retain(|id, over| {
         let runs = view.is_primary()
             && view
@@ -137,7 +134,7 @@ pub fn on_view_change(
     }
     // Hide imported keys until this node serves their slots. Hidden keys are not expired or evicted here, because the
     // source of the migration still does that.
-    engine.keyspace.hidden.set(incoming_slots.iter());
+    routing.update_hidden(&engine.keyspace.hidden);
     routing.set_incoming_slots(incoming_slots);
     migrations.table.on_view_change(view, engine.now_ms());
     left

@@ -147,6 +147,7 @@ pub fn command(
     hash: Option<KeyHash>,
 ) -> Result<(), Redirect> {
     if entry.spec.keys.is_empty() {
+        show_imported_keys(&w.engine, entry);
         if entry.is(Flags::RUNS_QUEUE) {
             return transaction(session, w, None);
         }
@@ -154,6 +155,18 @@ pub fn command(
     }
     let commands = std::iter::once((entry, *frame));
     decide(session, w, None, commands, hash, RoutedFor::Client).map(drop)
+}
+
+/// Lets a command such as KEYS or SCAN see the slots of a migration that has just finished. This node serves those
+/// slots as soon as its view changes, which can be before the `cluster` crate has reacted to the change.
+fn show_imported_keys(engine: &Engine, entry: &CommandEntry) {
+    let hidden = &engine.keyspace.hidden;
+    if !hidden.is_empty()
+        && (entry.is(Flags::READONLY) || entry.is(Flags::RUNS_QUEUE))
+        && let Some(routing) = engine.routing.get()
+    {
+        routing.update_hidden(hidden);
+    }
 }
 
 /// Routes a command that has no keys. Some such commands, like FLUSHALL, modify all slots. They must wait while any
@@ -232,6 +245,7 @@ pub fn from_script(
     slot: Option<&mut Option<u16>>,
 ) -> Result<(), String> {
     if entry.spec.keys.is_empty() {
+        show_imported_keys(&w.engine, entry);
         return Ok(());
     }
     let commands = std::iter::once((entry, *frame));

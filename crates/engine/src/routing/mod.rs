@@ -17,9 +17,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_config::{Config, Param};
+use holdfast_storage::keyspace::Hidden;
 use holdfast_topology::state::View;
 use holdfast_topology::{MIN_FAILOVER_MS, SLOTS, SlotSet};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use plane::ControlPlane;
 use reserved::ReservedMarks;
@@ -50,6 +51,8 @@ pub struct SlotRouting {
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
+    /// The view from which the hidden slots were last computed.
+    hidden_as_of: Mutex<Weak<View>>,
     sealed: AtomicBool,
     outbox: Weak<dyn MessageOutbox>,
 }
@@ -68,6 +71,7 @@ impl SlotRouting {
             reserved: ReservedMarks::default(),
             incoming_slots: RwLock::default(),
             has_coming: AtomicBool::new(false),
+            hidden_as_of: Mutex::default(),
             sealed: AtomicBool::new(false),
         }
     }
@@ -175,6 +179,17 @@ impl SlotRouting {
     pub fn set_incoming_slots(&self, slots: SlotSet) {
         self.has_coming.store(!slots.is_empty(), Ordering::Release);
         *self.incoming_slots.write() = Arc::new(slots);
+    }
+
+    /// Hides the slots that are migrating to this node group in the current view, and shows all others.
+    pub fn update_hidden(&self, hidden: &Hidden) {
+        // Read the view with the lock held, so that a delayed caller cannot apply an older one.
+        let mut as_of = self.hidden_as_of.lock();
+        let view = self.view();
+        if as_of.as_ptr() != Arc::as_ptr(&view) {
+            hidden.set(view.incoming_slots().iter());
+            *as_of = Arc::downgrade(&view);
+        }
     }
 
     /// Records whether any primary that owns slots has been down for `cluster-node-timeout`.

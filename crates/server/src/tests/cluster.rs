@@ -78,12 +78,17 @@ impl Node {
         node
     }
 
-    /// Commits and applies a cluster change.
-    fn agree(&mut self, change: Change) {
+    /// Commits a cluster change. The view changes, but the node does not react to it yet.
+    fn commit(&mut self, change: Change) {
         let cluster = self.fixture.server.cluster.get().expect("cluster mode");
         let pending = cluster.plane().propose(change);
         let applied = futures_util::FutureExt::now_or_never(pending).expect("no runtime, no wait");
         applied.expect("a valid change");
+    }
+
+    /// Commits and applies a cluster change.
+    fn agree(&mut self, change: Change) {
+        self.commit(change);
         cluster::react::on_view_change(&self.fixture.cluster());
     }
 

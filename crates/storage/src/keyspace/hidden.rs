@@ -39,10 +39,16 @@ impl Hidden {
             .store(words.iter().any(|word| *word != 0), Ordering::Release);
     }
 
+    /// Returns `true` if no slot is hidden.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        !self.any.load(Ordering::Acquire)
+    }
+
     /// Returns `true` if the key is in a hidden slot.
     #[inline]
     pub fn has(&self, key: &[u8]) -> bool {
-        self.any.load(Ordering::Acquire) && self.has_slot(key_slot(key))
+        !self.is_empty() && self.has_slot(key_slot(key))
     }
 
     #[cold]

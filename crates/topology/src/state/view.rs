@@ -77,6 +77,16 @@ impl View {
         self.state.node_group_of(self.me)
     }
 
+    /// Returns the slots of all running migrations to this node's group.
+    pub fn incoming_slots(&self) -> SlotSet {
+        let group = self.my_node_group().map(|group| group.id);
+        let mut slots = SlotSet::new();
+        for migration in self.state.migrations.values().filter(|m| Some(m.to) == group) {
+            slots.extend_from(&migration.slots);
+        }
+        slots
+    }
+
     /// Returns the route for a slot, which must be below [`SLOTS`].
     #[inline]
     pub fn route(&self, slot: u16) -> Route<'_> {

@@ -10,6 +10,7 @@ use holdfast_engine::registry::Run;
 use holdfast_engine::routing::slot_pause::SlotPause;
 use holdfast_engine::worker::Source;
 use holdfast_resp::OwnedFrame;
+use holdfast_topology::MigrationId;
 
 use super::*;
 
@@ -317,4 +318,38 @@ fn client_subscribing_during_slot_move_is_unsubscribed() {
     assert!(s.client.has_flag(flag::SHARD_CHANNELS_MOVED));
     let output = String::from_utf8(s.leave_foreign_channels()).expect("text");
     assert_eq!(output.replace("\r\n", " "), "*3 $12 sunsubscribe $1 a :0 ");
+}
+
+#[test]
+fn imported_keys_are_listed_as_soon_as_they_are_served() {
+    let listings: [&[(&str, &str)]; 5] = [
+        &[("KEYS *", "*1 $1 a ")],
+        &[("SCAN 0 COUNT 1000000", "*2 $1 0 *1 $1 a ")],
+        &[("RANDOMKEY", "$1 a ")],
+        &[("MULTI", "+OK "), ("KEYS *", "+QUEUED "), ("EXEC", "*1 *1 $1 a ")],
+        &[("EVAL return(redis.call([[RANDOMKEY]])) 0", "$1 a ")],
+    ];
+    for listing in listings {
+        let mut node = Node::new();
+        let mut s = node.fixture.session();
+        // The key stays in memory when its slot leaves, so it can stand for an imported key.
+        node.check(&mut s, &[("SET a 1", "+OK ")]);
+        node.give(A, node.other);
+        let view = node.fixture.cluster().view();
+        let source = &view.state.node_groups[&view.state.nodes[&node.other].node_group];
+        let id = MigrationId::from_bytes([7; 20]);
+        node.agree(Change::MigrationBegin {
+            id,
+            from: Fence {
+                node_group: source.id,
+                epoch: source.epoch,
+            },
+            to: node.fence(),
+            slots: SlotSet::from_iter([A]),
+        });
+        node.check(&mut s, &[("KEYS *", "*0 ")]);
+        node.commit(Change::MigrationCommit { id });
+        node.check(&mut s, &[("GET a", "$1 1 ")]);
+        node.check(&mut s, listing);
+    }
 }
