@@ -4,7 +4,7 @@
 //! ids, slots   identifiers and slot sets
 //! state        the replicated state: entries, their validation, and the view for the data path
 //! seeds        the addresses through which a node finds a cluster
-//! time         the clock of leases, and the shortest failover time
+//! time         the lease clock, and the shortest failover time
 //! ```
 //!
 //! Must not know: Raft, the bus, keys, values, commands, RESP.

@@ -14,8 +14,8 @@ use crate::proto::{self, envelope::Payload};
 
 /// Maximum number of pending proposals.
 const MAX_PENDING: usize = 4096;
-/// Maximum number of proposals in flight. It must stay well below 64, because [`holdfast_topology::state::Window`] can detect
-/// duplicates only among a node's last 64 proposals.
+/// Maximum number of proposals in flight. It must stay well below 64, because [`holdfast_topology::state::Window`]
+/// can detect duplicates only among a node's last 64 proposals.
 const MAX_IN_FLIGHT: u64 = 32;
 /// Ticks after which a proposal is sent again.
 const RESEND_TICKS: u64 = 8;

@@ -107,8 +107,8 @@ impl ClusterHandle {
         &self.shared.view
     }
 
-    /// Returns `true` if this node holds a valid lease as a primary. Use [`holdfast_topology::state::View::may_serve`] to check
-    /// which slots the lease covers.
+    /// Returns `true` if this node holds a valid lease as a primary. Use [`holdfast_topology::state::View::may_serve`]
+    /// to check which slots the lease covers.
     #[inline]
     pub fn is_lease_valid(&self) -> bool {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()

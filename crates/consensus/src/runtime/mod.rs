@@ -17,11 +17,12 @@
 //!   incomplete. A node that does not report `ready` gets no lease and is not promoted.
 //! - Run a command as a slot's primary only if both [`holdfast_topology::state::View::may_serve`] and
 //!   [`ClusterHandle::is_lease_valid`] return `true`. Check both under the slot's lock, before producing the reply.
-//! - On a primary, maintain the in-sync set with [`holdfast_topology::state::ClusterEntry::InSync`]. Replies must keep waiting for
-//!   a lagging replica until it has been removed from the set. Only in-sync replicas are promoted automatically.
+//! - On a primary, maintain the in-sync set with [`holdfast_topology::state::ClusterEntry::InSync`]. Replies must keep
+//!   waiting for a lagging replica until it has been removed from the set. Only in-sync replicas are promoted
+//!   automatically.
 //! - On the source of a migration, pause writing to the slots before proposing
-//!   [`holdfast_topology::state::ClusterEntry::MigrationCommit`]. Resume writing if the entry is rejected. Stay paused while the
-//!   outcome is `Unknown`.
+//!   [`holdfast_topology::state::ClusterEntry::MigrationCommit`]. Resume writing if the entry is rejected. Stay paused
+//!   while the outcome is `Unknown`.
 //! - Provide an observer that re-examines the whole view on [`ConsensusEvent::Replaced`] and
 //!   [`ConsensusEvent::Changed`].
 //!
