@@ -1,6 +1,7 @@
 //! Memory statistics from the allocator and the system, including the usage checked against `maxmemory`.
 
-pub use holdfast_threads::memory::{note_unsent, publish, unsent, used};
+pub use holdfast_threads::budget::{MemoryCharge, MemoryPool, charged, process_limit, system_total};
+pub use holdfast_threads::memory::{allocated_by_thread, note_unsent, publish, unsent, used};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
 
@@ -99,31 +100,3 @@ pub fn rss() -> u64 {
 
 /// The allocator and its version.
 pub const ALLOCATOR: &str = "jemalloc-5.3.0";
-
-/// Returns the machine's total memory, in bytes.
-pub fn system_total() -> u64 {
-    let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let kilobytes: u64 = info
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))
-        .and_then(|rest| rest.split_whitespace().next())
-        .and_then(|n| n.parse().ok())
-        .unwrap_or(0);
-    kilobytes * 1024
-}
-
-/// Returns the memory that the process may use, in bytes: the machine's memory or the cgroup limit, whichever is lower.
-pub fn process_limit() -> u64 {
-    let limits = [
-        "/sys/fs/cgroup/memory.max",
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-    ];
-    let limits = limits
-        .iter()
-        .filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
-    limits
-        .chain([system_total()])
-        .filter(|bytes| *bytes > 0)
-        .min()
-        .unwrap_or(u64::MAX)
-}

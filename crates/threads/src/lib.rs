@@ -7,6 +7,7 @@
 //!
 //! Must not know: what the threads do.
 
+pub mod budget;
 pub mod event_loop;
 pub mod memory;
 pub mod pool;

@@ -121,6 +121,13 @@ pub fn note_unsent(bytes: i64) {
     let _closed = ACCOUNT.try_with(|account| account.unsent.set(account.unsent.get() + bytes));
 }
 
+/// Returns the bytes that this thread has allocated minus those that it has freed. The difference between two calls is
+/// the exact memory growth of the code that ran between them.
+#[inline]
+pub fn allocated_by_thread() -> i64 {
+    ACCOUNT.try_with(ThreadAccount::bytes).unwrap_or(0)
+}
+
 /// Returns the bytes currently allocated across all threads.
 pub fn used() -> u64 {
     let rest = REST.load(Ordering::Acquire);

@@ -35,13 +35,12 @@ impl Engine {
 
     fn is_over_without_transients(&self, maxmemory: u64) -> bool {
         let pending_free_bytes = self.pending_free_bytes();
-        // Unsent replies do not count toward `maxmemory`, so subtract them from `used`. Other threads can change
-        // `unsent` at any time, so sample `unsent` both before and after `used`. Take the larger sample, because
-        // subtracting too little would evict keys needlessly.
-        let unsent = memory::unsent();
+        // Other threads can change the exempt bytes at any time, so sample them both before and after `used`. Take the
+        // larger sample, because subtracting too little would evict keys needlessly.
+        let exempt = exempt_bytes(maxmemory);
         let used = memory::used();
-        let unsent = unsent.max(memory::unsent());
-        used.saturating_sub(pending_free_bytes + exempt_reply_bytes(unsent, maxmemory)) > maxmemory
+        let exempt = exempt.max(exempt_bytes(maxmemory));
+        used.saturating_sub(pending_free_bytes + exempt) > maxmemory
     }
 
     /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
@@ -56,13 +55,20 @@ impl Engine {
     /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If this data counted, each eviction would
     ///   grow the log and cause another eviction, until no key was left.
     /// - Values waiting for the `reclaim` thread.
+    /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
     /// - Replies that clients have yet to read, up to the smaller of `maxmemory` and [`TOTAL_OUTPUT_HIGH_BYTES`]. Any
     ///   excess does count. Otherwise many clients that never read could push memory use far beyond the limit.
     ///
     /// [ADR 0030]: ../../../../docs/adr/0030-memory-that-counts.md
     pub fn uncounted_bytes(&self) -> u64 {
         let maxmemory = self.config.int(Param::Maxmemory) as u64;
-        self.pending_free_bytes() + exempt_reply_bytes(memory::unsent(), maxmemory)
+        self.pending_free_bytes() + exempt_bytes(maxmemory)
+    }
+
+    /// Returns the limit of which memory budgets are a fraction, in bytes: the lowest of `maxmemory`, the cgroup's limit
+    /// and the machine's memory.
+    pub fn memory_limit(&self) -> u64 {
+        holdfast_threads::budget::effective_limit(self.config.int(Param::Maxmemory) as u64)
     }
 
     /// Returns `true` on a replica that leaves eviction to its primary.
@@ -166,9 +172,12 @@ impl Engine {
     }
 }
 
-/// Returns how many of the `unsent` reply bytes are exempt from `maxmemory`.
-fn exempt_reply_bytes(unsent: u64, maxmemory: u64) -> u64 {
-    unsent.min(maxmemory).min(TOTAL_OUTPUT_HIGH_BYTES as u64)
+/// Returns the bytes of charges and unsent replies that are exempt from `maxmemory`.
+fn exempt_bytes(maxmemory: u64) -> u64 {
+    memory::charged()
+        + memory::unsent()
+            .min(maxmemory)
+            .min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time limit in µs. The limit rises linearly to 500 µs at tenacity 10,
