@@ -26,6 +26,7 @@ fn run(suite: &str, arguments: &[&str]) -> Result<()> {
         String::from_utf8_lossy(&output.stderr),
     );
     anyhow::ensure!(output.status.success(), "{suite} {arguments:?}:\n{text}{errors}");
+    print!("{text}");
     Ok(())
 }
 
