@@ -574,17 +574,18 @@ fn missing_file_does_not_replace_the_data() -> Result<()> {
     Ok(())
 }
 
-/// A temporary file system of limited size. The constructor returns `None` if this machine does not allow mounting.
+/// A temporary file system of limited size. Mounting it needs root.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    fn new(bytes: usize) -> Result<Option<Self>> {
+    fn new(bytes: usize) -> Result<Self> {
         let dir = TempDir::new()?;
         let made = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"])
             .arg(dir.path())
             .output()?;
-        Ok(made.status.success().then_some(Self(dir)))
+        ensure!(made.status.success(), "mounting needs root: {made:?}");
+        Ok(Self(dir))
     }
 
     fn resize(&self, bytes: usize) -> Result<()> {
@@ -605,11 +606,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
-    let Some(disk) = SmallDisk::new(512 << 10)? else {
-        // Skipping this test is acceptable. Other tests use in-memory disks to check every operation on a full disk.
-        println!("no file system can be mounted here");
-        return Ok(());
-    };
+    let disk = SmallDisk::new(512 << 10)?;
     let dir = disk.0.path();
     let server = Server::start(
         Role::Subject,

@@ -41,10 +41,7 @@ fn arrays_survive_an_aof_rewrite() -> Result<()> {
 }
 
 #[test]
-fn dump_payloads_move_to_and_from_redis() -> Result<()> {
-    if !Role::Redis8.is_installed() {
-        return Ok(());
-    }
+fn dump_payloads_move_to_and_from_redis_needs_oracles() -> Result<()> {
     for (from, to) in BOTH_DIRECTIONS {
         let (source, target) = (
             populated(from, &Options::new())?,
@@ -66,10 +63,7 @@ fn dump_payloads_move_to_and_from_redis() -> Result<()> {
 }
 
 #[test]
-fn arrays_replicate_to_and_from_redis() -> Result<()> {
-    if !Role::Redis8.is_installed() {
-        return Ok(());
-    }
+fn arrays_replicate_to_and_from_redis_needs_oracles() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
     for (from, to) in BOTH_DIRECTIONS {
         let (primary, replica) = (populated(from, &options)?, Server::start(to, &options)?);

@@ -1,6 +1,5 @@
 //! Checks that the benchmarks run, and that instruction counts match their baseline. See docs/benchmarks.md.
 
-use std::io::Write;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -41,10 +40,7 @@ fn the_benchmark_runs() -> Result<()> {
 }
 
 #[test]
-fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
-    if !Role::Redis8.is_installed() || !Role::Valkey9.is_installed() {
-        return Ok(());
-    }
+fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
     let original = include_str!("../../docs/benchmarks.md");
     let page = tempfile::NamedTempFile::new()?;
     std::fs::write(&page, original)?;
@@ -72,18 +68,20 @@ fn the_comparison_updates_each_table_of_the_page() -> Result<()> {
 /// Checks instruction counts against the baseline. A decrease fails the test too, so that every improvement gets
 /// recorded in the baseline.
 #[test]
-fn instruction_counts_match_the_baseline() -> Result<()> {
-    if !cfg!(debug_assertions) || std::env::var_os("HOLDFAST_BIN").is_some() {
-        return skip("the baseline applies only to the dev profile, without HOLDFAST_BIN");
-    }
+fn instruction_counts_match_needs_baseline() -> Result<()> {
+    ensure!(
+        cfg!(debug_assertions) && std::env::var_os("HOLDFAST_BIN").is_none(),
+        "the baseline applies only to the dev profile, without HOLDFAST_BIN"
+    );
     let platform = platform()?;
     let baseline = std::fs::read_to_string(BASELINE)?;
     let (recorded, other_lines): (Vec<_>, Vec<_>) =
         baseline.lines().partition(|line| line.starts_with(&platform));
     let update = std::env::var_os("UPDATE").is_some();
-    if recorded.is_empty() && !update {
-        return skip(&format!("no baseline for {platform}; UPDATE=1 records one"));
-    }
+    ensure!(
+        update || !recorded.is_empty(),
+        "no baseline for {platform}; UPDATE=1 records one"
+    );
     let mut profiler = Profiler::start(1)?;
     let (mut updated, mut changes) = (other_lines.join("\n") + "\n", Vec::new());
     for command in COMMANDS {
@@ -120,13 +118,4 @@ fn platform() -> Result<String> {
     let is_incremental = cache.read_dir().is_ok_and(|mut entries| entries.next().is_some());
     let mode = if is_incremental { "" } else { ", not incremental" };
     Ok(format!("[rustc {version}, {}{mode}]", std::env::consts::ARCH))
-}
-
-/// Reports that the test is skipped. Writes to stderr directly, because the test harness hides the `eprintln!` output
-/// of a passing test.
-fn skip(reason: &str) -> Result<()> {
-    Ok(writeln!(
-        std::io::stderr(),
-        "SKIPPED instruction counts: {reason}"
-    )?)
 }

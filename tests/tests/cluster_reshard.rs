@@ -323,10 +323,7 @@ fn redis_cli_moves_every_key_and_finds_the_cluster_consistent() -> Result<()> {
 }
 
 #[test]
-fn valkey_cli_reshards_and_rebalances_with_atomic_migration() -> Result<()> {
-    if !Role::Valkey9.is_installed() {
-        return Ok(());
-    }
+fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> Result<()> {
     let nodes = Nodes::start(2, &[])?;
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);
     for slot in [5, 5000] {

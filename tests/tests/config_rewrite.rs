@@ -223,9 +223,7 @@ fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     std::fs::write(&users, "")?;
     std::fs::write(&config, format!("aclfile {}\n", users.display()))?;
     for file in [&config, &users] {
-        if nix::unistd::geteuid().is_root() {
-            chown(file, Some(1234), Some(2345))?;
-        }
+        chown(file, Some(1234), Some(2345)).expect("this test needs root");
         std::fs::set_permissions(file, std::fs::Permissions::from_mode(0o640))?;
     }
     let owner = |file: &Path| -> Result<_> {

@@ -13,9 +13,6 @@ const WITHOUT_TRANSCRIPT: &[(&str, &str)] = &[("migrate", "it needs a second ser
 #[test]
 fn every_command_has_a_transcript() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
-    if server.binary().is_redis() {
-        return Ok(()); // Redis has commands that Holdfast does not implement yet
-    }
     let listed = listed(&server)?;
     let called = called()?;
     let without: BTreeSet<String> = WITHOUT_TRANSCRIPT

@@ -10,9 +10,6 @@ use holdfast_tests::differential::{Config, recording, run};
 const COMMANDS: u64 = 20_000;
 
 fn differential(against: Oracle, seed: u64) -> Result<()> {
-    if against != Oracle::Redis7 && !against.role().is_installed() {
-        return Ok(());
-    }
     let commands = match std::env::var("HOLDFAST_DIFFERENTIAL_COMMANDS") {
         Ok(text) => text.parse()?,
         Err(_) => COMMANDS,
@@ -47,12 +44,12 @@ fn matches_redis_7_with_seed_2() -> Result<()> {
 }
 
 #[test]
-fn matches_redis_8() -> Result<()> {
+fn matches_redis_8_needs_oracles() -> Result<()> {
     differential(Oracle::Redis8, 3)
 }
 
 #[test]
-fn matches_valkey_9() -> Result<()> {
+fn matches_valkey_9_needs_oracles() -> Result<()> {
     differential(Oracle::Valkey9, 4)
 }
 

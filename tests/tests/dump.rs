@@ -49,15 +49,22 @@ fn check(from: &Server, to: &Server, compressed: &str) -> Result<()> {
 }
 
 #[test]
-fn values_transfer_in_both_directions() -> Result<()> {
+fn values_transfer_to_and_from_redis_7() -> Result<()> {
+    transfer(Role::Oracle)
+}
+
+#[test]
+fn values_transfer_to_and_from_current_servers_needs_oracles() -> Result<()> {
+    Role::current_oracles().try_for_each(transfer)
+}
+
+fn transfer(role: Role) -> Result<()> {
     let options = Options::new().directive("enable-debug-command", "yes");
     let subject = Server::start(Role::Subject, &options)?;
-    for role in Role::current_oracles().chain([Role::Oracle]) {
-        let oracle = Server::start(role, &options)?;
-        for compressed in ["yes", "no"] {
-            check(&subject, &oracle, compressed)?;
-            check(&oracle, &subject, compressed)?;
-        }
+    let oracle = Server::start(role, &options)?;
+    for compressed in ["yes", "no"] {
+        check(&subject, &oracle, compressed)?;
+        check(&oracle, &subject, compressed)?;
     }
     Ok(())
 }

@@ -203,11 +203,8 @@ fn rename_command_is_applied() -> Result<()> {
 }
 
 #[test]
-fn reference_servers_match_their_recordings() -> Result<()> {
+fn reference_servers_match_their_recordings_needs_oracles() -> Result<()> {
     for reference in REFERENCES {
-        if !is_recording() && !reference.role.is_installed() {
-            continue;
-        }
         let server = Server::start(reference.role, &Options::new())?;
         let described = commands::to_text(&commands::query(&server)?);
         for (file, body) in [(commands::FILE, described), (KEYS_FILE, extracted_keys(&server)?)] {
@@ -326,10 +323,7 @@ fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
 }
 
 #[test]
-fn command_list_filters_agree_with_redis() -> Result<()> {
-    if !Role::Redis8.is_installed() {
-        return Ok(());
-    }
+fn command_list_filters_agree_with_redis_needs_oracles() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::start(Role::Redis8, &Options::new())?);
     let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
     let reference = commands::query(&oracle)?;

@@ -129,13 +129,13 @@ fn redis_log_is_accepted() -> Result<()> {
 }
 
 #[test]
-fn current_servers_accept_our_log() -> Result<()> {
+fn current_servers_accept_our_log_needs_oracles() -> Result<()> {
     Role::current_oracles()
         .try_for_each(|role| replicate(Role::Subject, role, &cases(EVERYWHERE.iter().copied())).map(drop))
 }
 
 #[test]
-fn the_logs_of_current_servers_are_accepted() -> Result<()> {
+fn the_logs_of_current_servers_are_accepted_needs_oracles() -> Result<()> {
     Role::current_oracles()
         .try_for_each(|role| replicate(role, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop))
 }

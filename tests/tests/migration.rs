@@ -72,10 +72,13 @@ fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()
 }
 
 #[test]
-fn documented_steps_work() -> Result<()> {
-    Role::current_oracles()
-        .chain([Role::Oracle])
-        .try_for_each(follow_page)
+fn documented_steps_work_with_redis_7() -> Result<()> {
+    follow_page(Role::Oracle)
+}
+
+#[test]
+fn documented_steps_work_with_current_servers_needs_oracles() -> Result<()> {
+    Role::current_oracles().try_for_each(follow_page)
 }
 
 fn follow_page(role: Role) -> Result<()> {

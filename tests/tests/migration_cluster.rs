@@ -104,7 +104,7 @@ fn redis_cluster_is_converted_and_rolled_back_with_its_files() -> Result<()> {
 }
 
 #[test]
-fn clusters_of_current_servers_move_in_and_out() -> Result<()> {
+fn clusters_of_current_servers_move_in_and_out_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(convert_and_return)
 }
 

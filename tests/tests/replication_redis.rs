@@ -139,12 +139,12 @@ fn holdfast_replicates_from_redis() -> Result<()> {
 }
 
 #[test]
-fn current_servers_behind_holdfast() -> Result<()> {
+fn current_servers_behind_holdfast_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|role| replicate(Role::Subject, role))
 }
 
 #[test]
-fn holdfast_behind_current_servers() -> Result<()> {
+fn holdfast_behind_current_servers_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|role| replicate(role, Role::Subject))
 }
 

@@ -47,21 +47,18 @@ fn redis7_matches_its_recording() -> Result<()> {
 }
 
 #[test]
-fn redis8_matches_its_recording() -> Result<()> {
+fn redis8_matches_its_recording_needs_oracles() -> Result<()> {
     check_recording(REDIS_8)
 }
 
 #[test]
-fn valkey9_matches_its_recording() -> Result<()> {
+fn valkey9_matches_its_recording_needs_oracles() -> Result<()> {
     check_recording(VALKEY_9)
 }
 
 fn check_recording(server: RecordedServer) -> Result<()> {
     if is_recording() {
         return record(server);
-    }
-    if !server.role.is_installed() {
-        return Ok(());
     }
     let recordings = TranscriptRecordings::read(server)?;
     check_each(|transcript| {

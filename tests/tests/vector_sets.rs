@@ -127,10 +127,7 @@ fn a_slot_migration_moves_the_graph() -> Result<()> {
 }
 
 #[test]
-fn replication_and_restore_work_in_both_directions_with_redis() -> Result<()> {
-    if !Role::Redis8.is_installed() {
-        return Ok(());
-    }
+fn replication_and_restore_work_in_both_directions_with_redis_needs_oracles() -> Result<()> {
     for (from, to) in [(Role::Redis8, Role::Subject), (Role::Subject, Role::Redis8)] {
         let (primary, replica) = (start(from)?, start(to)?);
         let (source, target) = (&mut primary.connect()?, &mut replica.connect()?);

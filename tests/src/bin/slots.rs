@@ -2,7 +2,7 @@
 //! 100 --seed 7`. With `--reshard 300`, it times `redis-cli --cluster reshard` instead.
 
 use clap::Parser;
-use holdfast_tests::server::Role;
+use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::slots::{reshard, torture};
 
 /// Migrates slots under load, and kills the source or the target during the migration.
@@ -44,7 +44,10 @@ fn compare_reshard(slots: u16, keys_per_slot: &[usize]) -> anyhow::Result<()> {
         ("Redis 8.8", Role::Redis8),
     ];
     for keys in keys_per_slot {
-        for (name, role) in servers.into_iter().filter(|(_, role)| role.is_installed()) {
+        for (name, role) in servers
+            .into_iter()
+            .filter(|(_, role)| Binary::find(*role).is_ok())
+        {
             let cost = reshard::measure(role, slots, *keys)?;
             let seconds = cost.time.as_secs_f64();
             let slot_ms = seconds * 1000.0 / f64::from(slots);

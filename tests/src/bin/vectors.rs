@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::Parser;
 use holdfast_tests::ask::{info, number};
 use holdfast_tests::client::Client;
-use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::server::{Binary, Options, Role, Server};
 use holdfast_tests::vectors::Embeddings;
 
 const MIN_RECALL: f64 = 0.95;
@@ -36,7 +36,7 @@ fn main() -> Result<()> {
     let mut lowest: f64 = 1.0;
     for quantization in &arguments.quantizations {
         lowest = lowest.min(measure(Role::Subject, "Holdfast", quantization, &arguments)?);
-        if Role::Redis8.is_installed() {
+        if Binary::find(Role::Redis8).is_ok() {
             measure(Role::Redis8, "Redis 8.8", quantization, &arguments)?;
         }
     }

@@ -20,19 +20,9 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the roles for Redis 8.8 and Valkey 9.1, skipping any server that is not installed.
+    /// Returns the roles for Redis 8.8 and Valkey 9.1. The name of a test that starts them ends in `_needs_oracles`.
     pub fn current_oracles() -> impl Iterator<Item = Role> {
-        [Role::Redis8, Role::Valkey9]
-            .into_iter()
-            .filter(|role| role.is_installed())
-    }
-
-    /// Returns `true` if the server is installed. Otherwise prints a note and returns `false`, so that the caller can
-    /// skip its test.
-    pub fn is_installed(self) -> bool {
-        Binary::find(self)
-            .inspect_err(|error| eprintln!("skipped: {error}"))
-            .is_ok()
+        [Role::Redis8, Role::Valkey9].into_iter()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use holdfast_tests::ports::free_port;
 use holdfast_tests::server::{Server, signal};
 use holdfast_tests::wait::wait_until;
@@ -40,7 +40,8 @@ impl Minio {
                 ("MINIO_ROOT_PASSWORD", SECRET_KEY),
             ])
             .stdout(Stdio::null())
-            .spawn()?;
+            .spawn()
+            .context("starting MinIO: install it with `tests/oracles/install`")?;
         let minio = Self(child);
         wait_until("MinIO is ready", || {
             Ok(reply(client, "BACKUP LIST")?.starts_with('*'))
@@ -65,11 +66,7 @@ fn start_upload(source: &Server) -> Result<()> {
 }
 
 #[test]
-fn a_store_that_goes_away_fails_only_the_running_backup() -> Result<()> {
-    if !Minio::program().exists() {
-        eprintln!("Skipped: MinIO is not installed. Run tests/oracles/install.");
-        return Ok(());
-    }
+fn a_store_that_goes_away_fails_only_the_running_backup_needs_minio() -> Result<()> {
     let (_dir, dir) = directory()?;
     let ((cert, _), address) = (certificate(&dir)?, format!("127.0.0.1:{}", free_port()?));
     let endpoint = format!("https://{address}");

@@ -57,12 +57,12 @@ fn exchange_files(from: Role, to: Role, peer: Role) -> Result<()> {
 }
 
 #[test]
-fn holdfast_loads_their_files() -> Result<()> {
+fn holdfast_loads_their_files_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|peer| exchange_files(peer, Role::Subject, peer))
 }
 
 #[test]
-fn they_load_the_files_of_holdfast() -> Result<()> {
+fn they_load_the_files_of_holdfast_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|peer| exchange_files(Role::Subject, peer, peer))
 }
 

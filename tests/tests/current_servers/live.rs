@@ -59,7 +59,7 @@ fn switch_over(from: &Server, to: &Server, peer: Role, round: u32) -> Result<()>
 }
 
 #[test]
-fn data_moves_to_holdfast_and_back_under_load() -> Result<()> {
+fn data_moves_to_holdfast_and_back_under_load_needs_oracles() -> Result<()> {
     for peer in Role::current_oracles() {
         let [first, holdfast, last] =
             [peer, Role::Subject, peer].map(|role| start(role, peer, Options::new()));
@@ -75,7 +75,7 @@ fn data_moves_to_holdfast_and_back_under_load() -> Result<()> {
 }
 
 #[test]
-fn migrate_works_in_both_directions() -> Result<()> {
+fn migrate_works_in_both_directions_needs_oracles() -> Result<()> {
     for peer in Role::current_oracles() {
         for (from, to) in [(peer, Role::Subject), (Role::Subject, peer)] {
             let (from, to) = (

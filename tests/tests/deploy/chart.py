@@ -123,7 +123,6 @@ def main(cleanup):
 
 
 if not shutil.which("helm"):
-    print("Skipped: Helm is not installed. Install it or micromamba.", file=sys.stderr)
-    sys.exit()
+    sys.exit("Helm is not installed. Install it or micromamba.")
 with contextlib.ExitStack() as stack:
     main(stack)

@@ -71,11 +71,11 @@ fn check_chart(mode: &str) -> Result<()> {
 }
 
 #[test]
-fn chart_runs_a_standalone_server() -> Result<()> {
+fn chart_runs_a_standalone_server_needs_helm() -> Result<()> {
     check_chart("standalone")
 }
 
 #[test]
-fn chart_runs_a_cluster_with_tls() -> Result<()> {
+fn chart_runs_a_cluster_with_tls_needs_helm() -> Result<()> {
     check_chart("cluster")
 }

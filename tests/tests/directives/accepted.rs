@@ -61,8 +61,8 @@ fn files_start_and_their_ignored_directives_are_logged() -> Result<()> {
 }
 
 #[test]
-fn the_recorded_lists_are_complete() -> Result<()> {
-    for (role, name) in RECORDED.into_iter().filter(|(role, _)| role.is_installed()) {
+fn the_recorded_lists_are_complete_needs_oracles() -> Result<()> {
+    for (role, name) in RECORDED {
         let recorded = fs::read_to_string(file(name))?;
         let recorded = names(&recorded);
         let server = Server::start(role, &Options::new())?;

@@ -125,11 +125,8 @@ fn the_oom_score_follows_the_role() -> Result<()> {
 
 #[test]
 fn the_unix_socket_gets_its_group() -> Result<()> {
-    let gid = if Uid::effective().is_root() {
-        Gid::from_raw(1)
-    } else {
-        Gid::effective()
-    };
+    assert!(Uid::effective().is_root(), "this test needs root");
+    let gid = Gid::from_raw(1);
     let group = Group::from_gid(gid)?.context("the group has no name")?;
     let options = |name| {
         Options::new()

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use clap::Parser;
 use holdfast_tests::bench::search::SearchBenchmark;
-use holdfast_tests::server::Role;
+use holdfast_tests::server::{Binary, Role};
 
 #[test]
 fn indexes_and_scans_give_the_same_answers() -> Result<()> {
@@ -18,12 +18,11 @@ fn indexes_and_scans_give_the_same_answers() -> Result<()> {
 }
 
 #[test]
-fn kvrocks_stops_at_the_time_limit() -> Result<()> {
-    if Role::Kvrocks.is_installed() {
-        let tables = run("--documents 300 --vectors 100 --limit-ms 0")?;
-        assert!(first_cell(&tables, "Kvrocks")? < 300.0);
-        assert_eq!(first_cell(&tables, "Kvrocks HNSW")?, 1.0);
-    }
+fn kvrocks_stops_at_the_time_limit_needs_kvrocks() -> Result<()> {
+    Binary::find(Role::Kvrocks)?;
+    let tables = run("--documents 300 --vectors 100 --limit-ms 0")?;
+    assert!(first_cell(&tables, "Kvrocks")? < 300.0);
+    assert_eq!(first_cell(&tables, "Kvrocks HNSW")?, 1.0);
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use anyhow::Result;
 use clap::{Parser, ValueEnum};
 
 use super::report::{date, hardware};
-use crate::server::{Options, Role, Server};
+use crate::server::{Binary, Options, Role, Server};
 
 /// The table cell for a feature that the server lacks, or for a value that was not measured.
 const NO_VALUE: &str = "-";
@@ -72,7 +72,7 @@ impl SearchBenchmark {
     /// # Errors
     /// Fails if a server fails, or if an index gives a wrong answer.
     pub fn run(&self, output: &mut dyn Write) -> Result<()> {
-        let with_kvrocks = !self.without_kvrocks && Role::Kvrocks.is_installed();
+        let with_kvrocks = !self.without_kvrocks && Binary::find(Role::Kvrocks).is_ok();
         writeln!(output, "Measured on {} ({}).", date(), hardware())?;
         for part in &self.parts {
             let section = match part {

@@ -169,7 +169,7 @@ fn the_conditional_commands_of_a_primary_are_applied() -> Result<()> {
 }
 
 #[test]
-fn a_server_without_search_can_be_a_replica() -> Result<()> {
+fn a_server_without_search_can_be_a_replica_needs_oracles() -> Result<()> {
     for role in Role::current_oracles() {
         let (primary, mut client) = start(Options::new())?;
         run(
