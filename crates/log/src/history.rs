@@ -38,6 +38,11 @@ impl ReplId {
         id.iter().all(u8::is_ascii_hexdigit).then_some(Self(id))
     }
 
+    /// Returns the first 64 bits of the ID, but never 0.
+    pub fn fingerprint(&self) -> u64 {
+        u64::from_str_radix(&self.as_str()[..16], 16).map_or(1, |bits| bits.max(1))
+    }
+
     /// Returns the hex digits.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("hex digits are text")

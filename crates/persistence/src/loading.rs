@@ -8,6 +8,7 @@ use holdfast_engine::definitions::DefinitionLoad;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::worker::Worker;
 use holdfast_files::rdb::RdbOpenError;
+use holdfast_log::ReplId;
 use holdfast_rdb::file::FileError;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;
@@ -70,6 +71,15 @@ pub enum Existing {
     Replace,
 }
 
+/// The files from which the server started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LoadedFiles {
+    /// True if the data came from an append-only file.
+    pub is_aof: bool,
+    /// The replication ID and offset of the data, if the files record them.
+    pub position: Option<(ReplId, u64)>,
+}
+
 /// The progress of the running load operation, and statistics from the previous one.
 #[derive(Debug, Default)]
 pub struct Loading {
@@ -78,6 +88,8 @@ pub struct Loading {
     pub keys: AtomicU64,
     /// Number of expired keys skipped by the last load.
     pub expired: AtomicU64,
+    /// The files from which the server started.
+    pub at_start: Mutex<LoadedFiles>,
     key_delay: Arc<AtomicI64>,
 }
 

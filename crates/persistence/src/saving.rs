@@ -207,6 +207,19 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
     }
 }
 
+/// Saves a snapshot to `path`, which the server never loads. It does not count as a save. The caller must not hold any
+/// lock.
+///
+/// # Errors
+/// Returns a message for the log.
+pub fn save_copy(persistence: &Persistence, path: &Path) -> Result<(), String> {
+    let claim = persistence.snapshots.claim_when_free(Purpose::Save, false);
+    let cut = snapshots::cut(persistence, &claim, HeaderOptions::default()).map_err(|e| e.to_string())?;
+    let (fs, watcher) = (&*persistence.saving.fs, Progress(persistence));
+    let saved = rdb::save(fs, path, &temporary(path), cut.walker, cut.file, &watcher);
+    saved.map(drop).map_err(|e| e.to_string())
+}
+
 /// Saves the current data while the caller holds all shards.
 ///
 /// # Errors

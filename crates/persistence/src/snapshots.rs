@@ -265,8 +265,9 @@ pub fn cut_then<'k>(
     // locking any shard.
     let libraries = persistence.engine.scripts.libraries.change();
     let (offset, selected) = persistence.engine.log.cut();
+    let has_place = !notes.aof_base || persistence.engine.routing.get().is_some();
     let notes = HeaderOptions {
-        place: (!notes.aof_base).then_some((offset, selected.unwrap_or(0))),
+        place: has_place.then_some((offset, selected.unwrap_or(0))),
         ..notes
     };
     at_cut(offset, selected);
@@ -316,10 +317,13 @@ pub fn begin_file(
     );
     file.aux("used-mem", memory::used().to_string().as_bytes());
     // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
-    // position for a partial resync. Redis 7.0.15 omits it too.
+    // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
     let role = &persistence.engine.role;
+    let is_in_cluster = persistence.engine.routing.get().is_some();
     let is_known = role.is_replica() || role.has_backlog();
-    if let Some((offset, db)) = notes.place.filter(|_| is_known)
+    if let Some((offset, db)) = notes
+        .place
+        .filter(|(offset, _)| is_known || (is_in_cluster && *offset > 0))
         && let Some(replication) = role.owner()
     {
         file.aux("repl-stream-db", db.to_string().as_bytes());

@@ -68,6 +68,7 @@ pub struct AofReader<R> {
     valid_up_to: u64,
     in_multi: bool,
     last_annotation: Option<Note>,
+    last_mark: Option<Mark>,
     room: LineTracker,
     scratch: DecodeScratch,
 }
@@ -81,6 +82,20 @@ pub struct Note {
     pub text: Vec<u8>,
 }
 
+/// An annotation that starts with [`Mark::PREFIX`]. It stays of interest after further commands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// The line without the prefix and the terminator.
+    pub text: Vec<u8>,
+    /// Total size of the commands that were read after the line, in bytes.
+    pub command_bytes: u64,
+}
+
+impl Mark {
+    /// The beginning of the line.
+    pub const PREFIX: &str = "#POSITION:";
+}
+
 impl<R: BufRead> AofReader<R> {
     /// Creates a reader for a file positioned at offset `at`, which is 0 or the end of an RDB preamble.
     pub fn new(file: R, at: u64) -> Self {
@@ -91,6 +106,7 @@ impl<R: BufRead> AofReader<R> {
             valid_up_to: at,
             in_multi: false,
             last_annotation: None,
+            last_mark: None,
             room: LineTracker::default(),
             scratch: DecodeScratch::new(),
         }
@@ -99,6 +115,11 @@ impl<R: BufRead> AofReader<R> {
     /// Returns the most recent annotation. Returns `None` if a command or timestamp was read after it.
     pub fn last_annotation(&self) -> Option<&Note> {
         self.last_annotation.as_ref()
+    }
+
+    /// Returns the most recent [`Mark`].
+    pub fn last_mark(&self) -> Option<&Mark> {
+        self.last_mark.as_ref()
     }
 
     /// Returns the offset up to which the file has been read and found valid.
@@ -139,6 +160,12 @@ impl<R: BufRead> AofReader<R> {
             };
             if let Some(AofItem::Command(args)) = &item {
                 note_transaction(&mut self.in_multi, &args[0], start)?;
+                self.count_commands(self.at - start);
+            } else if let Some(text) = line.strip_prefix(Mark::PREFIX.as_bytes()) {
+                self.last_mark = Some(Mark {
+                    text: text.to_vec(),
+                    command_bytes: 0,
+                });
             }
             if !self.room.is_padding() {
                 self.end_of_item();
@@ -196,7 +223,14 @@ impl<R: BufRead> AofReader<R> {
             }
         }
         self.file.consume(used);
+        self.count_commands(used as u64);
         Ok(true)
+    }
+
+    fn count_commands(&mut self, bytes: u64) {
+        if let Some(mark) = &mut self.last_mark {
+            mark.command_bytes += bytes;
+        }
     }
 
     fn end_of_item(&mut self) {

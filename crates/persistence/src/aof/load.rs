@@ -13,14 +13,15 @@ use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_files::aof::{AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending};
-use holdfast_log::LogPosition;
+use holdfast_log::{LogPosition, ReplId};
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
-use super::{Aof, AofState, OpenError, last_line, rewrite};
+use super::{Aof, AofState, OpenError, last_line, position, rewrite};
 use crate::loading::{
-    self, Existing, LoadDelay, LoadOptions, LoadProgress, ProgressLogger, load_locked, load_stream,
+    self, Existing, LoadDelay, LoadOptions, LoadProgress, LoadedFiles, ProgressLogger, load_locked,
+    load_stream,
 };
 use crate::{HistoryKeeper, Persistence, saving};
 
@@ -101,11 +102,23 @@ pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> 
         }
         return rewrite::create_at_startup(persistence, dir).map_err(StartError::Begin);
     }
-    let place = load_parts(persistence, &dir, None)?;
-    if let Some(place) = place {
+    let AofEnd { place, position } = load_parts(persistence, &dir, None)?;
+    {
         let all = persistence.engine.keyspace.lock(&ShardSet::All);
-        history.restore_position(&all, place);
+        match (place, position) {
+            (Some(place), _) => history.restore_position(&all, place),
+            // Continue the offsets under a new replication ID, so that the cluster can compare them.
+            (None, Some((_, offset))) if persistence.engine.routing.get().is_some() => {
+                persistence.engine.log.start_at(offset);
+            }
+            (None, _) => {}
+        }
     }
+    let position = place.map(|place| (place.id, place.offset)).or(position);
+    *persistence.loading.at_start.lock() = LoadedFiles {
+        is_aof: true,
+        position,
+    };
     // Remove leftovers of an interrupted rewrite. If this fails, they can be removed after the next rewrite.
     let _later = dir.remove_history();
     if let Err(error) = dir.merge_increments() {
@@ -149,6 +162,7 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
     let loaded = loaded.map_err(|error| StartError::Rdb(saving::path(persistence), error))?;
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     history.after_snapshot_load(&all, loaded.as_ref());
+    persistence.loading.at_start.lock().position = loaded.as_ref().and_then(loading::Loaded::place);
     Ok(loaded.is_some())
 }
 
@@ -156,8 +170,16 @@ fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) ->
 /// side effects after unlocking.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 
-/// Loads the base and incremental files of an AOF directory. Returns the replication position if the last line records
-/// one.
+/// What an append-only file says about the replication position at its end.
+#[derive(Debug)]
+pub struct AofEnd {
+    /// The position from which replication can resume, if a clean shutdown has recorded it.
+    place: Option<LogPosition>,
+    /// The approximate replication ID and offset, if a cluster node has written the file.
+    position: Option<(ReplId, u64)>,
+}
+
+/// Loads the base and incremental files of an AOF directory.
 ///
 /// If the caller has locked all shards, it passes the lock in `held`. Otherwise loading uses several threads.
 ///
@@ -167,7 +189,7 @@ pub fn load_parts(
     persistence: &Arc<Persistence>,
     dir: &AofDir,
     held: Option<Held<'_, '_>>,
-) -> Result<Option<LogPosition>, StartError> {
+) -> Result<AofEnd, StartError> {
     let began = Instant::now();
     let fs = Arc::clone(dir.fs());
     truncate_tail(persistence, dir)?;
@@ -191,6 +213,7 @@ pub fn load_parts(
         before: 0,
         failed: 0,
         last_annotation: None,
+        position: None,
     };
     for (i, (path, kind)) in parts.iter().enumerate() {
         tracing::info!(file = %path.display(), "Loading the append only file");
@@ -227,17 +250,18 @@ pub fn load_parts(
     // Discard the replication position if any command failed during the load. The command may have succeeded on the
     // replicas, so their data may differ from this server's.
     let last_annotation = loader.last_annotation.take().filter(|_| loader.failed == 0);
+    let position = loader.position;
     drop(loader);
     memory::publish();
     tracing::info!(
         "DB loaded from append only file: {:.3} seconds",
         began.elapsed().as_secs_f64()
     );
-    let Some(note) = last_annotation else {
-        return Ok(None);
+    let place = match last_annotation {
+        Some(note) => last_line::read(&note, dir.finished_len().map_err(OpenError::Dir)?),
+        None => None,
     };
-    let before = dir.finished_len().map_err(OpenError::Dir)?;
-    Ok(last_line::read(&note, before))
+    Ok(AofEnd { place, position })
 }
 
 /// Removes preallocated space or an incomplete command from the end of the last incremental file. Either can be left
@@ -301,6 +325,8 @@ struct Loader<'a, 'k> {
     failed: u64,
     /// The annotation (`#...` line) at the end of the most recently read AOF file.
     last_annotation: Option<Note>,
+    /// The replication ID and offset of the data loaded so far, if known.
+    position: Option<(ReplId, u64)>,
 }
 
 impl Loader<'_, '_> {
@@ -348,6 +374,7 @@ impl Loader<'_, '_> {
         let loaded = loaded.map_err(rdb)?;
         loading::install_definitions(self.persistence, &loaded, Existing::Refuse).map_err(rdb)?;
         self.persistence.loading.note(&loaded);
+        self.position = loaded.place();
         // In an AOF from Redis 4 to 6, commands follow the RDB preamble in the same file.
         let rest = Cursor::new(loaded.rest).chain(file);
         self.load_commands(path, rest, loaded.bytes)
@@ -365,6 +392,9 @@ impl Loader<'_, '_> {
             if let Some(error) = fatal {
                 let path = path.to_owned();
                 return Err(StartError::Command { path, at, error });
+            }
+            if !matches!(more, Ok(true)) {
+                self.position = reader.last_mark().and_then(position::read).or(self.position);
             }
             if !more.map_err(|e| part_error(path, e))? {
                 break;

@@ -17,6 +17,7 @@ pub mod commit;
 mod last_line;
 pub mod load;
 pub mod lock;
+mod position;
 pub mod rewrite;
 mod sync;
 #[cfg(test)]

@@ -35,6 +35,7 @@ use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 
 use super::commit::{DiskLatency, MAX_INLINE_WRITE_BYTES};
+use super::position::WrittenPosition;
 use super::sync::{Done, Syncer};
 use super::{AofPosition, Rotation, last_line};
 use crate::Persistence;
@@ -116,6 +117,7 @@ pub struct Writer {
     pub(super) retry_state: Option<RetryState>,
     /// The last timestamp written to the file, as Unix time in seconds.
     stamped_s: i64,
+    position: WrittenPosition,
     /// The number of fsync attempts by workers, as read by the last call to [`Self::workers_are_syncing`].
     seen_visits: u64,
     /// The value of `written.offset` when the writer thread last went to sleep.
@@ -170,6 +172,7 @@ impl Writer {
             write_pace: DiskLatency::for_writes(),
             retry_state: None,
             stamped_s: 0,
+            position: WrittenPosition::default(),
             seen_visits: 0,
             offset_at_last_sleep: place.offset,
             ending: None,
@@ -303,10 +306,14 @@ impl Writer {
             // speed.
             let is_small = end - self.written.offset <= MAX_INLINE_WRITE_BYTES;
             let began = (!waits && is_small).then(Instant::now);
-            match self.stamp() {
-                None => self.write(pieces, waits)?,
-                Some(stamp) => {
-                    let all: Vec<Bytes> = std::iter::once(stamp).chain(pieces.iter().cloned()).collect();
+            match (self.stamp(), self.position_line(pieces, end)?) {
+                (None, None) => self.write(pieces, waits)?,
+                (stamp, position) => {
+                    let all: Vec<Bytes> = stamp
+                        .into_iter()
+                        .chain(pieces.iter().cloned())
+                        .chain(position)
+                        .collect();
                     self.write(&all, waits)?;
                 }
             }
@@ -346,6 +353,21 @@ impl Writer {
         Some(format!("#TS:{now_s}\r\n").into())
     }
 
+    /// Returns the `#POSITION` line to put after `commands`, which end at log offset `end`. Returns `None` if no line
+    /// is needed, which is always the case outside a cluster.
+    fn position_line(&mut self, commands: &[Bytes], end: u64) -> Result<Option<Bytes>, WriteFailure> {
+        let engine = &self.persistence.engine;
+        let Some(owner) = engine.routing.get().and_then(|_| engine.role.owner()) else {
+            return Ok(None);
+        };
+        let line = self.position.line_after(commands, owner.id_at(end), end);
+        if line.is_some() {
+            // Fail if a full sync has just replaced the log, because the ID then belongs to other data.
+            self.reader.read_changes(end, 0)?;
+        }
+        Ok(line)
+    }
+
     fn select(&mut self, db: Option<u32>) -> Result<(), WriteFailure> {
         match db {
             Some(db) => self.write(&[select_command(db)], false),
@@ -376,6 +398,7 @@ impl Writer {
     fn begin(&mut self, file: Box<dyn WriteFile>, offset: u64) {
         self.file = Some(Increment::new(file));
         self.stamped_s = 0;
+        self.position = WrittenPosition::default();
         self.written = AofPosition { offset, len: 0 };
         self.safe = self.written;
         self.is_unsynced = false;
@@ -433,9 +456,14 @@ impl Writer {
             chunk = self.reader.read_changes(from, at.saturating_sub(from) as usize)?;
         }
         self.stamped_s = 0;
+        self.position = WrittenPosition::default();
+        let position = self.position_line(&chunk.pieces, chunk.end)?;
         let select = selected.map(select_command);
         let before = select.into_iter().chain(self.stamp());
-        file.write(&before.chain(chunk.pieces).collect::<Vec<_>>(), false)?;
+        file.write(
+            &before.chain(chunk.pieces).chain(position).collect::<Vec<_>>(),
+            false,
+        )?;
         file.sync()?;
         {
             let mut dir = self.dir.lock();
