@@ -132,4 +132,4 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The primary has no in-sync replica, so it cannot fail over automatically.
+          summary: The primary has no in-sync replica, so a failover may lose writes.

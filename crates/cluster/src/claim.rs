@@ -5,6 +5,7 @@
 //! Must not know: files.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_topology::state::{ClusterEntry, Route, View};
@@ -22,7 +23,8 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     let Some(counts) = count(cluster).await else {
         return;
     };
-    cluster.plane().loaded(counts.iter().any(|keys| *keys > 0));
+    let has_keys = counts.iter().any(|keys| *keys > 0);
+    cluster.origin.has_loaded_keys.store(has_keys, Ordering::Relaxed);
     if cluster.is_converting() {
         return;
     }

@@ -6,9 +6,10 @@ use std::fmt::Write;
 use holdfast_config::Config;
 use holdfast_engine::routing::endpoint;
 use holdfast_topology::SLOTS;
+use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{Node, View};
 
-use super::Cluster;
+use super::{Cluster, history};
 
 /// Maximum number of nodes listed in one message.
 const MAX_LISTED_NODES: usize = 10;
@@ -51,7 +52,13 @@ impl Cluster {
             .filter(|node| self.plane().peer(node.id).suspected)
             .collect();
         if 2 * (voters.len() - silent.len()) > voters.len() {
-            return "this node has no serving lease from a leader".to_owned();
+            let stalled = crate::stall::reason(self).map(|reason| format!(", because {reason}"));
+            let waits = (history::data(self).0 != DataSource::Memory && view.is_primary()).then(|| {
+                ". It has restarted, and a replica may have newer data; the leader's log has the details"
+                    .to_owned()
+            });
+            let cause = stalled.or(waits).unwrap_or_default();
+            return format!("this node has no serving lease from a leader{cause}");
         }
         format!(
             "{} of {} voters are unreachable: {}. Start them; if they are permanently lost, see \"A lost majority\" in docs/cluster.md",

@@ -154,7 +154,10 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 /// Returns `true` if a replica took over. That replica then has all the data.
 pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let halfway = Instant::now() + until.saturating_duration_since(Instant::now()) / 2;
-    while !reshard::stop_batching(cluster) && Instant::now() < halfway {
+    // A replica keeps acknowledging until it has left the in-sync set, so that no client of the primary has to wait.
+    while (!reshard::stop_batching(cluster) || in_sync::is_awaited(cluster, &cluster.view()))
+        && Instant::now() < halfway
+    {
         std::thread::sleep(REQUEST_INTERVAL);
     }
     let view = cluster.view();

@@ -17,7 +17,7 @@ use holdfast_consensus::storage::StoreError;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeGroup, View, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeGroup, NodeProfile, View, ViewCell};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
@@ -312,16 +312,13 @@ impl ControlPlane for RaftControlPlane {
         }
     }
 
-    fn report(&self, offset: u64, ready: bool, priority: u32) {
-        self.handle.report(DataPlaneReport {
-            offset,
-            ready,
-            priority,
-        });
+    fn report(&self, report: DataPlaneReport, profile: NodeProfile) {
+        self.handle.set_profile(profile);
+        self.handle.report(report);
     }
 
-    fn loaded(&self, kept: bool) {
-        self.handle.loaded(kept);
+    fn set_stalled(&self, is_stalled: bool) {
+        self.handle.set_stalled(is_stalled);
     }
 
     fn manual_failover(&self, epoch: u64, offset: u64) {

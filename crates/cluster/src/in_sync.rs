@@ -35,18 +35,28 @@ pub fn lacking(cluster: &Cluster, view: &View, offset: u64) -> usize {
 }
 
 /// Returns `true` if this node is a replica that could not take over its primary's slots at a shutdown. To take over,
-/// it must be connected and in the in-sync set, regardless of `replication-acks`.
+/// it must be connected and in the in-sync set, regardless of `replication-acks`. A replica that declines
+/// promotion only has to be connected.
 pub fn is_catching_up(cluster: &Cluster, view: &View) -> bool {
     let Some(node_group) = view.my_node_group().filter(|_| !view.is_primary()) else {
         return false;
     };
-    let is_connected = cluster
-        .engine
-        .role
-        .owner()
-        .is_some_and(|owner| owner.is_link_up());
-    let can_take_over = is_connected && node_group.in_sync.contains(&view.me);
-    view.state.has_slots(node_group.id) && !can_take_over
+    let is_settled = node_group.in_sync.contains(&view.me) || declines_promotion(view, view.me);
+    view.state.has_slots(node_group.id) && !(is_settled && cluster.replication.follower.is_up())
+}
+
+/// Returns `true` if this node is a connected replica whose acknowledgements the primary waits for.
+pub fn is_awaited(cluster: &Cluster, view: &View) -> bool {
+    let is_member = view
+        .my_node_group()
+        .is_some_and(|group| group.in_sync.contains(&view.me));
+    is_member && cluster.replication.follower.is_up()
+}
+
+/// Returns `true` if the node does not want to be promoted, by its configuration or because it is shutting down.
+fn declines_promotion(view: &View, node: NodeId) -> bool {
+    let node = view.state.nodes.get(&node);
+    node.is_some_and(|node| node.profile.declines_promotion)
 }
 
 /// Returns the connected in-sync replicas, most up to date first.

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! start      node startup                                 group    the control plane: a Raft group
-//! in_sync    replicas that have all acknowledged writes
+//! in_sync    replicas that have all acknowledged writes   stall    detects that replies are stuck
 //! seeds      the `cluster-seeds` directive                react    applies a new view
-//! failover   manual failover
+//! failover   manual failover                              history  the position of this node's data
 //! slots      the keys of a slot                           claim    claims slots for loaded keys
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
 //! wide       cluster-wide users, functions, settings      search   queries and search definitions
@@ -23,12 +23,14 @@ pub mod convert;
 pub mod failover;
 pub mod form;
 mod group;
+mod history;
 pub mod in_sync;
 pub mod migration;
 pub mod react;
 pub mod reshard;
 mod search;
 pub mod slots;
+pub mod stall;
 pub mod strays;
 
 mod down_reason;
@@ -90,6 +92,10 @@ pub struct Cluster {
     departed: Mutex<BTreeMap<NodeId, i64>>,
     /// The replicas that must acknowledge a write before the client gets its reply.
     pub in_sync: in_sync::watch::Watch,
+    /// The origin of this node's data.
+    origin: history::DataOrigin,
+    /// The state of stall detection.
+    stall: Mutex<stall::StallDetector>,
     /// Manual failover state.
     pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node was a replica and has left its cluster.
@@ -150,6 +156,8 @@ impl Cluster {
             slot_cursor: slots::SlotCursor::default(),
             departed: Mutex::default(),
             in_sync: in_sync::watch::Watch::default(),
+            origin: history::DataOrigin::default(),
+            stall: Mutex::default(),
             manual_failover,
             to_empty: AtomicBool::new(false),
             forming: AtomicBool::new(false),

@@ -21,12 +21,13 @@ use holdfast_engine::rows::RowOwner;
 use holdfast_engine::worker::Worker;
 use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
+use holdfast_topology::election::DataPlaneReport;
 use holdfast_topology::state::{Route, View};
 use holdfast_topology::{SLOTS, SlotSet};
 
-use super::{in_sync, migration, reshard, strays, wide};
+use super::{history, in_sync, migration, reshard, strays, wide};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -57,6 +58,13 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     );
     if let Some(before) = &before {
         note_departed(cluster, before, &view);
+        if view.state.lossy_failovers > before.state.lossy_failovers {
+            tracing::warn!(
+                "A failover may have lost acknowledged writes (cluster_lossy_failovers is now {}). See \"Failover\" in \
+                 docs/cluster.md",
+                view.state.lossy_failovers
+            );
+        }
         let was_replica = before.my_node_group().is_some() && !before.is_primary();
         // A replica can become the primary of a different node group in two ways:
         // - It was detached from its group. Its new group has no slots, and its data must be flushed.
@@ -87,9 +95,9 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     all_lost.extend_from(&lost);
     cluster.has_strays.store(!all_lost.is_empty(), Ordering::Release);
     drop(all_lost);
-    redirect_waiters(cluster);
     drop_moved_subscriptions(cluster, &view);
     update_role(cluster, before.as_deref(), &view);
+    redirect_waiters(cluster);
     in_sync::watch::refresh(cluster);
     migration::follow(cluster);
     reshard::note_view(cluster, &view);
@@ -137,6 +145,9 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
                 cluster.replication.follower.mark_data_incomplete(&mut all);
             }
             in_sync::watch::end(cluster);
+            // Redirect blocked clients between these two steps. The first closes connections that have unsent replies,
+            // and the second closes connections that are still blocked.
+            redirect_waiters_with(cluster, Some(&mut all));
             replica::follow(&cluster.replication, &mut all, &functions, host, port, node);
         }
     }
@@ -177,6 +188,11 @@ fn lost(before: &View, now: &View) -> SlotSet {
 
 /// Sends a redirect or an error to each blocked client whose keys have moved or are no longer served.
 pub fn redirect_waiters(cluster: &Cluster) {
+    redirect_waiters_with(cluster, None);
+}
+
+/// Implements [`redirect_waiters`]. The caller holds either all shards, as `all`, or none.
+fn redirect_waiters_with(cluster: &Cluster, mut all: Option<&mut Locked<'_>>) {
     let view = cluster.view();
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     let is_ok = !rules.down || rules.wait;
@@ -188,7 +204,7 @@ pub fn redirect_waiters(cluster: &Cluster) {
                 .engine
                 .stats
                 .note_error(cluster.engine.rows.of(RowOwner::Shared), text.as_bytes());
-            blocking::unblock(&cluster.engine, None, &waiter, reply.as_bytes());
+            blocking::unblock(&cluster.engine, all.as_deref_mut(), &waiter, reply.as_bytes());
         }
     }
 }
@@ -241,17 +257,23 @@ pub fn announce(cluster: &Arc<Cluster>) {
         .set_endpoint(endpoint::own(&cluster.engine.config));
 }
 
-/// Tells the control plane this node's log offset, its replica priority, and whether its dataset is complete.
+/// Tells the control plane the state of this node's data, and its settings that decide failovers.
 pub fn report(cluster: &Cluster) {
     let follows = cluster.engine.role.is_replica();
     let whole = !cluster.engine.is_loading() && (!follows || cluster.replication.follower.is_whole());
-    let offset = cluster.engine.log.end_offset();
+    let (source, position) = history::data(cluster);
     if whole && !follows {
         // The leader may answer this report by letting this node serve clients. The in-sync set must be up to date by
         // then, so refresh it first.
         in_sync::watch::refresh(cluster);
     }
-    cluster.plane().report(offset, whole, priority(cluster));
+    let report = DataPlaneReport {
+        source,
+        position,
+        ready: whole,
+        priority: priority(cluster),
+    };
+    cluster.plane().report(report, history::profile(cluster));
 }
 
 /// Returns this node's priority for replacing a failed primary. A node with priority 0 is never chosen.

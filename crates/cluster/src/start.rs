@@ -8,6 +8,7 @@ use holdfast_consensus::engine::ConsensusEvent;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
+use holdfast_log::ReplId;
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use holdfast_search::SearchService;
@@ -17,7 +18,7 @@ use tokio::sync::Notify;
 
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
-use super::{ApplySetting, Cluster, convert, form, group, in_sync, react, reshard};
+use super::{ApplySetting, Cluster, convert, form, group, history, in_sync, react, reshard};
 
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -121,6 +122,10 @@ impl ClusterHooks for Cluster {
 
     fn migration_offset(&self) -> Option<u64> {
         self.migrations.place()
+    }
+
+    fn before_full_sync(&self, id: ReplId) -> Result<(), String> {
+        history::before_full_sync(self, id)
     }
 }
 

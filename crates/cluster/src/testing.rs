@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
-use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, View, ViewCell};
+use holdfast_topology::election::DataPlaneReport;
+use holdfast_topology::state::{
+    Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, NodeProfile, View, ViewCell,
+};
 use holdfast_topology::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
 use parking_lot::Mutex;
 use rand::Rng;
@@ -128,9 +131,9 @@ impl ControlPlane for Agreed {
         }
     }
 
-    fn loaded(&self, _: bool) {}
+    fn report(&self, _: DataPlaneReport, _: NodeProfile) {}
 
-    fn report(&self, _: u64, _: bool, _: u32) {}
+    fn set_stalled(&self, _: bool) {}
 
     fn silent_ms(&self) -> u64 {
         0

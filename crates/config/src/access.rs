@@ -77,6 +77,12 @@ impl Config {
         self.path(Param::Dir).unwrap_or_default()
     }
 
+    /// Returns `cluster-primary-wait-time` in ms, or `u64::MAX` for `forever`.
+    pub fn cluster_primary_wait_ms(&self) -> u64 {
+        let auto_ms = self.int(Param::ClusterNodeTimeout).unsigned_abs();
+        crate::rules::parse_wait_time(&self.text(Param::ClusterPrimaryWaitTime), auto_ms).unwrap_or(auto_ms)
+    }
+
     /// Returns the cluster bus port: `cluster-port` if it is set, otherwise the client port plus 10000. A TLS-only
     /// server uses `tls-port` as its client port. Returns `None` if the result is not a valid port.
     pub fn cluster_bus_port(&self) -> Option<u16> {

@@ -273,12 +273,15 @@ table! {
         "Cluster bus port; 0 means the client port plus 10000.").fixed();
     ClusterPreferredEndpointType => Directive::new("cluster-preferred-endpoint-type", Choice(EndpointType::CHOICES), "ip",
         "Type of node endpoint to advertise to clients.");
+    ClusterPrimaryWaitTime => Directive::new("cluster-primary-wait-time", Text, "auto",
+        "Milliseconds that a failover waits for a missing node that may have the only copy of acknowledged writes, \
+         or `forever`; `auto` means `cluster-node-timeout`.").check(wait_time);
     ClusterReplicaNoFailover => Directive::new("cluster-replica-no-failover", Bool, "no",
-        "Never promote this replica automatically.").alias("cluster-slave-no-failover");
+        "Never promote this replica automatically. Writes do not wait for it.").alias("cluster-slave-no-failover");
     ClusterReplicaValidityFactor => Directive::new("cluster-replica-validity-factor", NON_NEGATIVE_INT, "10",
         "Number of node timeouts without contact after which a replica is too stale to promote; 0 disables \
          the check.").alias("cluster-slave-validity-factor")
-        .ignored("only an in-sync replica is promoted automatically");
+        .ignored("a failover compares the histories of the replicas instead");
     ClusterReplicasPerPrimary => Directive::new("cluster-replicas-per-primary", int(0, 100), "0",
         "Replicas per primary for automatic cluster formation.").fixed();
     ClusterRequireFullCoverage => Directive::new("cluster-require-full-coverage", Bool, "yes",

@@ -130,6 +130,22 @@ pub fn single_line(value: &[u8]) -> Result<(), &'static str> {
     }
 }
 
+/// Accepts `auto`, `forever` or a number of milliseconds.
+pub fn wait_time(value: &[u8]) -> Result<(), &'static str> {
+    parse_wait_time(value, 0)
+        .map(drop)
+        .ok_or("argument must be 'auto', 'forever' or a number of milliseconds")
+}
+
+/// Parses a value of [`wait_time`] into milliseconds. `forever` is `u64::MAX`.
+pub(crate) fn parse_wait_time(value: &[u8], auto_ms: u64) -> Option<u64> {
+    match value.to_ascii_lowercase().as_slice() {
+        b"auto" => Some(auto_ms),
+        b"forever" => Some(u64::MAX),
+        number => std::str::from_utf8(number).ok()?.parse().ok(),
+    }
+}
+
 /// Accepts a memory size or -1.
 pub fn size_or_unlimited(value: &[u8]) -> Result<(), &'static str> {
     if value == b"-1" || super::value::memory(value).is_some() {

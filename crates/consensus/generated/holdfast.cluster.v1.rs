@@ -244,12 +244,15 @@ pub struct Status {
     /// it has held a lease as primary of this epoch since it started, so its data is authoritative
     #[prost(bool, tag = "9")]
     pub admitted: bool,
-    /// it has data, loaded from its own files or received from its primary
-    #[prost(bool, tag = "10")]
-    pub kept: bool,
-    /// it has finished loading its files
-    #[prost(bool, tag = "11")]
-    pub loaded: bool,
+    /// where its data came from: 0 loading, 1 empty, 2 snapshot, 3 append-only file, 4 memory
+    #[prost(uint32, tag = "10")]
+    pub source: u32,
+    /// the replication history that `offset` belongs to
+    #[prost(fixed64, tag = "11")]
+    pub history: u64,
+    /// it cannot answer clients, or cannot write its Raft log
+    #[prost(bool, tag = "30")]
+    pub stalled: bool,
     /// the sender cannot reach the leader and asks the receiver to forward this
     #[prost(bool, tag = "12")]
     pub pass_on: bool,
@@ -406,11 +409,25 @@ pub struct Fence {
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
+/// The settings of a node that decide failovers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Profile {
+    #[prost(bool, tag = "1")]
+    pub has_aof: bool,
+    #[prost(bool, tag = "2")]
+    pub is_asynchronous: bool,
+    #[prost(bool, tag = "3")]
+    pub needs_replica: bool,
+    #[prost(bool, tag = "4")]
+    pub declines_promotion: bool,
+    #[prost(uint64, tag = "5")]
+    pub wait_ms: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -498,6 +515,24 @@ pub mod entry {
         pub kind: u32,
         #[prost(uint64, tag = "4")]
         pub life: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct History {
+        #[prost(message, optional, tag = "1")]
+        pub fence: ::core::option::Option<super::Fence>,
+        #[prost(fixed64, tag = "2")]
+        pub history: u64,
+        #[prost(fixed64, tag = "3")]
+        pub parent: u64,
+        #[prost(uint64, tag = "4")]
+        pub offset: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct SetProfile {
+        #[prost(string, tag = "1")]
+        pub node: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "2")]
+        pub profile: ::core::option::Option<super::Profile>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct MigrationBegin {
@@ -649,6 +684,10 @@ pub mod entry {
         Reshard(Reshard),
         #[prost(message, tag = "27")]
         Definitions(Definitions),
+        #[prost(message, tag = "40")]
+        History(History),
+        #[prost(message, tag = "41")]
+        Profile(SetProfile),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -699,6 +738,8 @@ pub struct State {
     /// the last entry about definitions
     #[prost(uint64, tag = "18")]
     pub definitions_index: u64,
+    #[prost(uint64, tag = "30")]
+    pub lossy_failovers: u64,
 }
 /// Nested message and enum types in `State`.
 pub mod state {
@@ -714,8 +755,19 @@ pub mod state {
         pub node_group: ::prost::alloc::string::String,
         #[prost(bool, tag = "5")]
         pub voter: bool,
+        #[prost(message, optional, tag = "15")]
+        pub profile: ::core::option::Option<super::Profile>,
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Branch {
+        #[prost(fixed64, tag = "1")]
+        pub history: u64,
+        #[prost(uint64, tag = "2")]
+        pub end: u64,
+        #[prost(bool, tag = "3")]
+        pub is_lossy: bool,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct NodeGroup {
         #[prost(string, tag = "1")]
         pub id: ::prost::alloc::string::String,
@@ -733,6 +785,13 @@ pub mod state {
         pub slots: ::prost::alloc::vec::Vec<u32>,
         #[prost(uint64, tag = "8")]
         pub life: u64,
+        #[prost(fixed64, tag = "13")]
+        pub history: u64,
+        #[prost(message, repeated, tag = "14")]
+        pub branches: ::prost::alloc::vec::Vec<Branch>,
+        /// 0 none, 1 agreed, 2 lossy
+        #[prost(uint32, tag = "15")]
+        pub handover: u32,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct OpenSlot {

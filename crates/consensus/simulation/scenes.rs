@@ -1,6 +1,7 @@
 //! Scripted scenarios, each of which exercises one specific event.
 
 use bytes::Bytes;
+use holdfast_consensus::engine::ConsensusInput;
 use holdfast_topology::SlotSet;
 use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
@@ -184,6 +185,28 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
         let index = |n| world.engine(n).map(|engine| engine.status().applied_index);
         index(0) == index(leader) && (1..5).all(|n| index(n) == index(0)) && all_served(world)
     })?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Stalls two primaries that are still alive. One has a replica and must be replaced. The other has lost its replica
+/// and must keep its lease. `is_reported` is false for a seeded bug: the stall goes unnoticed.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn stall_primaries(seed: u64, is_reported: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    world.kill(4);
+    world.run(3 * SECOND);
+    for node in [0, 1] {
+        world.input(node, ConsensusInput::Stalled(is_reported));
+    }
+    world.until(SECOND, "a replica serves", |world| {
+        world.server_of(0).is_some_and(|node| node != 0)
+    })?;
+    world.run(3 * SECOND);
+    if !world.serves(1, 16383) {
+        return Err("a primary gave up its slots although no replica can take them".into());
+    }
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 

@@ -10,7 +10,10 @@ use holdfast_consensus::engine::{
 use holdfast_consensus::proto::Envelope;
 use holdfast_consensus::proto::envelope::Payload;
 use holdfast_consensus::storage::{MemoryStore, Store};
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, Fence, NodeGroup};
+use holdfast_topology::election::DataSource;
+use holdfast_topology::state::{
+    Applied, ClusterEntry, DataPosition, Endpoint, Fence, NodeGroup, NodeProfile,
+};
 use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -341,8 +344,13 @@ impl World {
         let incarnation = machine.incarnation;
         self.say(|| format!("n{node} starts"));
         self.perform(node, output);
-        let kept = self.machines[node].data.is_some();
-        self.input(node, ConsensusInput::Loaded { kept });
+        // No copy may be lost in these scenarios, so elections wait without a limit.
+        let profile = NodeProfile {
+            has_aof: self.machines[node].persists,
+            wait_ms: u64::MAX,
+            ..NodeProfile::default()
+        };
+        self.input(node, ConsensusInput::Profile(profile));
         self.report(node);
         let delay = self.random.random_range(0..25_000);
         self.later(delay, node, SimulationEvent::Tick(incarnation));
@@ -553,6 +561,9 @@ impl World {
                     self.say(|| format!("n{node} applied {index}: {changes:?}"));
                 }
                 ConsensusEvent::Refused(why) => self.say(|| format!("n{node} refuses: {why}")),
+                ConsensusEvent::Election { verdict, .. } => {
+                    self.say(|| format!("n{node} decides: {verdict:?}"))
+                }
                 ConsensusEvent::Replaced => self.say(|| format!("n{node} has another state")),
                 ConsensusEvent::Halted(why) => self.refusals.push(format!("n{node} halts: {why}")),
                 ConsensusEvent::Met { .. }
@@ -570,13 +581,21 @@ impl World {
         let Some(engine) = self.machines[node].engine.as_ref() else {
             return;
         };
-        let follows = engine
-            .state()
-            .node_group_of(engine.node_id())
-            .is_some_and(|node_group| node_group.primary != engine.node_id());
+        let node_group = engine.state().node_group_of(engine.node_id());
+        let follows = node_group.is_some_and(|node_group| node_group.primary != engine.node_id());
         let machine = &self.machines[node];
+        let has_data = node_group.is_some_and(|node_group| machine.data == Some(node_group.id));
         let report = DataPlaneReport {
-            offset: machine.offset,
+            source: match (has_data, machine.whole) {
+                (false, _) => DataSource::Empty,
+                (true, false) => DataSource::AppendOnlyFile,
+                (true, true) => DataSource::Memory,
+            },
+            // The histories within a node group have their own simulation, in `holdfast_topology::election`.
+            position: DataPosition {
+                history: 1,
+                offset: machine.offset,
+            },
             ready: !follows || machine.whole,
             priority: 100,
         };

@@ -13,6 +13,7 @@ use holdfast_consensus::engine::{ConsensusConfig, ConsensusEvent, DataPlaneRepor
 use holdfast_consensus::runtime::{
     BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security, start,
 };
+use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{ClusterEntry, Endpoint, Fence, Rejected};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
 
@@ -100,7 +101,8 @@ impl Nodes {
         };
         let handle = start(options).unwrap();
         handle.report(DataPlaneReport {
-            offset: 1,
+            source: DataSource::Memory,
+            position: Default::default(),
             ready: true,
             priority: 100,
         });
@@ -210,7 +212,8 @@ fn nodes_meet_fail_over_and_come_back() {
     };
     // A new replica counts as ready only after it reports that it has the primary's data.
     nodes.node(3).report(DataPlaneReport {
-        offset: 1,
+        source: DataSource::Memory,
+        position: Default::default(),
         ready: true,
         priority: 100,
     });

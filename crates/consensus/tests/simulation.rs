@@ -68,6 +68,14 @@ fn full_leader_disk_causes_only_a_failover() {
 }
 
 #[test]
+fn a_stalled_primary_is_replaced_only_if_a_replica_can_take_over() {
+    for seed in 1..=3 {
+        simulation::scenes::stall_primaries(seed, true).unwrap();
+    }
+    assert!(simulation::scenes::stall_primaries(1, false).is_err());
+}
+
+#[test]
 fn nodes_that_return_with_each_others_addresses_find_each_other() {
     for seed in 1..=20 {
         if let Err(what) = simulation::scenes::swap_addresses(seed) {

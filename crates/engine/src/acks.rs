@@ -64,8 +64,8 @@ pub struct AckCount {
 #[derive(Debug, Default)]
 pub struct Acks {
     replicas: Mutex<BTreeMap<u64, Acked>>,
-    /// The progress of the in-sync replicas. Cluster mode uses this field instead of `replicas`. A failover may promote
-    /// any in-sync replica, so a write is safe only when every in-sync replica has the write.
+    /// The progress of the in-sync replicas in cluster mode. A failover may promote any in-sync replica, so a write is
+    /// safe only when every in-sync replica has the write. `replicas` then holds only replicas that decline promotion.
     in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
     local: AtomicU64,
@@ -112,13 +112,14 @@ impl Acks {
             None => received >= need.offset,
             Some(_) => synced >= need.offset,
         };
+        let others = || {
+            let replicas = self.replicas.lock();
+            replicas.values().filter(|r| has(r.received, r.synced)).count()
+        };
         let replicas = match *self.in_sync.lock() {
-            Some(all) if has(all.received, all.synced) => all.replicas,
-            Some(_) => 0,
-            None => {
-                let replicas = self.replicas.lock();
-                replicas.values().filter(|r| has(r.received, r.synced)).count()
-            }
+            Some(all) if all.replicas > 0 && !has(all.received, all.synced) => 0,
+            Some(all) => all.replicas + others(),
+            None => others(),
         };
         let local = self.local.load(Ordering::Acquire);
         AckCount {

@@ -136,6 +136,12 @@ impl Gate {
         self.state.load(Ordering::Acquire) & bit(source) != 0
     }
 
+    /// Returns the log offset that `source` has confirmed, or `None` if replies do not wait for it.
+    pub fn confirmed_by(&self, source: GateSource) -> Option<u64> {
+        self.counts(source)
+            .then(|| self.has[source as usize].load(Ordering::Acquire))
+    }
+
     /// Returns the *era*, a counter that increases with each role change. It changes only while all shards are locked.
     #[inline]
     pub fn era(&self) -> u64 {

@@ -87,7 +87,7 @@ impl ReplicationState {
     }
 }
 
-/// Callbacks that a primary uses to notify and query the cluster layer.
+/// Callbacks that replication uses to notify and query the cluster layer.
 pub trait ClusterHooks: Send + Sync {
     /// Called after `replica` has acknowledged an offset.
     fn acknowledged(&self, replica: &Arc<primary::AttachedReplica>);
@@ -96,6 +96,11 @@ pub trait ClusterHooks: Send + Sync {
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
+    /// Called on a replica before a full sync replaces its data with the history `id`. May block.
+    ///
+    /// # Errors
+    /// Returns a message for the log if the data must not be replaced yet.
+    fn before_full_sync(&self, id: ReplId) -> Result<(), String>;
 }
 
 impl Replication {

@@ -6,6 +6,7 @@
 //! - reports the worker in the log and in INFO
 //! - enables BUSY replies if a script is stuck where its Lua hook cannot run
 //! - exits the process if a shutdown was requested
+//! - tells the cluster, which may replace this primary
 //! - stops resetting systemd's watchdog timer
 //!
 //! Workers update the table with atomic stores only. No thread waits for the watchdog, and the watchdog never waits for
@@ -125,6 +126,10 @@ pub fn run(server: &Arc<Server>) {
         {
             server.supervisor.keep_alive();
             kept_alive_at = Instant::now();
+        }
+        if let Some(cluster) = server.cluster.get() {
+            let slowest = first.filter(|(_, row)| !is_job(*row));
+            holdfast_cluster::stall::check(cluster, slowest.map_or(Duration::ZERO, |((took, _), _)| *took));
         }
         let Some(((took, _), row)) = first else {
             continue;

@@ -3,6 +3,7 @@
 //! ```text
 //! ids, slots   identifiers and slot sets
 //! state        the replicated state: entries, their validation, and the view for the data path
+//! election     chooses the member that serves a node group after a failure
 //! seeds        the addresses through which a node finds a cluster
 //! time         the lease clock, and the shortest failover time
 //! ```
@@ -11,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod election;
 mod ids;
 mod seeds;
 mod slots;

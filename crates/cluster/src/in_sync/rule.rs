@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! outside --(nearly caught up)--> candidate --(has all earlier answered writes)--> entry "add"    --> member
-//! member  --(has not acknowledged for `replica-lag-max`)-------------------------> entry "remove" --> outside
+//! member  --(is late, always slow, or declines promotion)-----------------------> entry "remove" --> outside
 //! ```
 //!
 //! The primary answers a client's write only after all members and all candidates have acknowledged it. So from the
@@ -11,9 +11,13 @@
 //! that were answered earlier, the primary proposes to make it a member. The primary keeps waiting for a member until
 //! the entry that removes the member is committed.
 //!
+//! The set never shrinks below `min-in-sync-replicas`. A late member is then *overdue*: the primary refuses writes, so
+//! the member still has every acknowledged write and can be promoted.
+//!
 //! The logic is deterministic, because the caller passes in all times and offsets. Must not know: connections, how
 //! nodes agree.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_topology::NodeId;
@@ -21,11 +25,21 @@ use holdfast_topology::NodeId;
 /// Maximum time step, in ms. A longer gap between two calls to `step` is reduced to this value. Otherwise, suspending
 /// the primary's process would make the replicas appear to lag.
 const MAX_STEP_MS: u64 = 100;
-/// A replica that fell behind may rejoin the in-sync set only after a delay of `COOLDOWN_FACTOR` * `replica-lag-max`.
-const COOLDOWN_FACTOR: u64 = 4;
-/// A replica may become a candidate for the in-sync set once its lag is at most `replica-lag-max` /
-/// `CANDIDATE_LAG_DIVISOR`.
-const CANDIDATE_LAG_DIVISOR: u64 = 5;
+/// A replica counts as nearly caught up while its lag is at most `replica-lag-max` / `CLOSE_LAG_DIVISOR`.
+const CLOSE_LAG_DIVISOR: u64 = 5;
+/// The tolerated lag of a new candidate is this many times larger while the set has too few members. The primary then
+/// prefers a distant copy to none.
+const NEEDED_LAG_FACTOR: u64 = 3;
+/// A replica that falls behind again within this multiple of `replica-lag-max` waits longer before it rejoins.
+const RELAPSE_FACTOR: u64 = 20;
+/// Longest wait before a replica may rejoin, as a multiple of `replica-lag-max`.
+const MAX_COOLDOWN_FACTOR: u64 = 64;
+/// Longest wait before a replica may rejoin a set that has too few members, as a multiple of `replica-lag-max`.
+const NEEDED_COOLDOWN_FACTOR: u64 = 2;
+/// A replica counts as always slow when `Record::slow_ms` reaches this multiple of `replica-lag-max`.
+const SLOW_FACTOR: u64 = 2;
+/// `Record::slow_ms` shrinks this many times slower than it grows.
+const RECOVERY_DIVISOR: u64 = 4;
 
 /// A replica as seen by its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +52,17 @@ pub struct Replica {
     pub is_connected: bool,
     /// True if the replica is in the committed in-sync set.
     pub is_member: bool,
+    /// True if the replica does not want to be promoted. It is then waited for only to reach `min-in-sync-replicas`.
+    pub declines_promotion: bool,
+}
+
+/// The directives that decide membership.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The value of `replica-lag-max`, in ms.
+    pub max_lag_ms: u64,
+    /// The value of `min-in-sync-replicas`.
+    pub least: usize,
 }
 
 /// A change to the in-sync set that should be proposed.
@@ -45,7 +70,7 @@ pub struct Replica {
 pub struct Due {
     /// Replicas to add to the in-sync set. They have every write that was acknowledged to clients.
     pub add: Vec<NodeId>,
-    /// Replicas to remove from the in-sync set because they lag too much.
+    /// Replicas to remove from the in-sync set.
     pub remove: Vec<NodeId>,
 }
 
@@ -67,6 +92,55 @@ struct Candidate {
     is_proposed: bool,
 }
 
+/// How well a replica has kept up.
+#[derive(Debug, Default)]
+struct Record {
+    /// True from the moment that the replica falls behind until it keeps up again as a member or a candidate.
+    is_late: bool,
+    /// The last time at which the replica was late while the primary waited for it.
+    late_at_ms: u64,
+    /// The last time at which the replica became a candidate, or caught up as a member.
+    returned_at_ms: Option<u64>,
+    /// How long the replica must wait after `late_at_ms` before it may rejoin.
+    cooldown_ms: u64,
+    /// Grows while the replica is not nearly caught up, and shrinks while it is.
+    slow_ms: u64,
+    /// True from the moment that a member's `slow_ms` reaches its limit until it is 0 again.
+    is_slow: bool,
+    /// True if the replica has been connected to this primary.
+    has_connected: bool,
+}
+
+impl Record {
+    fn note_late(&mut self, now: u64, max_lag_ms: u64) {
+        self.late_at_ms = now;
+        if !std::mem::replace(&mut self.is_late, true) {
+            let is_relapse = self
+                .returned_at_ms
+                .is_some_and(|at| now < at + RELAPSE_FACTOR * max_lag_ms);
+            let longer = (2 * self.cooldown_ms).clamp(2 * max_lag_ms, MAX_COOLDOWN_FACTOR * max_lag_ms);
+            self.cooldown_ms = if is_relapse { longer } else { 0 };
+        }
+    }
+
+    fn note_on_time(&mut self, now: u64) {
+        if std::mem::take(&mut self.is_late) {
+            self.returned_at_ms = Some(now);
+        }
+    }
+
+    fn note_pace(&mut self, is_close: bool, is_member: bool, passed_ms: u64, max_lag_ms: u64) {
+        let limit_ms = SLOW_FACTOR * max_lag_ms;
+        self.slow_ms = match is_close {
+            true => self.slow_ms.saturating_sub(passed_ms / RECOVERY_DIVISOR),
+            // The time that a replica needs to catch up after an outage does not make it slow.
+            false if is_member || self.is_slow => (self.slow_ms + passed_ms).min(limit_ms),
+            false => self.slow_ms,
+        };
+        self.is_slow = self.slow_ms >= limit_ms || (self.is_slow && self.slow_ms > 0);
+    }
+}
+
 /// The state machine that decides membership of the in-sync set.
 #[derive(Debug, Default)]
 pub struct Rule {
@@ -77,17 +151,20 @@ pub struct Rule {
     /// Samples of (time, log end offset), oldest first.
     past: VecDeque<(u64, u64)>,
     candidates: BTreeMap<NodeId, Candidate>,
-    /// For each replica that fell behind, the earliest time at which it may start rejoining the in-sync set.
-    cooldowns: BTreeMap<NodeId, u64>,
+    records: BTreeMap<NodeId, Record>,
+    /// The late members that stay in the set because of `min-in-sync-replicas`.
+    overdue: Vec<NodeId>,
 }
 
 impl Rule {
     /// Decides which of `replicas` should join or leave the in-sync set. The interval between calls must be much
-    /// shorter than `max_lag_ms`. `clock_ms` is the monotonic time. `end` is the log offset at which the last data
+    /// shorter than `replica-lag-max`. `clock_ms` is the monotonic time. `end` is the log offset at which the last data
     /// change ends.
-    pub fn step(&mut self, clock_ms: u64, end: u64, max_lag_ms: u64, replicas: &[Replica]) -> Due {
+    pub fn step(&mut self, clock_ms: u64, end: u64, limits: Limits, replicas: &[Replica]) -> Due {
+        let Limits { max_lag_ms, least } = limits;
         let passed = clock_ms.saturating_sub(self.clock_ms.replace(clock_ms).unwrap_or(clock_ms));
-        self.now_ms += passed.min(MAX_STEP_MS);
+        let passed = passed.min(MAX_STEP_MS);
+        self.now_ms += passed;
         let now = self.now_ms;
         self.past.push_back((now, end));
         while self.past.get(1).is_some_and(|(at, _)| at + max_lag_ms <= now) {
@@ -96,7 +173,9 @@ impl Rule {
         // Compute two thresholds for a replica's offset. Below `required_offset`, the replica lags too much. At `close`
         // or above, the replica has nearly caught up.
         let required_offset = self.end_before(max_lag_ms).unwrap_or(0);
-        let close = self.end_before(max_lag_ms / CANDIDATE_LAG_DIVISOR);
+        let close = self.end_before(max_lag_ms / CLOSE_LAG_DIVISOR);
+        let tolerable = self.end_before(max_lag_ms * NEEDED_LAG_FACTOR / CLOSE_LAG_DIVISOR);
+        let oldest = self.past.front().map_or(end, |(_, end)| *end);
         // A replica that was proposed for the in-sync set stays in `candidates` even after it has joined. Suppose that
         // the replica is removed later, and a delayed duplicate of the proposal then adds it again. That is safe only
         // if the primary has kept waiting for the replica's acknowledgements, as it does for every candidate.
@@ -105,22 +184,69 @@ impl Rule {
                 .iter()
                 .any(|r| r.node == *node && (candidate.is_proposed || !r.is_member))
         });
-        self.cooldowns.retain(|_, until| *until > now);
+        self.records
+            .retain(|node, _| replicas.iter().any(|r| r.node == *node));
 
         let mut due = Due::default();
-        for replica in replicas {
-            let Replica { node, acked, .. } = *replica;
-            let cooldown_end = now + COOLDOWN_FACTOR * max_lag_ms;
-            if replica.is_member {
-                if acked < required_offset {
-                    due.remove.push(node);
-                    self.cooldowns.insert(node, cooldown_end);
+        let is_late = |replica: &Replica, record: &Record| {
+            // A replica whose connection has closed is probably gone, so writers wait less for it.
+            let has_left = record.has_connected && !replica.is_connected;
+            replica.acked
+                < if has_left {
+                    close.unwrap_or(0)
+                } else {
+                    required_offset
                 }
-            } else if let Some(candidate) = self.candidates.get_mut(&node) {
+        };
+        // The members in the order in which they are kept: late ones last, and before them the unwanted ones.
+        let mut members = Vec::new();
+        for replica in replicas {
+            let record = self.records.entry(replica.node).or_default();
+            record.has_connected |= replica.is_connected;
+            let is_close = replica.acked >= close.unwrap_or(0);
+            record.note_pace(is_close, replica.is_member, passed, max_lag_ms);
+            if replica.is_member {
+                let is_late = is_late(replica, record);
+                match is_late {
+                    true => record.note_late(now, max_lag_ms),
+                    false => record.note_on_time(now),
+                }
+                members.push((
+                    is_late,
+                    replica.declines_promotion,
+                    record.is_slow,
+                    Reverse(replica.acked),
+                    replica.node,
+                ));
+            }
+        }
+        members.sort_unstable();
+        self.overdue.clear();
+        let mut on_time = 0;
+        for (kept, (is_late, declines_promotion, is_slow, _, node)) in members.into_iter().enumerate() {
+            // The only member stays although it is slow, because it is the only second copy.
+            if kept >= least && (is_late || declines_promotion || (is_slow && kept > 0)) {
+                due.remove.push(node);
+            } else if is_late {
+                self.overdue.push(node);
+            } else {
+                on_time += 1;
+            }
+        }
+
+        for replica in replicas.iter().filter(|replica| !replica.is_member) {
+            let Replica { node, acked, .. } = *replica;
+            let record = self.records.entry(node).or_default();
+            let is_needed = on_time < least.max(1);
+            let is_wanted =
+                (on_time < least || !replica.declines_promotion) && (is_needed || !record.is_slow);
+            if let Some(candidate) = self.candidates.get_mut(&node) {
                 let has_all = candidate.answered_to.is_some_and(|offset| acked >= offset);
-                let is_late = !has_all && now - candidate.since_ms > max_lag_ms;
-                if acked < required_offset || is_late {
-                    self.cooldowns.insert(node, cooldown_end);
+                let is_late = is_late(replica, record) || (!has_all && now - candidate.since_ms > max_lag_ms);
+                if is_late {
+                    record.note_late(now, max_lag_ms);
+                }
+                if is_late || !is_wanted {
                     if candidate.is_proposed {
                         due.remove.push(node);
                     } else {
@@ -130,10 +256,18 @@ impl Rule {
                     candidate.is_proposed = true;
                     due.add.push(node);
                 }
-            } else if replica.is_connected
-                && !self.cooldowns.contains_key(&node)
-                && close.is_some_and(|offset| acked >= offset)
-            {
+                continue;
+            }
+            let (offset, cooldown_ms) = match is_needed {
+                true => (
+                    tolerable,
+                    record.cooldown_ms.min(NEEDED_COOLDOWN_FACTOR * max_lag_ms),
+                ),
+                false => (close, record.cooldown_ms),
+            };
+            let has_caught_up = replica.is_connected && acked >= offset.unwrap_or(oldest);
+            if is_wanted && has_caught_up && now >= record.late_at_ms + cooldown_ms {
+                record.note_on_time(now);
                 let candidate = Candidate {
                     since_ms: now,
                     answered_to: None,
@@ -143,6 +277,21 @@ impl Rule {
             }
         }
         due
+    }
+
+    /// Returns the members that are late, but stay in the set because of `min-in-sync-replicas`. The primary must
+    /// refuse writes unless enough other members remain.
+    pub fn overdue(&self) -> &[NodeId] {
+        &self.overdue
+    }
+
+    /// Returns the replicas that are always slow. They are members only while no other replica can be.
+    pub fn slow(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let slow = self
+            .records
+            .iter()
+            .filter(|(_, record)| record.is_slow && !record.is_late);
+        slow.map(|(node, _)| *node)
     }
 
     /// Returns the replicas that are about to join the in-sync set. The primary already waits for their
@@ -190,6 +339,9 @@ mod tests {
         clock_ms: u64,
         end: u64,
         replica: Replica,
+        least: usize,
+        /// True if the group has a second member, which is always caught up.
+        has_fast_member: bool,
     }
 
     impl Run {
@@ -198,18 +350,63 @@ mod tests {
                 rule: Rule::default(),
                 clock_ms: 10_000,
                 end: 1000,
+                least: 0,
+                has_fast_member: false,
                 replica: Replica {
                     node: node(1),
                     acked: 1000,
                     is_connected: true,
                     is_member,
+                    declines_promotion: false,
                 },
             }
         }
 
         fn step(&mut self) -> Due {
             self.clock_ms += STEP_MS;
-            self.rule.step(self.clock_ms, self.end, LAG_MS, &[self.replica])
+            let fast = Replica {
+                node: node(2),
+                acked: self.end,
+                is_connected: true,
+                is_member: true,
+                declines_promotion: false,
+            };
+            let replicas = [self.replica, fast];
+            let limits = Limits {
+                max_lag_ms: LAG_MS,
+                least: self.least,
+            };
+            self.rule.step(
+                self.clock_ms,
+                self.end,
+                limits,
+                &replicas[..=usize::from(self.has_fast_member)],
+            )
+        }
+
+        /// Makes the replica miss a write until it is removed. Returns how long it then needs to rejoin, in ms.
+        fn fall_behind_and_rejoin(&mut self) -> u64 {
+            self.end += 1;
+            assert_eq!(self.until_due().1.remove, [node(1)]);
+            self.rule.removed(&[node(1)]);
+            (self.replica.is_member, self.replica.acked) = (false, self.end);
+            let (after, due) = self.until_due();
+            assert_eq!(due.add, [node(1)]);
+            self.replica.is_member = true;
+            after
+        }
+
+        /// Runs one period of 500 ms under load, in which the replica acknowledges only during 100 ms.
+        fn run_throttled(&mut self) -> Due {
+            let mut last = Due::default();
+            for step in 0..10 {
+                self.end += 1;
+                if step < 2 {
+                    self.replica.acked = self.end;
+                }
+                last = self.step();
+            }
+            last
         }
 
         /// Calls `step` until the rule asks for a change to the in-sync set. Returns the elapsed time in ms, and that
@@ -301,15 +498,79 @@ mod tests {
             );
         }
         assert!(run.clock_ms - begin <= LAG_MS + 2 * STEP_MS);
-        run.replica.acked = run.end;
-        let begin = run.clock_ms;
-        while run.rule.candidates().next().is_none() {
-            run.step();
-        }
+    }
+
+    #[test]
+    fn only_a_replica_that_keeps_falling_behind_waits_before_it_rejoins() {
+        let mut run = Run::new(true);
+        run.has_fast_member = true;
+        assert!(run.fall_behind_and_rejoin() <= 2 * STEP_MS);
+        let waits = [0; 3].map(|_| run.fall_behind_and_rejoin());
         assert!(
-            run.clock_ms - begin > (COOLDOWN_FACTOR - 1) * LAG_MS,
-            "there is no immediate retry"
+            waits[0] >= 2 * LAG_MS && waits[1] >= 4 * LAG_MS && waits[2] >= 8 * LAG_MS,
+            "{waits:?}"
         );
+        assert_eq!(run.until_due().0, u64::MAX, "a long quiet period");
+        assert!(run.fall_behind_and_rejoin() <= 2 * STEP_MS);
+    }
+
+    #[test]
+    fn the_only_replica_never_waits_long() {
+        let mut run = Run::new(true);
+        assert!(
+            (0..9).all(|_| run.fall_behind_and_rejoin() <= NEEDED_COOLDOWN_FACTOR * LAG_MS + 2 * STEP_MS)
+        );
+    }
+
+    #[test]
+    fn an_always_slow_replica_leaves_unless_it_is_the_only_member() {
+        let mut run = Run::new(true);
+        assert!((0..50).all(|_| run.run_throttled().is_empty()));
+        assert_eq!(Vec::from_iter(run.rule.slow()), [node(1)]);
+        run.has_fast_member = true;
+        assert_eq!(run.run_throttled().remove, [node(1)]);
+        run.replica.is_member = false;
+        for _ in 0..200 {
+            run.run_throttled();
+            assert_eq!(run.rule.candidates().count(), 0);
+        }
+        run.replica.acked = run.end;
+        assert_eq!(run.until_due().1.add, [node(1)]);
+        assert_eq!(run.rule.slow().count(), 0);
+    }
+
+    #[test]
+    fn the_last_required_member_stays_promotable() {
+        let mut run = Run::new(true);
+        run.least = 1;
+        run.end += 1;
+        assert_eq!(run.until_due().0, u64::MAX);
+        assert_eq!(run.rule.overdue(), [node(1)]);
+        run.has_fast_member = true;
+        assert_eq!(run.step().remove, [node(1)]);
+        assert_eq!(run.rule.overdue(), []);
+    }
+
+    #[test]
+    fn a_replica_that_declines_promotion_is_a_member_only_if_it_is_required() {
+        let mut run = Run::new(true);
+        run.replica.declines_promotion = true;
+        assert_eq!(run.step().remove, [node(1)]);
+        run.replica.is_member = false;
+        assert_eq!(run.until_due().0, u64::MAX);
+        run.least = 1;
+        assert_eq!(run.until_due().1.add, [node(1)]);
+        run.replica.is_member = true;
+        assert_eq!(run.until_due().0, u64::MAX);
+    }
+
+    #[test]
+    fn writers_wait_only_briefly_for_a_closed_connection() {
+        let mut run = Run::new(true);
+        run.step();
+        run.replica.is_connected = false;
+        run.end += 1;
+        assert!(run.until_due().0 <= LAG_MS / CLOSE_LAG_DIVISOR + STEP_MS);
     }
 
     #[test]

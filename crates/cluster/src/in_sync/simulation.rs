@@ -6,7 +6,8 @@
 //! replaced keeps accepting writes.
 //!
 //! The invariant is that every value seen by a client is on the disks of the primary and of all in-sync replicas. The
-//! committed state determines which nodes have these roles.
+//! committed state determines which nodes have these roles. Odd seeds use `min-in-sync-replicas 1`, with which a
+//! primary must never remove its last member. A replica that declines promotion must leave the set otherwise.
 //!
 //! Set `SIMULATION_SEEDS=10000` for a long run.
 
@@ -19,7 +20,7 @@ use holdfast_topology::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::rule::{Due, Replica, Rule};
+use super::rule::{Due, Limits, Replica, Rule};
 use SeededBug::*;
 
 const NODES: usize = 3;
@@ -43,6 +44,8 @@ enum SeededBug {
     AnswersAfterDeposition,
     PromotesOutsider,
     AcknowledgesBeforeDisk,
+    RemovesLastMember,
+    KeepsDecliningReplica,
 }
 
 #[derive(Default)]
@@ -56,6 +59,7 @@ struct ModelNode {
     applied: usize,
     is_link_down: bool,
     is_view_frozen: bool,
+    declines_promotion: bool,
     primary: Option<ModelPrimary>,
 }
 
@@ -85,6 +89,8 @@ struct NodeGroupSimulation {
     bug: Option<SeededBug>,
     rng: SmallRng,
     tick: u64,
+    /// The value of `min-in-sync-replicas`.
+    least: usize,
     nodes: [ModelNode; NODES],
     state: ClusterState,
     /// The state of the node group after each committed entry. An accepted proposal also records its node and its
@@ -139,6 +145,7 @@ impl NodeGroupSimulation {
             bug,
             rng: SmallRng::seed_from_u64(seed),
             tick: 0,
+            least: seed as usize % 2,
             nodes: Default::default(),
             agreed: vec![(state.node_group_of(id(0)).unwrap().clone(), None)],
             state,
@@ -156,7 +163,7 @@ impl NodeGroupSimulation {
                 self.apply_entry(node)?;
                 self.replicate(node);
                 self.take_command(node)?;
-                self.evaluate_replicas(node);
+                self.evaluate_replicas(node)?;
                 self.release_replies(node)?;
                 self.check()?;
             }
@@ -217,6 +224,9 @@ impl NodeGroupSimulation {
         for is_broken in [&mut node.is_link_down, &mut node.is_view_frozen] {
             *is_broken ^= self.rng.random_ratio(1, if *is_broken { 20 } else { 40 });
         }
+        node.declines_promotion ^= self
+            .rng
+            .random_ratio(1, if node.declines_promotion { 50 } else { 400 });
         if self.rng.random_ratio(2, 3) {
             node.stored = node.log.len();
         }
@@ -311,20 +321,42 @@ impl NodeGroupSimulation {
     }
 
     /// Evaluates the replicas and proposes changes to the in-sync set, like `watch::reconcile`.
-    fn evaluate_replicas(&mut self, me: usize) {
+    fn evaluate_replicas(&mut self, me: usize) -> Result<(), String> {
+        let declines = self.nodes.each_ref().map(|node| node.declines_promotion);
         let node = &mut self.nodes[me];
         let (Some(primary), (node_group, _)) = (&mut node.primary, &self.agreed[node.applied]) else {
-            return;
+            return Ok(());
         };
         let replica = |other| Replica {
             node: id(other),
             acked: primary.acked[other] as u64,
             is_connected: primary.acked[other] > 0,
             is_member: node_group.in_sync.contains(&id(other)),
+            declines_promotion: declines[other] && self.bug != Some(KeepsDecliningReplica),
         };
         let replicas: Vec<_> = (0..NODES).filter(|other| *other != me).map(replica).collect();
         let end = node.log.len() as u64;
-        let due = primary.rule.step(self.tick * TICK_MS, end, MAX_LAG_MS, &replicas);
+        let limits = Limits {
+            max_lag_ms: MAX_LAG_MS,
+            least: if self.bug == Some(RemovesLastMember) {
+                0
+            } else {
+                self.least
+            },
+        };
+        let due = primary.rule.step(self.tick * TICK_MS, end, limits, &replicas);
+        let stays =
+            |other: &usize| node_group.in_sync.contains(&id(*other)) && !due.remove.contains(&id(*other));
+        let staying: Vec<usize> = (0..NODES).filter(stays).collect();
+        if staying.len() < self.least.min(node_group.in_sync.len()) {
+            return Err(format!("tick {}: no replica stays promotable", self.tick));
+        }
+        if staying.len() > self.least && staying.iter().any(|other| declines[*other]) {
+            return Err(format!(
+                "tick {}: writes wait for a replica that declines promotion",
+                self.tick
+            ));
+        }
         primary
             .rule
             .note_answered(if self.bug == Some(AddsBeforeCatchUp) {
@@ -338,7 +370,7 @@ impl NodeGroupSimulation {
                 .removed(&Vec::from_iter(node_group.in_sync.iter().copied()));
         }
         if due.is_empty() || primary.proposal.is_some() {
-            return;
+            return Ok(());
         }
         let longest_delay = if self.rng.random_ratio(1, 3) { 50 } else { 3 };
         self.in_flight.push(ModelProposal {
@@ -352,6 +384,7 @@ impl NodeGroupSimulation {
             },
         });
         primary.proposal = Some((self.tick, due));
+        Ok(())
     }
 
     fn release_replies(&mut self, me: usize) -> Result<(), String> {
@@ -443,6 +476,8 @@ fn a_bug_in_any_rule_is_found() {
         AnswersAfterDeposition,
         PromotesOutsider,
         AcknowledgesBeforeDisk,
+        RemovesLastMember,
+        KeepsDecliningReplica,
     ] {
         let seed = (0..10_000).find(|seed| NodeGroupSimulation::new(*seed, Some(bug)).run().is_err());
         println!("{bug:?}: found by seed {seed:?}");

@@ -12,19 +12,19 @@
 use std::sync::Arc;
 
 use holdfast_config::{Param, ReplicationAcks};
-use holdfast_engine::acks::InSync;
+use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::OutgoingMessage;
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, Fence, NodeGroup, View};
+use holdfast_topology::state::{ClusterEntry, NodeGroup, View};
 use parking_lot::Mutex;
 
-use super::connected;
 use super::messages::HeldMessages;
-use super::rule::{Due, Replica, Rule};
-use crate::Cluster;
+use super::rule::{Due, Limits, Replica, Rule};
+use super::{connected, declines_promotion};
+use crate::{Cluster, history};
 
 /// Tracks the replicas that must acknowledge a write before the client gets its reply.
 #[derive(Debug, Default)]
@@ -62,6 +62,16 @@ impl Watch {
     /// Returns `true` if the message queue is large enough that publishers should be throttled.
     pub fn is_congested(&self) -> bool {
         self.0.lock().messages.is_congested()
+    }
+
+    /// Returns the number of members that are late, but stay in the set because of `min-in-sync-replicas`.
+    pub fn overdue(&self) -> usize {
+        self.0.lock().rule.overdue().len()
+    }
+
+    /// Returns the number of replicas that are always slow.
+    pub fn slow(&self) -> usize {
+        self.0.lock().rule.slow().count()
     }
 
     /// Returns the offset that a replica has acknowledged. Returns `Some` only for replicas that are in the in-sync set
@@ -140,9 +150,33 @@ pub fn acknowledged(cluster: &Cluster, replica: &Arc<AttachedReplica>) {
         Some(awaited) => awaited.note_acks(),
         // The acknowledgement came from an unknown connection. An in-sync replica may have reconnected, so look up the
         // replicas' connections again.
-        None => inner.follow(cluster, &cluster.view()),
+        None => {
+            let view = cluster.view();
+            inner.follow(cluster, &view);
+            count_for_wait(cluster, &inner, &view, replica);
+        }
     }
     inner.publish(cluster);
+}
+
+/// Lets WAIT count a replica that is outside the in-sync set only because it declines promotion.
+fn count_for_wait(cluster: &Cluster, inner: &Inner, view: &View, replica: &AttachedReplica) {
+    let is_counted = |node| {
+        view.my_node_group()
+            .is_some_and(|group| group.replicas.contains(&node))
+            && declines_promotion(view, node)
+            && !inner.awaited.iter().any(|awaited| awaited.node == node)
+    };
+    if replica.node.is_some_and(is_counted) {
+        let acked = Acked {
+            received: replica.acked(),
+            synced: replica.synced(),
+        };
+        cluster
+            .engine
+            .acks
+            .acknowledged(&cluster.engine, replica.client.id, acked);
+    }
 }
 
 /// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second, inside
@@ -157,7 +191,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     else {
         return;
     };
-    let due = inner.evaluate_replicas(cluster, node_group);
+    let due = inner.evaluate_replicas(cluster, &view, node_group);
     // The order of the next steps matters. First make client replies wait for the replicas that are joining the in-sync
     // set. Then read the log's end offset, which those replicas must reach before they join. In the opposite order, a
     // replica could join without a write that was acknowledged between the two steps. The log's lock guarantees the
@@ -165,40 +199,43 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
-    if inner.awaited.len() < inner.least {
+    if inner.on_time().count() < inner.least {
         cluster.engine.gate.disconnect_waiting();
     }
     // Propose no changes during shutdown. The replicas disconnect then, but they must stay in the in-sync set so that
-    // one of them can take over.
-    if due.is_empty() || inner.is_proposing || cluster.engine.shutdown.is_cancelled() {
+    // one of them can take over. A manual failover adds its replica, which must not be removed again.
+    if inner.is_proposing || cluster.engine.shutdown.is_cancelled() || cluster.routing.is_sealed() {
         return;
     }
+    let (entry, removed) = match history::unrecorded(cluster, node_group) {
+        Some(entry) => (entry, Vec::new()),
+        None if due.is_empty() => return,
+        None => {
+            let Due { add, remove } = due;
+            tracing::info!(
+                "Replicas in sync: adding {:?}, removing {:?}",
+                names(&add),
+                names(&remove)
+            );
+            let (fence, removed) = (node_group.fence(), remove.clone());
+            (ClusterEntry::InSync { fence, add, remove }, removed)
+        }
+    };
     inner.is_proposing = true;
     drop(inner);
-    propose(cluster, node_group, due);
+    propose(cluster, node_group.epoch, entry, removed);
 }
 
-fn propose(cluster: &Arc<Cluster>, node_group: &NodeGroup, due: Due) {
-    tracing::info!(
-        "Replicas in sync: adding {:?}, removing {:?}",
-        names(&due.add),
-        names(&due.remove)
-    );
-    let fence = Fence {
-        node_group: node_group.id,
-        epoch: node_group.epoch,
-    };
-    let (add, remove) = (due.add, due.remove.clone());
-    let pending = cluster
-        .plane()
-        .propose(ClusterEntry::InSync { fence, add, remove });
+/// Proposes an entry for the node group's `epoch`. `removed` lists the replicas that it removes from the in-sync set.
+fn propose(cluster: &Arc<Cluster>, epoch: u64, entry: ClusterEntry, removed: Vec<NodeId>) {
+    let pending = cluster.plane().propose(entry);
     let cluster = Arc::clone(cluster);
     tokio::spawn(async move {
         let agreed = pending.await;
         let mut inner = cluster.in_sync.0.lock();
         inner.is_proposing = false;
         match agreed {
-            Ok(_) if inner.epoch == fence.epoch => inner.rule.removed(&due.remove),
+            Ok(_) if inner.epoch == epoch => inner.rule.removed(&removed),
             Ok(_) => {}
             Err(error) => tracing::info!("Replicas in sync: the change was not committed: {error}"),
         }
@@ -255,12 +292,15 @@ impl Inner {
                 is_member,
             };
             awaited.note_acks();
+            if let Some(replica) = &awaited.replica {
+                cluster.engine.acks.forget(replica.client.id); // WAIT must not count the replica twice
+            }
             awaited
         });
         self.awaited = awaited.collect();
     }
 
-    fn evaluate_replicas(&mut self, cluster: &Cluster, node_group: &NodeGroup) -> Due {
+    fn evaluate_replicas(&mut self, cluster: &Cluster, view: &View, node_group: &NodeGroup) -> Due {
         let connected = connected(cluster, &node_group.replicas);
         let replicas = node_group.replicas.iter().map(|node| {
             let connection = connected.iter().find(|(id, _)| id == node);
@@ -274,17 +314,28 @@ impl Inner {
                 },
                 is_connected: connection.is_some(),
                 is_member: node_group.in_sync.contains(node),
+                declines_promotion: declines_promotion(view, *node),
             }
         });
         let replicas: Vec<Replica> = replicas.collect();
         let max_lag_ms = u64::try_from(cluster.engine.config.int(Param::ReplicaLagMax)).unwrap_or(0);
-        let clock_ms = holdfast_topology::monotonic_ms();
-        self.rule.step(
-            clock_ms,
-            cluster.engine.log.last_change_offset(),
+        let limits = Limits {
             max_lag_ms,
-            &replicas,
-        )
+            least: self.least,
+        };
+        let (clock_ms, end) = (
+            holdfast_topology::monotonic_ms(),
+            cluster.engine.log.last_change_offset(),
+        );
+        self.rule.step(clock_ms, end, limits, &replicas)
+    }
+
+    /// Returns the awaited replicas, except for the overdue members.
+    fn on_time(&self) -> impl Iterator<Item = &Awaited> {
+        let overdue = self.rule.overdue();
+        self.awaited
+            .iter()
+            .filter(|awaited| !overdue.contains(&awaited.node))
     }
 
     /// Releases the client replies whose writes have reached all replicas in `awaited`. Also notifies clients that are
@@ -300,7 +351,7 @@ impl Inner {
             received: least_of(|awaited| awaited.received).unwrap_or(0),
             synced: least_of(|awaited| awaited.synced).unwrap_or(0),
         };
-        let has_too_few = members < self.least;
+        let has_too_few = self.on_time().filter(|awaited| awaited.is_member).count() < self.least;
         cluster.engine.set_too_few_in_sync(has_too_few);
         let gate = &cluster.engine.gate;
         if !self.holds_replies || (self.awaited.is_empty() && !has_too_few) {
@@ -322,11 +373,13 @@ impl Inner {
                     },
                 );
             }
-            // With too few in-sync replicas, read commands are still answered, but only after the remaining replicas
-            // have received every write. Otherwise a client could read a value that disappears in a failover.
-            let may_read =
-                self.awaited.is_empty() || in_sync.received >= cluster.engine.log.last_change_offset();
-            gate.set_stuck_source(GateSource::InSyncReplicas, has_too_few && may_read);
+            // With too few in-sync replicas, read commands are still answered once the remaining replicas have received
+            // every write. They do not wait for an overdue member, which may never return.
+            let may_read = has_too_few && {
+                let end = cluster.engine.log.last_change_offset();
+                self.on_time().all(|awaited| awaited.received >= end)
+            };
+            gate.set_stuck_source(GateSource::InSyncReplicas, may_read);
             if !has_too_few {
                 gate.advance(GateSource::InSyncReplicas, in_sync.received);
             }
@@ -336,7 +389,7 @@ impl Inner {
     }
 
     fn release_messages(&mut self, cluster: &Cluster) {
-        let received = self.awaited.iter().map(|awaited| awaited.received).min();
+        let received = self.on_time().map(|awaited| awaited.received).min();
         let open_to = received.filter(|_| self.holds_replies).unwrap_or(u64::MAX);
         while let Some(message) = self.messages.pop(open_to) {
             cluster

@@ -1,12 +1,12 @@
 //! Protobuf encoding of log entries.
 
 use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, FailoverKind, ReshardBatch, ReshardPair};
+use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverKind, ReshardBatch, ReshardPair};
 
 use super::{
-    Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_slots, encode_endpoint,
-    encode_fence, encode_former, encode_newcomer, encode_slots, migration_id, node_group_id, node_id,
-    node_ids, optional, slot, text,
+    Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_profile, decode_slots,
+    encode_endpoint, encode_fence, encode_former, encode_newcomer, encode_profile, encode_slots,
+    migration_id, node_group_id, node_id, node_ids, optional, slot, text,
 };
 use crate::proto::{self, Pair, entry as message, entry::Kind};
 
@@ -88,6 +88,20 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
             add: texts(add),
             remove: texts(remove),
         }),
+        ClusterEntry::History {
+            fence,
+            history,
+            parent,
+        } => Kind::History(message::History {
+            fence: Some(encode_fence(*fence)),
+            history: *history,
+            parent: parent.history,
+            offset: parent.offset,
+        }),
+        ClusterEntry::Profile { node, profile } => Kind::Profile(message::SetProfile {
+            node: node.to_string(),
+            profile: Some(encode_profile(*profile)),
+        }),
         ClusterEntry::Failover {
             fence,
             to,
@@ -100,6 +114,8 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
                 FailoverKind::Automatic => 0,
                 FailoverKind::Manual => 1,
                 FailoverKind::Forced => 2,
+                FailoverKind::LongestHistory => 3,
+                FailoverKind::Lossy => 4,
             },
             life: *incarnation,
         }),
@@ -236,6 +252,18 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                 add: node_ids(&m.add)?,
                 remove: node_ids(&m.remove)?,
             },
+            Kind::History(m) => ClusterEntry::History {
+                fence: decode_fence(m.fence.as_ref())?,
+                history: m.history,
+                parent: DataPosition {
+                    history: m.parent,
+                    offset: m.offset,
+                },
+            },
+            Kind::Profile(m) => ClusterEntry::Profile {
+                node: node_id(&m.node)?,
+                profile: decode_profile(m.profile)?,
+            },
             Kind::Failover(m) => ClusterEntry::Failover {
                 fence: decode_fence(m.fence.as_ref())?,
                 to: node_id(&m.to)?,
@@ -243,7 +271,9 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                     0 => FailoverKind::Automatic,
                     1 => FailoverKind::Manual,
                     2 => FailoverKind::Forced,
-                    3.. => return Err(Malformed("kind of failover")),
+                    3 => FailoverKind::LongestHistory,
+                    4 => FailoverKind::Lossy,
+                    5.. => return Err(Malformed("kind of failover")),
                 },
                 incarnation: m.life,
             },

@@ -6,7 +6,8 @@
 mod entry;
 mod state;
 
-use holdfast_topology::state::{Endpoint, Fence, Former, Newcomer};
+use holdfast_topology::election::{DataPlaneReport, DataSource};
+use holdfast_topology::state::{DataPosition, Endpoint, Fence, Former, Newcomer, NodeProfile};
 use holdfast_topology::{ClusterId, MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 use thiserror::Error;
 
@@ -175,6 +176,46 @@ fn decode_former(message: &proto::entry::Former) -> Result<Former, Malformed> {
             .map(|number| slot(*number))
             .collect::<Result<_, Malformed>>()?,
     })
+}
+
+fn encode_profile(profile: NodeProfile) -> proto::Profile {
+    proto::Profile {
+        has_aof: profile.has_aof,
+        is_asynchronous: profile.is_asynchronous,
+        needs_replica: profile.needs_replica,
+        declines_promotion: profile.declines_promotion,
+        wait_ms: profile.wait_ms,
+    }
+}
+
+fn decode_profile(m: Option<proto::Profile>) -> Result<NodeProfile, Malformed> {
+    let m = m.ok_or(Malformed("profile of a node"))?;
+    Ok(NodeProfile {
+        has_aof: m.has_aof,
+        is_asynchronous: m.is_asynchronous,
+        needs_replica: m.needs_replica,
+        declines_promotion: m.declines_promotion,
+        wait_ms: m.wait_ms,
+    })
+}
+
+/// Returns the report that a status message carries.
+pub(crate) fn decode_report(status: &proto::Status) -> DataPlaneReport {
+    DataPlaneReport {
+        source: match status.source {
+            1 => DataSource::Empty,
+            2 => DataSource::Snapshot,
+            3 => DataSource::AppendOnlyFile,
+            4 => DataSource::Memory,
+            0 | 5.. => DataSource::Loading,
+        },
+        position: DataPosition {
+            history: status.history,
+            offset: status.offset,
+        },
+        ready: status.ready,
+        priority: status.priority,
+    }
 }
 
 fn encode_fence(fence: Fence) -> proto::Fence {

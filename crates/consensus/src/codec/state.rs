@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_topology::state::{ClusterState, Migration, MigrationPhase, Node, NodeGroup, OpenSlot, Window};
+use holdfast_topology::state::{
+    Branch, ClusterState, DataPosition, Handover, Lineage, Migration, MigrationPhase, Node, NodeGroup,
+    OpenSlot, Window,
+};
 
 use super::{
-    Malformed, cluster_id, decode_endpoint, decode_former, decode_slots, encode_endpoint, encode_former,
-    encode_slots, migration_id, node_group_id, node_id, node_ids, optional, slot, text,
+    Malformed, cluster_id, decode_endpoint, decode_former, decode_profile, decode_slots, encode_endpoint,
+    encode_former, encode_profile, encode_slots, migration_id, node_group_id, node_id, node_ids, optional,
+    slot, text,
 };
 use crate::proto::{self, Pair, state as message};
 
@@ -25,6 +29,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
         cluster: state.cluster.to_string(),
         index: state.index,
         epoch: state.epoch,
+        lossy_failovers: state.lossy_failovers,
         nodes: state
             .nodes
             .values()
@@ -34,6 +39,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
                 endpoint: Some(encode_endpoint(&node.endpoint)),
                 node_group: node.node_group.to_string(),
                 voter: node.voter,
+                profile: Some(encode_profile(node.profile)),
             })
             .collect(),
         node_groups: state
@@ -48,6 +54,9 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
                 epoch: node_group.epoch,
                 slots: encode_slots(&slots.remove(&node_group.id).unwrap_or_default()),
                 life: node_group.incarnation,
+                history: node_group.lineage.current,
+                branches: node_group.lineage.branches.iter().map(encode_branch).collect(),
+                handover: node_group.lineage.handover as u32,
             })
             .collect(),
         open_slots: state
@@ -99,6 +108,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     let mut decoded = ClusterState::empty(cluster_id(&state.cluster)?);
     decoded.index = state.index;
     decoded.epoch = state.epoch;
+    decoded.lossy_failovers = state.lossy_failovers;
     for m in &state.nodes {
         let node = Node {
             id: node_id(&m.id)?,
@@ -106,6 +116,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             endpoint: decode_endpoint(m.endpoint.as_ref())?,
             node_group: node_group_id(&m.node_group)?,
             voter: m.voter,
+            profile: decode_profile(m.profile)?,
         };
         decoded.put_node(node);
     }
@@ -118,6 +129,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
             in_sync: node_ids(&m.in_sync)?.into_iter().collect(),
             epoch: m.epoch,
             incarnation: m.life,
+            lineage: decode_lineage(m)?,
         };
         decoded.put_node_group(node_group, &decode_slots(&m.slots)?);
     }
@@ -175,6 +187,34 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
         .collect();
     decoded.check().map_err(|_| Malformed("state"))?;
     Ok(decoded)
+}
+
+fn encode_branch(branch: &Branch) -> message::Branch {
+    message::Branch {
+        history: branch.end.history,
+        end: branch.end.offset,
+        is_lossy: branch.is_lossy,
+    }
+}
+
+fn decode_lineage(m: &message::NodeGroup) -> Result<Lineage, Malformed> {
+    let branches = m.branches.iter().map(|branch| Branch {
+        end: DataPosition {
+            history: branch.history,
+            offset: branch.end,
+        },
+        is_lossy: branch.is_lossy,
+    });
+    Ok(Lineage {
+        current: m.history,
+        branches: branches.collect(),
+        handover: match m.handover {
+            0 => Handover::None,
+            1 => Handover::Agreed,
+            2 => Handover::Lossy,
+            3.. => return Err(Malformed("handover of a shard")),
+        },
+    })
 }
 
 fn encode_migration(migration: &Migration) -> message::Migration {

@@ -162,7 +162,7 @@ impl ConsensusEngine {
             node_group.map(|node_group| node_group.epoch),
             self.state.nodes.get(&to).map(|node| node.raft_id),
         ) {
-            let offset = self.report.offset;
+            let offset = self.report.position.offset;
             self.send(
                 to,
                 Payload::ManualFailover(proto::ManualFailover {
@@ -360,24 +360,25 @@ impl ConsensusEngine {
     pub(super) fn send_status(&mut self) {
         let node_group = self.state.node_group_of(self.meta.node);
         let node_group_epoch = node_group.map_or(0, |node_group| node_group.epoch);
-        let follows = node_group.is_some_and(|node_group| node_group.primary != self.meta.node);
         let status = proto::Status {
             sent: self.clock.eager,
             boot: self.meta.boot,
             applied: self.state.index,
             node_group_epoch,
-            offset: self.report.offset,
-            // Report "not ready" while the disk is stuck, because new data would be lost. Also report it until the
-            // restart counter (`boot`) is on disk. If the node restarted before that, it would reuse the counter value,
-            // and the leader would not notice the restart.
-            ready: self.report.ready
-                && self.persisted_number > 0
-                && !self.stuck(self.timing.replace_voter_ms),
+            offset: self.report.position.offset,
+            history: self.report.position.history,
+            // Report no data until the restart counter (`boot`) is on disk. If the node restarted before that, it would
+            // reuse the counter value, and the leader would not notice the restart.
+            ready: self.report.ready && self.persisted_number > 0,
+            source: if self.persisted_number > 0 {
+                self.report.source as u32
+            } else {
+                0
+            },
+            stalled: self.is_stalled || self.stuck(self.timing.replace_voter_ms),
             priority: self.report.priority,
             health: self.health,
             admitted: self.serving.had_lease(node_group_epoch),
-            kept: self.kept == Some(true) || (follows && self.report.ready),
-            loaded: self.kept.is_some() || self.report.ready,
             pass_on: false,
         };
         if self.leadership.is_some() {

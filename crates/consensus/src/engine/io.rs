@@ -2,7 +2,8 @@
 //!
 //! Must not know: which component performs the I/O.
 
-use holdfast_topology::state::{Applied, ClusterChange, ClusterEntry, Endpoint, Rejected, View};
+use holdfast_topology::election::{DataPlaneReport, Verdict};
+use holdfast_topology::state::{Applied, ClusterChange, ClusterEntry, Endpoint, NodeProfile, Rejected, View};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, RaftId, Seeds};
 
 use crate::codec::Malformed;
@@ -25,19 +26,6 @@ pub struct ConsensusConfig {
     pub snapshot_every: u64,
 }
 
-/// The state of this node's data set. The leader uses it to choose a replica for promotion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataPlaneReport {
-    /// This node's replication offset.
-    pub offset: u64,
-    /// True if the data set is complete: loaded, and not in the middle of a full synchronization. A primary must be
-    /// ready to get a lease, and a replica must be ready to be promoted.
-    pub ready: bool,
-    /// The value of `replica-priority`. A node with priority 0 is never promoted. `cluster-replica-no-failover` has the
-    /// same effect as priority 0.
-    pub priority: u32,
-}
-
 /// Identifier that matches a local proposal to its answer.
 pub type Token = u64;
 
@@ -57,13 +45,12 @@ pub enum ConsensusInput {
     },
     /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
-    /// The server reports its replication offset and whether its data set is complete.
+    /// The server reports the state of its data set.
     Report(DataPlaneReport),
-    /// The data files have been loaded.
-    Loaded {
-        /// True if the files held the data that the node had before it restarted.
-        kept: bool,
-    },
+    /// The server reports its settings that decide failovers.
+    Profile(NodeProfile),
+    /// The server reports whether it is unable to answer clients.
+    Stalled(bool),
     /// CLUSTER MEET.
     Meet(BusAddress),
     /// Replaces the configured seeds.
@@ -190,6 +177,13 @@ pub enum ConsensusEvent {
     Down(Vec<NodeId>),
     /// The replicas that hold their node group's data, according to the leader. Other replicas have no data yet.
     Readable(Vec<NodeId>),
+    /// This leader has a new verdict for a node group whose primary does not serve.
+    Election {
+        /// The primary that does not serve.
+        primary: NodeId,
+        /// The verdict.
+        verdict: Verdict,
+    },
     /// The primary is shutting down and asks this replica to take over.
     Offer {
         /// The node group's current epoch.

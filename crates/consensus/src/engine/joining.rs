@@ -651,7 +651,6 @@ impl ConsensusEngine {
             return;
         };
         self.meta = meta;
-        self.kept = Some(false);
         self.learned.clear();
         self.proposals.abandon(&mut self.out);
         self.reset_state(log, state);

@@ -8,19 +8,20 @@
 //! - The cluster state shows that the primary has not restarted since it was promoted.
 //! - The primary's status shows that it has held a lease since it last started.
 //!
-//! Otherwise an in-sync replica takes over. The restarted primary resumes serving only if it is certain that no in-sync
-//! replica has more data.
+//! Otherwise [`holdfast_topology::election`] decides whether the restarted primary or a replica serves.
 //!
 //! Must not know: messages, Raft's log.
 
 use std::collections::BTreeMap;
 
-use holdfast_topology::state::{ClusterEntry, ClusterState, FailoverKind, Fence, Node, NodeGroup};
+use holdfast_topology::election::{self, DataPlaneReport, DataSource, Presence, Verdict};
+use holdfast_topology::state::{ClusterEntry, ClusterState, FailoverKind, Node, NodeGroup};
 use holdfast_topology::{NodeGroupId, NodeId, RaftId};
 
+use super::ConsensusEvent;
 use super::serving::Loss;
 use super::timing::Timing;
-use crate::proto;
+use crate::{codec, proto};
 
 /// The leader's information about a node, taken from the node's latest status.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,14 +37,12 @@ pub(crate) struct Evidence {
     pub applied: u64,
     /// The node group's epoch, as the node sees it.
     epoch: u64,
-    offset: u64,
-    ready: bool,
-    priority: u32,
+    report: DataPlaneReport,
+    /// True if the node cannot answer clients, or cannot write its Raft log.
+    is_stalled: bool,
     /// The config epoch in which the node was last granted a lease as a primary, or 0 if the node has had no lease
     /// since it started.
     admitted: u64,
-    kept: bool,
-    loaded: bool,
     /// Time at which the node was last granted a lease, and the value of its restart counter at that time.
     granted: Option<(u64, u64)>,
 }
@@ -63,6 +62,17 @@ impl Evidence {
     }
 }
 
+/// The election for a node group whose primary is dead or has restarted.
+#[derive(Clone, Copy, Debug)]
+struct Election {
+    /// The node group's epoch.
+    epoch: u64,
+    /// Time at which the election began, on the clock `ConsensusClock::patient`.
+    since: u64,
+    /// The last verdict that was reported to the operator.
+    reported: Option<Verdict>,
+}
+
 /// A leader's state for one term.
 #[derive(Debug)]
 pub(crate) struct Leadership {
@@ -80,6 +90,7 @@ pub(crate) struct Leadership {
     /// The node groups whose failover has been proposed. Each value is the group's epoch at the time of the proposal.
     /// The leader no longer grants leases to the primaries of these groups.
     failing: BTreeMap<NodeGroupId, u64>,
+    elections: BTreeMap<NodeGroupId, Election>,
     /// Version number, incremented whenever `down` or `readable` changes.
     pub health: u64,
     pub down: Vec<RaftId>,
@@ -108,6 +119,7 @@ impl Leadership {
             evidence: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
+            elections: BTreeMap::new(),
             // `health` is the version number of the lists `down` (dead nodes) and `readable` (replicas with data). Its
             // upper bits hold the Raft term, so that two leaders never use the same version number.
             health: (term << 32) + 1,
@@ -161,16 +173,13 @@ impl Leadership {
             boot: status.boot,
             applied: status.applied,
             epoch: status.node_group_epoch,
-            offset: status.offset,
-            ready: status.ready,
-            priority: status.priority,
+            report: codec::decode_report(status),
+            is_stalled: status.stalled,
             admitted: if status.admitted {
                 status.node_group_epoch
             } else {
                 0
             },
-            kept: status.kept,
-            loaded: status.loaded,
             granted: evidence.granted,
         };
         true
@@ -201,7 +210,9 @@ impl Leadership {
         if !fits || !knows || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
             return false;
         }
-        if evidence.cannot_receive(timing) {
+        // A stalled primary keeps its lease unless a replica can take over, because it may still answer some clients.
+        let is_replaceable = || self.in_sync_successor(state, node_group, now, timing).is_some();
+        if evidence.cannot_receive(timing) || (evidence.is_stalled && is_replaceable()) {
             return false; // let the lease expire so that a replica can take over
         }
         // A restarted primary must first apply the whole Raft log. With an outdated in-sync set, it could acknowledge a
@@ -210,8 +221,7 @@ impl Leadership {
         if !evidence.has_data_of(node_group) && status.applied < state.index {
             return false;
         }
-        if !evidence.has_data_of(node_group)
-            && !self.may_resume_after_restart(state, node_group, evidence.kept, now, timing)
+        if !evidence.has_data_of(node_group) && self.elect(state, node_group, now, timing) != Verdict::Resume
         {
             return false;
         }
@@ -221,33 +231,42 @@ impl Leadership {
         true
     }
 
-    /// Returns `true` if a restarted primary may resume serving. Both conditions must hold:
-    ///
-    /// - No in-sync replica can take over now.
-    /// - No in-sync replica can come back later with more data.
-    ///
-    /// `kept` is true if the primary still has its data. Such a primary does not wait for unresponsive replicas.
-    fn may_resume_after_restart(
+    /// Chooses the member that serves a node group whose primary is dead or has restarted.
+    fn elect(&self, state: &ClusterState, node_group: &NodeGroup, now: u64, timing: &Timing) -> Verdict {
+        let election = self.elections.get(&node_group.id);
+        let since = election
+            .filter(|e| e.epoch == node_group.epoch)
+            .map_or(now, |e| e.since);
+        let presence = |id| self.presence(state, id, now, timing);
+        election::elect(state, node_group, presence, now.saturating_sub(since))
+    }
+
+    fn in_sync_successor(
         &self,
         state: &ClusterState,
         node_group: &NodeGroup,
-        kept: bool,
         now: u64,
         timing: &Timing,
-    ) -> bool {
-        let has_less = |id: &NodeId| {
-            let Some(raft_id) = state.nodes.get(id).map(|node| node.raft_id) else {
-                return true;
-            };
-            match self.evidence.get(&raft_id) {
-                Some(replica) if self.alive(raft_id, now, timing) => {
-                    kept || (replica.loaded && !(replica.ready || replica.kept))
-                }
-                Some(_) | None => kept && self.presumed_dead(raft_id, now, timing),
-            }
+    ) -> Option<NodeId> {
+        election::in_sync_successor(node_group, |id| self.presence(state, id, now, timing))
+    }
+
+    fn presence(&self, state: &ClusterState, id: NodeId, now: u64, timing: &Timing) -> Presence {
+        let Some(raft_id) = state.nodes.get(&id).map(|node| node.raft_id) else {
+            return Presence::Absent;
         };
-        node_group.in_sync.iter().all(has_less)
-            && self.choose(state, node_group, !kept, now, timing).is_none()
+        match self.evidence.get(&raft_id) {
+            Some(evidence) if self.alive(raft_id, now, timing) => Presence::Present(DataPlaneReport {
+                priority: if evidence.is_stalled {
+                    0
+                } else {
+                    evidence.report.priority
+                },
+                ..evidence.report
+            }),
+            Some(_) | None if self.presumed_dead(raft_id, now, timing) => Presence::Absent,
+            Some(_) | None => Presence::Unknown,
+        }
     }
 
     /// Returns `true` if the primary holds the authoritative data of `node_group` and has not restarted again.
@@ -266,8 +285,10 @@ impl Leadership {
             return 0;
         };
         let may = match kind {
-            FailoverKind::Automatic => evidence.boot == chosen,
-            FailoverKind::Manual => evidence.ready,
+            FailoverKind::Automatic | FailoverKind::LongestHistory | FailoverKind::Lossy => {
+                evidence.boot == chosen
+            }
+            FailoverKind::Manual => evidence.report.ready,
             FailoverKind::Forced => true,
         };
         if may { evidence.boot } else { 0 }
@@ -405,7 +426,8 @@ impl Leadership {
             let in_sync = node_group.in_sync.contains(id);
             let has_data = match self.evidence.get(&raft_id) {
                 Some(replica) => {
-                    (replica.ready && replica.epoch == node_group.epoch) || (replica.kept && in_sync)
+                    let is_empty = matches!(replica.report.source, DataSource::Loading | DataSource::Empty);
+                    (replica.report.ready && replica.epoch == node_group.epoch) || (!is_empty && in_sync)
                 }
                 None => in_sync,
             };
@@ -416,45 +438,73 @@ impl Leadership {
 
     /// Returns the failovers that are due, and records them so that the affected primaries get no further leases.
     ///
-    /// A failover is due when a primary is dead, has lost its in-memory data, or reports that it cannot serve. Its
-    /// lease must also have expired, and an in-sync replica must be alive.
-    pub(crate) fn failovers(&mut self, state: &ClusterState, now: u64, timing: &Timing) -> Vec<ClusterEntry> {
+    /// A failover is due when a primary is dead, has restarted, or reports that it cannot serve. Its lease must also
+    /// have expired. New verdicts are added to `events`.
+    pub(crate) fn failovers(
+        &mut self,
+        state: &ClusterState,
+        now: u64,
+        timing: &Timing,
+        events: &mut Vec<ConsensusEvent>,
+    ) -> Vec<ClusterEntry> {
         let mut entries = Vec::new();
+        let mut elections = BTreeMap::new();
         for node_group in state.node_groups.values() {
-            let due = match state.nodes.get(&node_group.primary) {
-                Some(primary) => {
-                    let evidence = self.evidence.get(&primary.raft_id);
-                    let restarted = evidence.is_some_and(|e| !e.has_data_of(node_group));
-                    let unfit = evidence.is_some_and(|e| !e.ready);
-                    (restarted || unfit || self.presumed_dead(primary.raft_id, now, timing))
-                        && self.lease_expired(primary.raft_id, now, timing)
-                }
-                None => false,
+            let Some(primary) = state.nodes.get(&node_group.primary) else {
+                continue;
             };
-            if !due || self.failing.get(&node_group.id) == Some(&node_group.epoch) {
+            if node_group.replicas.is_empty() || !self.lease_expired(primary.raft_id, now, timing) {
                 continue;
             }
-            let primary = state
-                .nodes
-                .get(&node_group.primary)
-                .map_or(0, |node| node.raft_id);
-            let is_empty = self
-                .evidence
-                .get(&primary)
-                .is_some_and(|e| self.alive(primary, now, timing) && !e.has_data_of(node_group) && !e.kept);
-            if let Some((to, incarnation)) = self.choose(state, node_group, is_empty, now, timing) {
-                self.failing.insert(node_group.id, node_group.epoch);
-                entries.push(ClusterEntry::Failover {
-                    fence: Fence {
-                        node_group: node_group.id,
-                        epoch: node_group.epoch,
+            let evidence = self.evidence.get(&primary.raft_id);
+            let has_restarted = evidence.is_some_and(|e| !e.has_data_of(node_group));
+            let verdict = if has_restarted || self.presumed_dead(primary.raft_id, now, timing) {
+                let verdict = self.elect(state, node_group, now, timing);
+                let running = self
+                    .elections
+                    .get(&node_group.id)
+                    .filter(|e| e.epoch == node_group.epoch);
+                // Most waits end within a lease period, and are not worth reporting.
+                let since = running.map_or(now, |e| e.since);
+                let mut reported = running.and_then(|e| e.reported);
+                let is_notable = matches!(verdict, Verdict::Promote(..)) || now >= since + timing.lease_ms;
+                if is_notable && reported.replace(verdict) != Some(verdict) {
+                    let primary = primary.id;
+                    events.push(ConsensusEvent::Election { primary, verdict });
+                }
+                let epoch = node_group.epoch;
+                elections.insert(
+                    node_group.id,
+                    Election {
+                        epoch,
+                        since,
+                        reported,
                     },
+                );
+                verdict
+            } else if evidence.is_some_and(|e| e.is_stalled || !e.report.ready)
+                && let Some(to) = self.in_sync_successor(state, node_group, now, timing)
+            {
+                Verdict::Promote(to, FailoverKind::Automatic)
+            } else {
+                continue;
+            };
+            if let Verdict::Promote(to, kind) = verdict
+                && let Some(chosen) = state
+                    .nodes
+                    .get(&to)
+                    .and_then(|node| self.evidence.get(&node.raft_id))
+                && self.failing.insert(node_group.id, node_group.epoch) != Some(node_group.epoch)
+            {
+                entries.push(ClusterEntry::Failover {
+                    fence: node_group.fence(),
                     to,
-                    kind: FailoverKind::Automatic,
-                    incarnation,
+                    kind,
+                    incarnation: chosen.boot,
                 });
             }
         }
+        self.elections = elections;
         entries
     }
 
@@ -485,38 +535,5 @@ impl Leadership {
     /// Records that a proposed failover did not make it into the log.
     pub(crate) fn failover_failed(&mut self, node_group: NodeGroupId) {
         self.failing.remove(&node_group);
-    }
-
-    /// Chooses the replica to promote. Returns its node ID and its restart counter. A candidate must be in sync and
-    /// alive, with complete data and a nonzero priority. The candidate with the highest offset wins. Ties go to the
-    /// lowest priority number, and then to the lowest node ID.
-    ///
-    /// If the primary has no data (`is_empty`), a replica that has only reloaded its data from files is also a
-    /// candidate.
-    fn choose(
-        &self,
-        state: &ClusterState,
-        node_group: &NodeGroup,
-        is_empty: bool,
-        now: u64,
-        timing: &Timing,
-    ) -> Option<(NodeId, u64)> {
-        let in_sync = node_group.in_sync.iter().copied();
-        in_sync
-            .filter_map(|id| {
-                let raft_id = state.nodes.get(&id)?.raft_id;
-                let evidence = self.evidence.get(&raft_id)?;
-                let has_data = evidence.ready || (is_empty && evidence.kept);
-                let fit = self.alive(raft_id, now, timing) && has_data && evidence.priority > 0;
-                let rank = (
-                    !evidence.ready,
-                    std::cmp::Reverse(evidence.offset),
-                    evidence.priority,
-                    id,
-                );
-                fit.then_some((rank, evidence.boot))
-            })
-            .min()
-            .map(|((_, _, _, id), incarnation)| (id, incarnation))
     }
 }

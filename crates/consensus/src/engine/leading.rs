@@ -121,7 +121,7 @@ impl ConsensusEngine {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        for entry in leadership.failovers(&self.state, now, &self.timing) {
+        for entry in leadership.failovers(&self.state, now, &self.timing, &mut self.out.events) {
             if !self.proposals.add(None, entry.clone(), self.ticks) {
                 self.given_up(&entry);
             }

@@ -37,14 +37,15 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, View};
+use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, NodeProfile, View};
 use holdfast_topology::{BusAddress, ClusterId, NodeId, RaftId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
+pub use holdfast_topology::election::DataPlaneReport;
 pub use io::{
-    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, DataPlaneReport,
-    Founding, Outgoing, Persist, ProposeError, Restored, Token,
+    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, Founding, Outgoing,
+    Persist, ProposeError, Restored, Token,
 };
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
@@ -105,8 +106,10 @@ pub struct ConsensusEngine {
     leadership: Option<Leadership>,
     serving: Serving,
     report: DataPlaneReport,
-    /// True if this node still has the data from its previous run. `None` while its files are loading.
-    kept: Option<bool>,
+    /// The server's settings that decide failovers. `None` until the server has reported them.
+    profile: Option<NodeProfile>,
+    /// True while the server is unable to answer clients.
+    is_stalled: bool,
     proposals: Proposals,
     joining: Option<Joining>,
     meeting: BTreeMap<BusAddress, joining::MeetTarget>,
@@ -208,12 +211,9 @@ impl ConsensusEngine {
             relays: Relays::default(),
             agreed: 0,
             leadership: None,
-            report: DataPlaneReport {
-                offset: 0,
-                ready: false,
-                priority: 100,
-            },
-            kept: None,
+            report: DataPlaneReport::default(),
+            profile: None,
+            is_stalled: false,
             joining,
             meeting: BTreeMap::new(),
             founder: false,
@@ -275,10 +275,11 @@ impl ConsensusEngine {
                 self.request_join_if_due();
             }
             ConsensusInput::Report(report) => {
-                self.status_due |= report.ready != self.report.ready;
+                self.status_due |= (report.ready, report.source) != (self.report.ready, self.report.source);
                 self.report = report;
             }
-            ConsensusInput::Loaded { kept } => (self.kept, self.status_due) = (Some(kept), true),
+            ConsensusInput::Profile(profile) => self.profile = Some(profile),
+            ConsensusInput::Stalled(is_stalled) => self.is_stalled = is_stalled,
             ConsensusInput::Meet(address) => self.meet(address),
             ConsensusInput::Seeds(seeds) => self.config.seeds = seeds,
             ConsensusInput::Reset { node, node_group } => self.reset_to_single_node(node, node_group),
@@ -310,6 +311,7 @@ impl ConsensusEngine {
         self.pump();
         self.step_down_if_stuck();
         self.lead();
+        self.announce_profile();
         self.tick_proposals();
         self.tick_joining();
         if self.ticks.is_multiple_of(20) {
@@ -337,6 +339,22 @@ impl ConsensusEngine {
             let node = self.meta.node;
             self.proposals
                 .add(None, ClusterEntry::NodeInfo { node, endpoint }, self.ticks);
+        }
+    }
+
+    /// Proposes an update if this node's profile differs from the one in the cluster state. A single node needs none.
+    fn announce_profile(&mut self) {
+        let (node, nodes) = (self.meta.node, &self.state.nodes);
+        let (Some(profile), Some(known)) = (self.profile, nodes.get(&node)) else {
+            return;
+        };
+        let entry = ClusterEntry::Profile { node, profile };
+        if profile != known.profile
+            && nodes.len() > 1
+            && self.joining.is_none()
+            && !self.proposals.holds(&entry)
+        {
+            self.proposals.add(None, entry, self.ticks);
         }
     }
 

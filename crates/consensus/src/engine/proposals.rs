@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_topology::RaftId;
-use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, FailoverKind, Rejected};
+use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, Rejected};
 
 use super::{ConsensusEngine, ConsensusEvent, ConsensusOutput, ProposeError, Token};
 use crate::codec;
@@ -134,15 +134,7 @@ impl Proposals {
     /// Drops pending automatic failovers when this node loses leadership. The next leader makes its own failover
     /// decisions.
     pub(super) fn drop_failovers(&mut self) {
-        let is_automatic = |entry: &ClusterEntry| {
-            matches!(
-                entry,
-                ClusterEntry::Failover {
-                    kind: FailoverKind::Automatic,
-                    ..
-                }
-            )
-        };
+        let is_automatic = |entry: &ClusterEntry| matches!(entry, ClusterEntry::Failover { kind, .. } if kind.is_automatic());
         self.pending.retain(|_, pending| !is_automatic(&pending.entry));
     }
 
@@ -265,14 +257,8 @@ impl ConsensusEngine {
 
     /// Cleans up when one of this node's proposals will not take effect.
     pub(super) fn given_up(&mut self, entry: &ClusterEntry) {
-        if let (
-            ClusterEntry::Failover {
-                fence,
-                kind: FailoverKind::Automatic,
-                ..
-            },
-            Some(leadership),
-        ) = (entry, &mut self.leadership)
+        if let (ClusterEntry::Failover { fence, kind, .. }, Some(leadership)) = (entry, &mut self.leadership)
+            && kind.is_automatic()
         {
             leadership.failover_failed(fence.node_group);
         }

@@ -309,6 +309,8 @@ impl ConsensusEngine {
                 | ClusterChange::Voters
                 | ClusterChange::Marks
                 | ClusterChange::InSync(_)
+                | ClusterChange::History(_)
+                | ClusterChange::Profile(_)
                 | ClusterChange::Migration(_)
                 | ClusterChange::Acl(_)
                 | ClusterChange::Functions

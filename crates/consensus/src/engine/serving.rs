@@ -119,6 +119,8 @@ impl Serving {
                 | ClusterChange::Marks
                 | ClusterChange::Role(_)
                 | ClusterChange::InSync(_)
+                | ClusterChange::History(_)
+                | ClusterChange::Profile(_)
                 | ClusterChange::Migration(_)
                 | ClusterChange::Acl(_)
                 | ClusterChange::Functions

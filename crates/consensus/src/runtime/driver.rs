@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint};
+use holdfast_topology::election::Verdict;
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverKind, NodeProfile};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
@@ -27,7 +28,8 @@ pub(super) enum DriverCommand {
     Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
     Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
     Report(DataPlaneReport),
-    Loaded(bool),
+    Profile(NodeProfile),
+    Stalled(bool),
     Endpoint(Endpoint),
     ManualFailover(u64, u64),
     Offer(NodeId),
@@ -150,7 +152,8 @@ impl Driver {
                 ConsensusInput::Reset { node, node_group }
             }
             DriverCommand::Report(report) => ConsensusInput::Report(report),
-            DriverCommand::Loaded(kept) => ConsensusInput::Loaded { kept },
+            DriverCommand::Profile(profile) => ConsensusInput::Profile(profile),
+            DriverCommand::Stalled(is_stalled) => ConsensusInput::Stalled(is_stalled),
             DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),
             DriverCommand::ManualFailover(epoch, offset) => ConsensusInput::ManualFailover { epoch, offset },
             DriverCommand::Offer(to) => ConsensusInput::Offer { to },
@@ -236,6 +239,7 @@ impl Driver {
             ConsensusEvent::Halted(why) => tracing::error!(
                 "the cluster's log contains data that this version cannot read ({why}): upgrade this node"
             ),
+            ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
             ConsensusEvent::Changed { .. }
             | ConsensusEvent::ManualFailover { .. }
             | ConsensusEvent::Offer { .. } => {}
@@ -287,4 +291,25 @@ impl Drop for Driver {
             let _ = answer.send(Err(ProposeError::Unknown));
         }
     }
+}
+
+/// Logs the leader's verdict for a node group whose primary does not serve.
+fn log_verdict(primary: NodeId, verdict: Verdict) {
+    let text = match verdict {
+        Verdict::Resume => return,
+        Verdict::Promote(node, FailoverKind::Lossy) => {
+            format!("node {node} takes over. It has the longest history, but it may lack acknowledged writes")
+        }
+        Verdict::Promote(node, _) => format!("node {node} takes over"),
+        Verdict::WaitFor(node) => format!(
+            "waiting for node {node}, which may have newer data (cluster-primary-wait-time, min-in-sync-replicas). \
+             To stop waiting, send CLUSTER FAILOVER FORCE to a replica, or CLUSTER FORGET a lost replica"
+        ),
+        Verdict::Blocked(node) => format!(
+            "node {node} has the longest history, but it cannot be promoted automatically \
+             (cluster-replica-no-failover, replica-priority). Send it CLUSTER FAILOVER FORCE, or CLUSTER FORGET it"
+        ),
+        Verdict::NoCandidate => "no replica with data can be promoted automatically".to_owned(),
+    };
+    tracing::warn!("Primary {primary} is down or has restarted: {text}");
 }

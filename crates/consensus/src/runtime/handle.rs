@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeProfile, ViewCell};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -176,15 +176,14 @@ impl ClusterHandle {
         let _ = self.inputs.try_send(DriverCommand::Report(report));
     }
 
-    /// Reports that the node has loaded its files. `kept` is true if the files contained the data from the node's
-    /// previous run. The leader needs this information when a primary restarts empty: that primary must not serve while
-    /// an in-sync replica might have more data.
-    ///
-    /// Call this once, before the first report with `ready` set.
-    pub fn loaded(&self, kept: bool) {
-        // It is safe to drop this command if the queue is full. The leader then treats the state of this node's data as
-        // unknown.
-        let _ = self.inputs.try_send(DriverCommand::Loaded(kept));
+    /// Reports this node's settings that decide failovers. The request may be dropped, so repeat it.
+    pub fn set_profile(&self, profile: NodeProfile) {
+        let _ = self.inputs.try_send(DriverCommand::Profile(profile));
+    }
+
+    /// Reports whether this node is unable to answer clients. The request may be dropped, so repeat it.
+    pub fn set_stalled(&self, is_stalled: bool) {
+        let _ = self.inputs.try_send(DriverCommand::Stalled(is_stalled));
     }
 
     /// Updates this node's addresses.

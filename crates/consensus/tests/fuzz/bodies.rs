@@ -9,6 +9,7 @@ use holdfast_consensus::engine::{
 };
 use holdfast_consensus::proto::{self, Envelope, envelope::Payload};
 use holdfast_consensus::storage::{MemoryStore, Store};
+use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{ClusterEntry, Endpoint};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
 use prost::Message;
@@ -64,7 +65,8 @@ impl Nodes {
             nodes.engines.push((engine, MemoryStore::default()));
             nodes.perform(usize::from(node), output);
             let report = DataPlaneReport {
-                offset: 5,
+                source: DataSource::Memory,
+                position: Default::default(),
                 ready: true,
                 priority: 100,
             };

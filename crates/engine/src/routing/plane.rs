@@ -9,7 +9,8 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, Rejected, ViewCell};
+use holdfast_topology::election::DataPlaneReport;
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeProfile, Rejected, ViewCell};
 use holdfast_topology::{NodeId, Seeds};
 
 /// The future result of a proposed change.
@@ -122,14 +123,13 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Returns the status of the Raft group.
     fn group(&self) -> GroupStatus;
 
-    /// Reports the state of this node's data: its log offset, whether its dataset is complete (`ready`), and its
-    /// replica priority. A node with priority 0 is never promoted automatically.
-    fn report(&self, offset: u64, ready: bool, priority: u32);
+    /// Reports the state of this node's data, and its settings that decide failovers. Call this several times per
+    /// failover time.
+    fn report(&self, report: DataPlaneReport, profile: NodeProfile);
 
-    /// Reports that the data files are loaded. `kept` is true if the data from this node's previous run was restored.
-    ///
-    /// Call this method before calling `report` with `ready` set to true.
-    fn loaded(&self, kept: bool);
+    /// Reports whether this node is unable to answer clients. A stalled primary is replaced if a replica can take over.
+    /// Call this repeatedly.
+    fn set_stalled(&self, is_stalled: bool);
 
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. One call is not enough: the
     /// caller must repeat the request for as long as it wants the failover.

@@ -157,6 +157,9 @@ fn follow(
         HandshakeStep::Full { id, offset } => {
             tracing::info!("Full resync from master: {id}:{offset}");
             link.needs_full_sync.store(true, Ordering::Release);
+            if let Some(cluster) = replication.hooks() {
+                cluster.before_full_sync(id).map_err(LinkError::Postponed)?;
+            }
             if !everything {
                 tracing::info!("Discarding previously cached master state.");
             }

@@ -39,6 +39,9 @@ pub enum LinkError {
     /// The handshake failed.
     #[error("{0}")]
     Refused(#[from] HandshakeRefusal),
+    /// The cluster does not allow a full sync to replace this replica's data yet.
+    #[error("The full sync is postponed: {0}")]
+    Postponed(String),
     /// A reply line is too long.
     #[error("Bad protocol from MASTER: {0}")]
     Line(#[from] TooLong),

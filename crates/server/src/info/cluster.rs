@@ -1,6 +1,6 @@
 //! The `# Cluster` section of INFO, and the fields of CLUSTER INFO.
 
-use holdfast_cluster::Cluster;
+use holdfast_cluster::{Cluster, in_sync, stall};
 use holdfast_config::Config;
 use holdfast_topology::state::View;
 
@@ -22,6 +22,7 @@ pub fn cluster_info(cluster: &Cluster, config: &Config, view: &View) -> Vec<Info
     out.extend(reason.map(|why| text("cluster_fail_reason", why).help("Why the cluster is down.")));
     topology(cluster, view, &mut out);
     consensus(cluster, view, &mut out);
+    durability(cluster, view, &mut out);
     out.0
 }
 
@@ -59,7 +60,6 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
     let leader = raft.leader.map(|id| id.to_string()).unwrap_or_default();
     let log_status = if raft.is_log_failing { "err" } else { "ok" };
     let voters: Vec<String> = view.state.voters().map(|node| node.id.to_string()).collect();
-    let in_sync = view.my_node_group().map_or(0, |group| group.in_sync.len());
     out.extend([
         counter("cluster_stats_messages_sent", Number, raft.sent).help("Bus messages sent."),
         counter("cluster_stats_messages_received", Number, raft.received).help("Bus messages received."),
@@ -75,6 +75,26 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
         text("cluster_raft_last_write_status", log_status).help("Result of the last Raft log write."),
         gauge("cluster_raft_voters", Number, voters.len()).help("Nodes that vote in the Raft group."),
         text("cluster_raft_voter_ids", voters.join(",")).help("IDs of the voters."),
-        gauge("cluster_in_sync_replicas", Number, in_sync).help("In-sync replicas in this node's group."),
     ]);
+}
+
+fn durability(cluster: &Cluster, view: &View, out: &mut InfoLines) {
+    let members = view.my_node_group().map_or(0, |group| group.in_sync.len());
+    let on_time = members.saturating_sub(cluster.in_sync.overdue());
+    let is_catching_up = in_sync::is_catching_up(cluster, view);
+    let stall = stall::reason(cluster);
+    out.extend([
+        gauge("cluster_in_sync_replicas", Number, on_time).help("In-sync replicas in this node's group."),
+        gauge("cluster_slow_replicas", Number, cluster.in_sync.slow())
+            .help("Replicas of this node that are always slow."),
+        gauge("cluster_catching_up", Flag, is_catching_up)
+            .help("Whether this replica has yet to get in sync."),
+        counter("cluster_lossy_failovers", Number, view.state.lossy_failovers)
+            .help("Failovers in this cluster that may have lost acknowledged writes."),
+        gauge("cluster_stalled", Flag, stall.is_some())
+            .help("Whether this node is unable to answer clients."),
+    ]);
+    out.extend(
+        stall.map(|why| text("cluster_stall_reason", why).help("Why this node is unable to answer clients.")),
+    );
 }

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::former::Former;
+use super::lineage::{DataPosition, HistoryId};
 use super::migration::ReshardBatch;
-use super::node::Endpoint;
+use super::node::{Endpoint, NodeProfile};
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
@@ -37,6 +38,22 @@ pub enum FailoverKind {
     Manual,
     /// CLUSTER FAILOVER FORCE or TAKEOVER: the operator accepts that writes may be lost.
     Forced,
+    /// Started by the leader while no in-sync replica has its data in memory. The replica's history is at least as long
+    /// as that of a member that had every acknowledged write.
+    LongestHistory,
+    /// Started by the leader although the chosen member may lack acknowledged writes. That member may be the restarted
+    /// primary.
+    Lossy,
+}
+
+impl FailoverKind {
+    /// Returns `true` if the leader starts this kind of failover.
+    pub fn is_automatic(self) -> bool {
+        match self {
+            Self::Automatic | Self::LongestHistory | Self::Lossy => true,
+            Self::Manual | Self::Forced => false,
+        }
+    }
 }
 
 /// A fencing token. It records the epoch that a node group had when the proposer decided on a change. The change is
@@ -171,6 +188,22 @@ pub enum ClusterEntry {
         /// Replicas that no longer keep up.
         remove: Vec<NodeId>,
     },
+    /// Records the replication history of a node group's primary. The primary proposes this entry.
+    History {
+        /// The node group and its epoch, as seen by the primary.
+        fence: Fence,
+        /// The primary's history.
+        history: HistoryId,
+        /// The position of the primary's data when that history began.
+        parent: DataPosition,
+    },
+    /// Records the settings of a node that decide failovers.
+    Profile {
+        /// The node.
+        node: NodeId,
+        /// The new settings.
+        profile: NodeProfile,
+    },
     /// Promotes a replica and demotes its primary.
     Failover {
         /// The node group and its epoch, as seen by the proposer.
@@ -283,6 +316,8 @@ impl ClusterEntry {
             | ClusterEntry::SetReplica { .. }
             | ClusterEntry::Detach { .. }
             | ClusterEntry::InSync { .. }
+            | ClusterEntry::History { .. }
+            | ClusterEntry::Profile { .. }
             | ClusterEntry::Failover { .. }
             | ClusterEntry::MigrationBegin { .. }
             | ClusterEntry::MigrationCommit { .. }

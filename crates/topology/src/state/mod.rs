@@ -5,6 +5,7 @@
 //! entry.rs                        log entries           apply/         validates and applies entries, by topic
 //! view.rs                         one node's view       invariants.rs  invariants after every entry
 //! former.rs                       roles and slots from a former Redis Cluster
+//! lineage.rs                      the replication histories of a node group
 //! ```
 //!
 //! This module is pure and deterministic: the same entries produce the same state on every node.
@@ -15,6 +16,7 @@ mod apply;
 mod entry;
 mod former;
 mod invariants;
+mod lineage;
 mod migration;
 mod node;
 mod node_group;
@@ -32,10 +34,11 @@ use bytes::Bytes;
 
 pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
 pub use former::{Former, FormerCluster};
+pub use lineage::{Branch, DataPosition, Handover, HistoryId, Lineage, MAX_BRANCHES};
 pub use migration::{
     MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
 };
-pub use node::{Endpoint, MAX_ADDRESS_BYTES, Node};
+pub use node::{Endpoint, MAX_ADDRESS_BYTES, Node, NodeProfile};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};
 pub use view::{Route, View, ViewCell, ViewReader};
@@ -74,6 +77,8 @@ pub struct ClusterState {
     pub index: u64,
     /// The counter that generates node group epochs (cluster_current_epoch).
     pub epoch: u64,
+    /// Number of failovers that may have lost acknowledged writes ([`FailoverKind::Lossy`]).
+    pub lossy_failovers: u64,
     /// The cluster's members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All node groups, including those without slots.
@@ -117,6 +122,7 @@ impl ClusterState {
             cluster,
             index: 0,
             epoch: 0,
+            lossy_failovers: 0,
             nodes: BTreeMap::new(),
             node_groups: BTreeMap::new(),
             open_slots: BTreeMap::new(),

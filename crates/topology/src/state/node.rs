@@ -44,6 +44,35 @@ impl Endpoint {
     }
 }
 
+/// The settings of a node that decide failovers. They are replicated, because the leader needs them while the node is
+/// down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeProfile {
+    /// True if the node has an append-only file.
+    pub has_aof: bool,
+    /// True with `replication-acks none`.
+    pub is_asynchronous: bool,
+    /// True if `min-in-sync-replicas` is at least 1.
+    pub needs_replica: bool,
+    /// True if the node does not want to be promoted, by its configuration or because it is shutting down.
+    pub declines_promotion: bool,
+    /// The value of `cluster-primary-wait-time`, in ms. `u64::MAX` means forever.
+    pub wait_ms: u64,
+}
+
+impl Default for NodeProfile {
+    /// Returns the profile of a node with the default configuration.
+    fn default() -> Self {
+        Self {
+            has_aof: false,
+            is_asynchronous: false,
+            needs_replica: false,
+            declines_promotion: false,
+            wait_ms: 15_000,
+        }
+    }
+}
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -57,4 +86,6 @@ pub struct Node {
     pub node_group: NodeGroupId,
     /// True if the node is a Raft voter, false if it is a learner.
     pub voter: bool,
+    /// The settings that decide failovers.
+    pub profile: NodeProfile,
 }

@@ -1,7 +1,7 @@
 //! A node group: one primary and its replicas. The group also records which replicas have every acknowledged write
-//! (design D9).
+//! (ADR 0026).
 //!
-//! Must not know: replication offsets. They belong to the data plane.
+//! Must not know: the current replication offsets of the members.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +26,8 @@ pub struct NodeGroup {
     /// The primary's restart counter at the time of its promotion, or 0 if unknown. If the counter is higher now, the
     /// primary has restarted and may have lost its data.
     pub incarnation: u64,
+    /// The replication histories that the group has followed.
+    pub lineage: super::Lineage,
 }
 
 impl NodeGroup {

@@ -42,6 +42,10 @@ pub enum ClusterChange {
     Role(NodeId),
     /// A node group's in-sync set changed.
     InSync(NodeGroupId),
+    /// A node group has a new replication history.
+    History(NodeGroupId),
+    /// The settings of a node that decide failovers changed.
+    Profile(NodeId),
     /// A migration changed its phase.
     Migration(MigrationId),
     /// A user changed.

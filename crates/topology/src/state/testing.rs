@@ -57,7 +57,9 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
     let kind = prop_oneof![
         Just(FailoverKind::Automatic),
         Just(FailoverKind::Manual),
-        Just(FailoverKind::Forced)
+        Just(FailoverKind::Forced),
+        Just(FailoverKind::LongestHistory),
+        Just(FailoverKind::Lossy)
     ];
     prop_oneof![
         (1u8..7, 1u64..9, any_slots()).prop_map(|(id, raft_id, slots)| {
@@ -106,6 +108,24 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             fence,
             add: vec![add],
             remove: remove.into_iter().collect()
+        }),
+        (fences(), 1u64..5, 0u64..9).prop_map(|(fence, history, offset)| ClusterEntry::History {
+            fence,
+            history,
+            parent: super::DataPosition {
+                history: offset % 5,
+                offset
+            }
+        }),
+        (n(), any::<[bool; 4]>(), 0u64..3).prop_map(|(node, flags, wait_ms)| ClusterEntry::Profile {
+            node,
+            profile: super::NodeProfile {
+                has_aof: flags[0],
+                is_asynchronous: flags[1],
+                needs_replica: flags[2],
+                declines_promotion: flags[3],
+                wait_ms
+            }
         }),
         (fences(), n(), kind, 0u64..3).prop_map(|(fence, to, kind, incarnation)| ClusterEntry::Failover {
             fence,

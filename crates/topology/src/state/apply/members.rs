@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterChange, ClusterState, NodeId, Outcome, Rejected};
 use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, NodeGroup};
+use crate::state::{Lineage, NodeProfile};
 
 impl ClusterState {
     /// Adds a node. Does nothing if the node has already joined with the same Raft ID. Rejects the join if the node ID
@@ -41,6 +42,7 @@ impl ClusterState {
             endpoint: newcomer.endpoint.clone(),
             node_group: newcomer.node_group,
             voter: false,
+            profile: NodeProfile::default(),
         });
         let mut changes = vec![ClusterChange::Joined(newcomer.id)];
         if !newcomer.slots.is_empty() {
@@ -135,6 +137,7 @@ impl ClusterState {
                 in_sync: BTreeSet::new(),
                 epoch,
                 incarnation: 0,
+                lineage: Lineage::default(),
             },
         );
     }

@@ -44,6 +44,12 @@ impl ClusterState {
             ClusterEntry::SetReplica { node, primary } => self.set_replica(*node, *primary),
             ClusterEntry::Detach { node, node_group } => self.detach(*node, *node_group),
             ClusterEntry::InSync { fence, add, remove } => self.change_in_sync(*fence, add, remove),
+            ClusterEntry::History {
+                fence,
+                history,
+                parent,
+            } => self.begin_history(*fence, *history, *parent),
+            ClusterEntry::Profile { node, profile } => self.set_profile(*node, *profile),
             ClusterEntry::Failover {
                 fence,
                 to,
@@ -83,10 +89,15 @@ impl ClusterState {
         if !window.note(number) {
             return Err(Rejected::Duplicate);
         }
-        // Reject an `InSync` or `Reshard` entry if a newer proposal from the same node was applied first. An outdated
-        // `InSync` entry could mark a replica as in sync although the primary has stopped waiting for it. An outdated
-        // `Reshard` entry could clear a slot's MIGRATING or IMPORTING state during a migration.
-        if number < window.last && matches!(entry, ClusterEntry::InSync { .. } | ClusterEntry::Reshard(_)) {
+        // Reject these entries if a newer proposal from the same node was applied first. An outdated `InSync` entry
+        // could mark a replica as in sync although the primary has stopped waiting for it. An outdated `History` entry
+        // could replace a newer history. An outdated `Reshard` entry could clear a slot's MIGRATING or IMPORTING state
+        // during a migration.
+        let is_ordered = matches!(
+            entry,
+            ClusterEntry::InSync { .. } | ClusterEntry::History { .. } | ClusterEntry::Reshard(_)
+        );
+        if number < window.last && is_ordered {
             return Err(Rejected::Overtaken);
         }
         let result = self.apply(index, entry);

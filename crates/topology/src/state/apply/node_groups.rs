@@ -1,7 +1,7 @@
-//! Applies entries that change a node's role (primary or replica) or an in-sync set.
+//! Applies entries that change a node's role (primary or replica) or decide later failovers.
 
 use super::{ClusterChange, ClusterState, Fence, NodeGroupId, NodeId, Outcome, Rejected};
-use crate::state::{FailoverKind, MigrationPhase};
+use crate::state::{DataPosition, FailoverKind, Handover, HistoryId, MigrationPhase, NodeProfile};
 
 impl ClusterState {
     pub(super) fn set_replica(&mut self, node: NodeId, primary: NodeId) -> Outcome {
@@ -76,6 +76,27 @@ impl ClusterState {
         Ok(vec![ClusterChange::InSync(fence.node_group)])
     }
 
+    pub(super) fn begin_history(
+        &mut self,
+        fence: Fence,
+        history: HistoryId,
+        parent: DataPosition,
+    ) -> Outcome {
+        if self.fenced(fence)?.lineage.is_current(history) {
+            return Ok(Vec::new());
+        }
+        if let Some(node_group) = self.node_groups.get_mut(&fence.node_group) {
+            node_group.lineage.begin(history, parent);
+        }
+        Ok(vec![ClusterChange::History(fence.node_group)])
+    }
+
+    pub(super) fn set_profile(&mut self, id: NodeId, profile: NodeProfile) -> Outcome {
+        let node = self.nodes.get_mut(&id).ok_or(Rejected::UnknownNode(id))?;
+        let has_changed = std::mem::replace(&mut node.profile, profile) != profile;
+        Ok(Vec::from_iter(has_changed.then_some(ClusterChange::Profile(id))))
+    }
+
     /// Promotes a replica.
     ///
     /// The other in-sync replicas stay in the in-sync set. They have every acknowledged write, and the new primary
@@ -89,19 +110,23 @@ impl ClusterState {
         incarnation: u64,
     ) -> Outcome {
         let node_group = self.fenced(fence)?;
-        if !node_group.replicas.contains(&to) {
+        let resumes = kind == FailoverKind::Lossy && to == node_group.primary;
+        if !node_group.replicas.contains(&to) && !resumes {
             return Err(Rejected::NotReplica(to));
         }
-        match kind {
-            // `incarnation` is the replica's restart counter. The leader sets it to 0 if the replica may be missing
-            // data, for example because it restarted empty.
-            FailoverKind::Automatic | FailoverKind::Manual
-                if incarnation == 0 || !node_group.in_sync.contains(&to) =>
-            {
-                return Err(Rejected::NotInSync(to));
-            }
-            FailoverKind::Automatic | FailoverKind::Manual | FailoverKind::Forced => {}
+        let (needs_in_sync, handover) = match kind {
+            FailoverKind::Automatic | FailoverKind::Manual => (true, Handover::Agreed),
+            FailoverKind::Forced => (false, Handover::Agreed),
+            FailoverKind::LongestHistory | FailoverKind::Lossy => (false, Handover::Lossy),
+        };
+        // `incarnation` is the replica's restart counter. The leader sets it to 0 if the replica may be missing data,
+        // for example because it restarted empty.
+        if (incarnation == 0 && kind != FailoverKind::Forced)
+            || (needs_in_sync && !node_group.in_sync.contains(&to))
+        {
+            return Err(Rejected::NotInSync(to));
         }
+        self.lossy_failovers += u64::from(kind == FailoverKind::Lossy);
         let epoch = self.next_epoch();
         let Some(node_group) = self.node_groups.get_mut(&fence.node_group) else {
             return Err(Rejected::UnknownNodeGroup(fence.node_group));
@@ -109,10 +134,11 @@ impl ClusterState {
         let from = std::mem::replace(&mut node_group.primary, to);
         node_group.epoch = epoch;
         node_group.incarnation = incarnation;
+        node_group.lineage.handover = node_group.lineage.handover.max(handover);
+        node_group.replicas.insert(from);
         node_group.replicas.remove(&to);
         node_group.in_sync.remove(&to);
-        node_group.replicas.insert(from);
-        if kind == FailoverKind::Forced {
+        if !needs_in_sync {
             // The other replicas are not in sync with the new primary, because they may have writes that the new
             // primary lacks.
             node_group.in_sync.clear();

@@ -1,0 +1,136 @@
+//! This node's part in keeping the longest history of its node group (ADR 0048). It reports the position of its data,
+//! records its history as a primary, and keeps a copy of lost writes before a full sync erases them.
+//!
+//! Must not know: how the leader chooses a primary.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_config::{Param, ReplicationAcks};
+use holdfast_log::ReplId;
+use holdfast_persistence::saving;
+use holdfast_topology::election::DataSource;
+use holdfast_topology::state::{ClusterEntry, DataPosition, NodeGroup, NodeProfile};
+use parking_lot::Mutex;
+
+use crate::Cluster;
+
+/// Suffix after `dbfilename` for the snapshot that holds lost writes.
+const LOST_WRITES_SUFFIX: &str = ".lost-writes";
+
+/// What this node knows about the origin of its data.
+#[derive(Debug, Default)]
+pub(crate) struct DataOrigin {
+    /// True if the files had any keys at startup.
+    pub has_loaded_keys: AtomicBool,
+    /// True once this node has served or replicated its node group's data.
+    is_in_memory: AtomicBool,
+    /// The position of the data that was last saved because it has lost writes.
+    saved: Mutex<Option<DataPosition>>,
+}
+
+/// Returns the source and the position of this node's data.
+pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
+    let Cluster { engine, origin, .. } = cluster;
+    if engine.is_loading() {
+        return (DataSource::Loading, DataPosition::default());
+    }
+    if cluster.plane().is_lease_valid() || cluster.replication.follower.is_whole() {
+        origin.is_in_memory.store(true, Ordering::Relaxed);
+    }
+    if origin.is_in_memory.load(Ordering::Relaxed) {
+        let id = cluster.replication.history().id();
+        return (DataSource::Memory, position((id, engine.log.end_offset())));
+    }
+    // Report the position from the files, because the log gets a new replication ID at startup.
+    let files = *cluster.persistence.loading.at_start.lock();
+    let position = files.position.map(position).unwrap_or_default();
+    let source = if position.offset == 0 && !origin.has_loaded_keys.load(Ordering::Relaxed) {
+        DataSource::Empty
+    } else if files.is_aof {
+        DataSource::AppendOnlyFile
+    } else {
+        DataSource::Snapshot
+    };
+    (source, position)
+}
+
+/// Returns this node's settings that decide failovers.
+pub(crate) fn profile(cluster: &Cluster) -> NodeProfile {
+    let config = &cluster.engine.config;
+    NodeProfile {
+        has_aof: config.flag(Param::Appendonly),
+        is_asynchronous: config.replication_acks() == ReplicationAcks::None,
+        needs_replica: config.int(Param::MinInSyncReplicas) > 0,
+        declines_promotion: config.flag(Param::ClusterReplicaNoFailover)
+            || config.int(Param::ReplicaPriority) == 0
+            || cluster.engine.shutdown_elapsed().is_some(),
+        wait_ms: config.cluster_primary_wait_ms(),
+    }
+}
+
+/// Returns the entry that records this primary's history, or `None` if there is nothing to record.
+pub(crate) fn unrecorded(cluster: &Cluster, node_group: &NodeGroup) -> Option<ClusterEntry> {
+    let history = cluster.replication.history();
+    let id = history.id().fingerprint();
+    // Without a lease, this node may be about to be replaced by a member with a longer history.
+    if node_group.replicas.is_empty()
+        || node_group.lineage.is_current(id)
+        || !cluster.plane().is_lease_valid()
+    {
+        return None;
+    }
+    // After a crash, the log continues the files' offset under a replication ID that no other node knows.
+    let loaded = cluster.persistence.loading.at_start.lock().position.map(position);
+    let second = history.second().map(|second| position((second.id, second.end)));
+    let is_known = |parent: &DataPosition| node_group.lineage.length(*parent).is_some();
+    let parent = second
+        .filter(is_known)
+        .or(loaded.filter(|loaded| second.is_none_or(|s| s.offset == loaded.offset)));
+    Some(ClusterEntry::History {
+        fence: node_group.fence(),
+        history: id,
+        parent: parent.or(second).unwrap_or_default(),
+    })
+}
+
+fn position((id, offset): (ReplId, u64)) -> DataPosition {
+    DataPosition {
+        history: id.fingerprint(),
+        offset,
+    }
+}
+
+/// Saves this replica's data if it may hold acknowledged writes that the primary lacks. `incoming` is the primary's
+/// replication ID.
+///
+/// # Errors
+/// Returns a message for the log if the data must not be replaced yet.
+pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<(), String> {
+    let (view, (_, position)) = (cluster.view(), data(cluster));
+    let Some(lineage) = view.my_node_group().map(|group| &group.lineage) else {
+        return Ok(());
+    };
+    let is_known = lineage.length(position).is_some_and(|_| position.offset > 0);
+    if is_known && lineage.current != incoming.fingerprint() {
+        return Err("the primary's history is not in this node's cluster state yet".to_owned());
+    }
+    let mut saved = cluster.origin.saved.lock();
+    if !lineage.has_lost_writes(position) || *saved == Some(position) {
+        return Ok(());
+    }
+    let mut path = saving::path(&cluster.persistence);
+    path.as_mut_os_string().push(LOST_WRITES_SUFFIX);
+    let shown = path.display();
+    saving::save_copy(&cluster.persistence, &path).map_err(|error| {
+        format!(
+            "this node may have the only copy of acknowledged writes, and cannot save it to {shown}: {error}. Repair \
+             the disk, or send CLUSTER RESET to discard the data"
+        )
+    })?;
+    *saved = Some(position);
+    tracing::warn!(
+        "This node has {} bytes of writes that its primary lacks. Its data was saved to {shown} before the full sync",
+        position.offset - lineage.length(position).unwrap_or(0)
+    );
+    Ok(())
+}

@@ -1,0 +1,357 @@
+//! A deterministic simulation of one node group whose members crash, hang, and return with more or less of their data.
+//!
+//! It uses the real [`elect`] and [`ClusterState`], and models logs and files. It checks these rules:
+//!
+//! - No election prefers a member with fewer acknowledged writes to one that is present.
+//! - With `min-in-sync-replicas 1`, no acknowledged write is lost while any member has it.
+//! - No full sync erases acknowledged writes that were not saved first.
+//! - No election waits for longer than the configured time, or for a primary that has no append-only file.
+//!
+//! Set `SIMULATION_SEEDS=100000` for a long run.
+
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+
+use super::*;
+use crate::state::testing::{founded, newcomer, node};
+use crate::state::{ClusterEntry, HistoryId};
+use SeededBug::*;
+
+const NODES: usize = 3;
+/// A run is short enough for the node group to remember all of its histories.
+const TICKS: u64 = 200;
+const TICK_MS: u64 = 100;
+const WAIT_MS: u64 = 1000;
+
+/// A bug that is injected on purpose, to check that the simulation detects it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeededBug {
+    ResumesWithoutComparing,
+    ComparesPlainOffsets,
+    AofHasNoPosition,
+    ErasesWithoutSaving,
+    NeverWaits,
+    WaitsForever,
+    WaitsForPrimaryWithoutAof,
+}
+
+/// A data set. Each write is a unique number.
+#[derive(Clone, Debug, Default)]
+struct Data {
+    history: HistoryId,
+    writes: Vec<u64>,
+}
+
+impl Data {
+    fn position(&self) -> DataPosition {
+        DataPosition {
+            history: self.history,
+            offset: self.writes.len() as u64,
+        }
+    }
+
+    fn shared_with(&self, writes: &[u64]) -> usize {
+        self.writes.iter().zip(writes).take_while(|(a, b)| a == b).count()
+    }
+}
+
+#[derive(Default)]
+struct ModelNode {
+    /// The data in memory. While the node is down, the data that it will load.
+    data: Data,
+    /// The data at some earlier time: the last snapshot, or an old copy of the directory.
+    older: Data,
+    is_reachable: bool,
+    /// True if the node has served or synced since it started.
+    is_in_memory: bool,
+}
+
+struct Simulation {
+    bug: Option<SeededBug>,
+    rng: TestRng,
+    profile: NodeProfile,
+    state: ClusterState,
+    nodes: [ModelNode; NODES],
+    /// The position of the primary's data when its history began.
+    parent: DataPosition,
+    /// The acknowledged writes of the current history.
+    acked: Vec<u64>,
+    /// The acknowledged writes that elections have given up, and that no node has saved.
+    lost: Vec<u64>,
+    waited_ms: u64,
+    elections: u64,
+}
+
+fn id(member: usize) -> NodeId {
+    node(member as u8 + 1)
+}
+
+fn member(id_of: NodeId) -> usize {
+    (0..NODES).find(|member| id(*member) == id_of).unwrap()
+}
+
+impl Simulation {
+    fn new(seed: u64, bug: Option<SeededBug>) -> Self {
+        let profile = NodeProfile {
+            has_aof: seed.is_multiple_of(2),
+            needs_replica: seed.is_multiple_of(3),
+            wait_ms: WAIT_MS,
+            ..NodeProfile::default()
+        };
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        let mut simulation = Self {
+            bug,
+            rng: TestRng::from_seed(RngAlgorithm::ChaCha, &bytes),
+            profile,
+            state: founded(),
+            nodes: Default::default(),
+            parent: DataPosition::default(),
+            acked: Vec::new(),
+            lost: Vec::new(),
+            waited_ms: 0,
+            elections: 0,
+        };
+        for member in 0..NODES {
+            let (node, primary) = (id(member), id(0));
+            if member > 0 {
+                simulation.apply(ClusterEntry::NodeJoin(newcomer(member as u8 + 1, &[])));
+                simulation.apply(ClusterEntry::SetReplica { node, primary });
+            }
+            let has_aof = profile.has_aof || bug == Some(WaitsForPrimaryWithoutAof);
+            let profile = NodeProfile { has_aof, ..profile };
+            simulation.apply(ClusterEntry::Profile { node, profile });
+            simulation.nodes[member].is_reachable = true;
+        }
+        simulation
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        for tick in 0..TICKS {
+            (0..NODES).for_each(|member| self.disturb(member));
+            let primary = member(self.group().primary);
+            let step = match self.nodes[primary].is_reachable && self.nodes[primary].is_in_memory {
+                true => self.serve(primary),
+                false => self.hold_election(primary),
+            };
+            step.map_err(|what| format!("tick {tick}: {what}"))?;
+        }
+        Ok(())
+    }
+
+    fn group(&self) -> &NodeGroup {
+        self.state.node_group_of(id(0)).unwrap()
+    }
+
+    fn apply(&mut self, entry: ClusterEntry) {
+        self.state.apply(self.state.index + 1, &entry).unwrap();
+    }
+
+    fn chance(&mut self, one_in: u32) -> bool {
+        self.rng.next_u32().is_multiple_of(one_in)
+    }
+
+    fn disturb(&mut self, member: usize) {
+        let event = self.rng.next_u32() % 100;
+        let node = &mut self.nodes[member];
+        match event {
+            0..10 => node.is_reachable = true,
+            10..12 => node.is_reachable = false,
+            12..15 => node.older = node.data.clone(),
+            // The node crashes. It will return with its files, with an old copy of them, or with nothing.
+            15..19 => {
+                (node.is_reachable, node.is_in_memory) = (false, false);
+                if event == 15 {
+                    node.data = Data::default();
+                } else if event == 16 || !self.profile.has_aof {
+                    node.data = node.older.clone();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Runs one write on the primary, after it has recorded its history and updated its in-sync set.
+    fn serve(&mut self, primary: usize) -> Result<(), String> {
+        self.waited_ms = 0;
+        let (fence, history) = (self.group().fence(), self.nodes[primary].data.history);
+        let parent = self.parent;
+        self.apply(ClusterEntry::History {
+            fence,
+            history,
+            parent,
+        });
+        let write = self.rng.next_u64();
+        self.nodes[primary].data.writes.push(write);
+        // A write that is still on its way when the primary fails.
+        if self.chance(4) {
+            return Ok(());
+        }
+        let (mut add, mut remove) = (Vec::new(), Vec::new());
+        for replica in (0..NODES).filter(|member| *member != primary) {
+            if self.nodes[replica].is_reachable && !self.chance(5) {
+                self.sync(replica, primary)?;
+                add.push(id(replica));
+            } else {
+                remove.push(id(replica));
+            }
+        }
+        if !(self.profile.needs_replica && add.is_empty()) {
+            self.apply(ClusterEntry::InSync { fence, add, remove });
+            self.acked.clone_from(&self.nodes[primary].data.writes);
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self, replica: usize, primary: usize) -> Result<(), String> {
+        let old = &self.nodes[replica].data;
+        if self.group().lineage.has_lost_writes(old.position()) && self.bug != Some(ErasesWithoutSaving) {
+            self.lost.retain(|write| !old.writes.contains(write));
+        }
+        if old.writes.iter().any(|write| self.lost.contains(write)) {
+            return Err(format!(
+                "node {replica} at {:?} erases acknowledged writes",
+                old.position()
+            ));
+        }
+        self.nodes[replica].data = self.nodes[primary].data.clone();
+        self.nodes[replica].is_in_memory = true;
+        Ok(())
+    }
+
+    fn report(&self, member: usize) -> DataPlaneReport {
+        let node = &self.nodes[member];
+        let source = match (
+            node.is_in_memory,
+            node.data.writes.is_empty(),
+            self.profile.has_aof,
+        ) {
+            (true, ..) => DataSource::Memory,
+            (false, true, _) => DataSource::Empty,
+            (false, false, true) => DataSource::AppendOnlyFile,
+            (false, false, false) => DataSource::Snapshot,
+        };
+        let mut position = node.data.position();
+        match self.bug {
+            Some(ComparesPlainOffsets) => position.history = self.group().lineage.current,
+            Some(AofHasNoPosition) if source == DataSource::AppendOnlyFile => {
+                position = DataPosition::default()
+            }
+            _ => {}
+        }
+        DataPlaneReport {
+            source,
+            position,
+            ready: node.is_in_memory,
+            priority: 100,
+        }
+    }
+
+    fn hold_election(&mut self, primary: usize) -> Result<(), String> {
+        let presence = |id| match self.nodes[member(id)].is_reachable {
+            true => Presence::Present(self.report(member(id))),
+            false => Presence::Absent,
+        };
+        let waited_ms = if self.bug == Some(WaitsForever) {
+            0
+        } else {
+            self.waited_ms
+        };
+        let waited_ms = if self.bug == Some(NeverWaits) {
+            u64::MAX
+        } else {
+            waited_ms
+        };
+        let mut verdict = elect(&self.state, self.group(), presence, waited_ms);
+        let is_in_sync = matches!(verdict, Verdict::Promote(_, FailoverKind::Automatic));
+        if self.bug == Some(ResumesWithoutComparing) && self.nodes[primary].is_reachable && !is_in_sync {
+            verdict = Verdict::Resume;
+        }
+        let winner = match verdict {
+            Verdict::Resume => primary,
+            Verdict::Promote(to, kind) => {
+                let (fence, incarnation) = (self.group().fence(), 1);
+                self.apply(ClusterEntry::Failover {
+                    fence,
+                    to,
+                    kind,
+                    incarnation,
+                });
+                member(to)
+            }
+            Verdict::WaitFor(_) => return self.check_wait(),
+            Verdict::NoCandidate => return Ok(()),
+            Verdict::Blocked(_) => return Err("every member may be promoted".into()),
+        };
+        let kept = self.nodes[winner].data.shared_with(&self.acked);
+        let counts = |node: &&ModelNode| node.is_reachable || self.profile.needs_replica;
+        if self
+            .nodes
+            .iter()
+            .filter(counts)
+            .any(|node| node.data.shared_with(&self.acked) > kept)
+        {
+            return Err(format!("{verdict:?}, although another member has more"));
+        }
+        self.lost.extend(self.acked.split_off(kept));
+        self.elections += 1;
+        self.lost
+            .retain(|write| !self.nodes[winner].data.writes.contains(write));
+        self.parent = self.nodes[winner].data.position();
+        self.nodes[winner].data.history = self.rng.next_u64();
+        self.nodes[winner].is_in_memory = true;
+        self.serve(winner)
+    }
+
+    fn check_wait(&mut self) -> Result<(), String> {
+        let lineage = &self.group().lineage;
+        let has_live_copy = |node: &ModelNode| {
+            let length = lineage.length(node.data.position());
+            let is_longest = self
+                .nodes
+                .iter()
+                .all(|other| lineage.length(other.data.position()) < length || other.is_in_memory);
+            node.is_reachable && node.is_in_memory && length.is_some() && is_longest
+        };
+        let is_useless = !self.profile.has_aof && self.nodes.iter().any(has_live_copy);
+        if !self.profile.needs_replica && (self.waited_ms >= WAIT_MS || is_useless) {
+            return Err(format!("still waiting after {} ms", self.waited_ms));
+        }
+        self.waited_ms += TICK_MS;
+        Ok(())
+    }
+}
+
+#[test]
+fn elections_keep_the_longest_history() {
+    let seeds = std::env::var("SIMULATION_SEEDS").map_or(600, |seeds| seeds.parse().unwrap());
+    let (mut elections, mut lossy) = (0, 0);
+    for seed in 0..seeds {
+        let mut simulation = Simulation::new(seed, None);
+        assert_eq!(simulation.run(), Ok(()), "seed {seed}");
+        elections += simulation.elections;
+        lossy += simulation.state.lossy_failovers;
+    }
+    println!("{seeds} seeds, {elections} elections, {lossy} of them lossy");
+    assert!(
+        elections > 5 * seeds && lossy > seeds / 2,
+        "the faults are severe enough"
+    );
+}
+
+#[test]
+fn a_bug_in_any_rule_is_found() {
+    for bug in [
+        ResumesWithoutComparing,
+        ComparesPlainOffsets,
+        AofHasNoPosition,
+        ErasesWithoutSaving,
+        NeverWaits,
+        WaitsForever,
+        WaitsForPrimaryWithoutAof,
+    ] {
+        let seed = (0..2000).find(|seed| Simulation::new(*seed, Some(bug)).run().is_err());
+        println!("{bug:?}: found by seed {seed:?}");
+        assert!(seed.is_some(), "{bug:?} was not found");
+    }
+}

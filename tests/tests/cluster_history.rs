@@ -1,0 +1,269 @@
+//! Tests which member serves a shard after a failure: the rules under "Failover" in `docs/cluster.md`.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::ask::info;
+use holdfast_tests::client::Client;
+use holdfast_tests::faults::Failing;
+use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::reply::Reply;
+use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::wait::wait_until;
+use nix::sys::signal::Signal;
+
+const AOF: (&str, &str) = ("appendonly", "yes");
+
+/// A primary with all slots, its in-sync replica, and a third voter. The key `k` has the value `first`.
+struct Shard {
+    primary: Node,
+    replica: Node,
+    voter: Node,
+}
+
+impl Shard {
+    fn start(directives: &[(&str, &str)]) -> Result<Shard> {
+        // A node can stall on a busy machine, and must not be declared dead for it.
+        let mut all = vec![
+            ("repl-diskless-sync-delay", "0"),
+            ("cluster-failover-time", "2000"),
+            ("cluster-primary-wait-time", "forever"),
+        ];
+        all.extend(directives);
+        let Ok([primary, replica, voter]) = <[Node; 3]>::try_from(nodes::start(3, &all)?) else {
+            anyhow::bail!("three nodes were started");
+        };
+        primary.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+        replica.text(&["CLUSTER", "REPLICATE", &primary.text(&["CLUSTER", "MYID"])?])?;
+        for node in [&primary, &replica, &voter] {
+            wait_for_field(node, "cluster_raft_voters:3")?;
+        }
+        wait_for_field(&primary, "cluster_in_sync_replicas:1")?;
+        wait_until("the primary serves", || {
+            Ok(primary.call(&["SET", "k", "first"])? == Reply::ok())
+        })?;
+        wait_for_field(&replica, "cluster_in_sync_replicas:1")?;
+        Ok(Shard {
+            primary,
+            replica,
+            voter,
+        })
+    }
+
+    /// Suspends the replica, and writes until the primary has removed it from the in-sync set.
+    fn write_without_replica(&self, value: &str) -> Result<()> {
+        self.replica.server()?.signal(Signal::SIGSTOP)?;
+        ensure!(self.primary.call(&["SET", "other", value])? == Reply::ok());
+        wait_for_field(&self.primary, "cluster_in_sync_replicas:0")
+    }
+
+    fn resume_replica(&self) -> Result<()> {
+        self.replica.server()?.signal(Signal::SIGCONT)
+    }
+
+    /// Waits until the leader has logged that an election is waiting. The replica may be suspended.
+    fn wait_for_verdict(&self, text: &str) -> Result<()> {
+        let nodes = [&self.primary, &self.replica, &self.voter];
+        wait_until(text, || Ok(nodes.iter().any(|node| node.log().contains(text))))
+    }
+}
+
+fn wait_for_field(node: &Node, line: &str) -> Result<()> {
+    wait_until(line, || {
+        Ok(node
+            .text(&["CLUSTER", "INFO"])?
+            .lines()
+            .any(|found| found == line))
+    })
+}
+
+/// Waits until `node` serves as the primary, and checks its value of `k`.
+fn ensure_serves(node: &Node, value: &str) -> Result<()> {
+    let mut reply = Reply::ok();
+    wait_until("the node serves", || {
+        reply = node.call(&["GET", "k"])?;
+        Ok(!reply.is_error())
+    })?;
+    ensure!(reply.text() == Some(value), "{reply:?}\n{}", node.log());
+    Ok(())
+}
+
+fn wait_until_follows(node: &Node) -> Result<()> {
+    wait_until("the node follows", || {
+        Ok(node
+            .text(&["INFO", "replication"])?
+            .contains("master_link_status:up"))
+    })
+}
+
+fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to)?;
+    for file in std::fs::read_dir(from)? {
+        let file = file?;
+        std::fs::copy(file.path(), to.join(file.file_name()))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_late_replica_replaces_a_primary_without_aof_and_is_not_erased() -> Result<()> {
+    let mut shard = Shard::start(&[])?;
+    shard.write_without_replica("1")?;
+    shard.primary.kill();
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "first")?;
+    wait_for_field(&shard.voter, "cluster_lossy_failovers:1")?;
+    shard.primary.restart()?;
+    wait_until_follows(&shard.primary)?;
+    ensure_serves(&shard.replica, "first")
+}
+
+#[test]
+fn a_primary_that_returns_with_an_old_snapshot_waits_for_its_replica() -> Result<()> {
+    let mut shard = Shard::start(&[])?;
+    shard.primary.text(&["SAVE"])?;
+    shard.primary.text(&["SET", "k", "second"])?;
+    shard.write_without_replica("1")?;
+    shard.primary.restart()?;
+    shard.wait_for_verdict("waiting for node")?;
+    ensure!(shard.primary.call(&["GET", "k"])?.is_error());
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "second")
+}
+
+#[test]
+fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
+    let mut shard = Shard::start(&[AOF])?;
+    let (files, copy) = (shard.primary.dir().join("appendonlydir"), tempfile::tempdir()?);
+    copy_folder(&files, copy.path())?;
+    shard.primary.text(&["SET", "k", "second"])?;
+    shard.primary.server()?.signal(Signal::SIGSTOP)?;
+    shard.replica.kill();
+    shard.primary.kill();
+    std::fs::remove_dir_all(&files)?;
+    copy_folder(copy.path(), &files)?;
+    shard.replica.restart()?;
+    shard.wait_for_verdict("waiting for node")?;
+    shard.primary.restart()?;
+    ensure_serves(&shard.replica, "second")?;
+    wait_for_field(&shard.replica, "cluster_lossy_failovers:0")
+}
+
+#[test]
+fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()> {
+    let mut shard = Shard::start(&[AOF, ("cluster-primary-wait-time", "500")])?;
+    shard.write_without_replica("1")?;
+    // The suspended replica would find a small write in its socket, so close its connection first.
+    shard.primary.call(&["CLIENT", "KILL", "TYPE", "replica"])?;
+    wait_until("the link is closed", || {
+        Ok(info(&mut shard.primary.connect()?, "replication", "connected_slaves")? == "0")
+    })?;
+    shard.primary.text(&["SET", "k", "second"])?;
+    shard.primary.kill();
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "first")?;
+    shard.primary.restart()?;
+    wait_until_follows(&shard.primary)?;
+    let dir = tempfile::tempdir()?;
+    std::fs::copy(
+        shard.primary.dir().join("dump.rdb.lost-writes"),
+        dir.path().join("dump.rdb"),
+    )?;
+    let reader = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
+    ensure!(reader.connect()?.text(&["GET", "k"])? == "second");
+    Ok(())
+}
+
+#[test]
+fn with_a_required_replica_a_late_one_is_promoted_without_loss() -> Result<()> {
+    let mut shard = Shard::start(&[AOF, ("min-in-sync-replicas", "1")])?;
+    shard.replica.server()?.signal(Signal::SIGSTOP)?;
+    ensure!(
+        shard.primary.call(&["SET", "other", "1"]).is_err(),
+        "the outcome is unknown"
+    );
+    wait_for_field(&shard.primary, "cluster_in_sync_replicas:0")?;
+    ensure!(shard.primary.text(&["GET", "k"])? == "first");
+    shard.primary.kill();
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "first")?;
+    wait_for_field(&shard.replica, "cluster_lossy_failovers:0")
+}
+
+#[test]
+fn a_primary_whose_disk_hangs_is_replaced() -> Result<()> {
+    let shard = Shard::start(&[AOF, ("appendfsync", "always")])?;
+    let _hung = Failing::begin(
+        shard.primary.server()?,
+        "fsync,fdatasync",
+        None,
+        "delay_enter=20s",
+    )?;
+    let mut writer = shard.primary.connect()?;
+    writer.send(&["SET", "other", "1"])?;
+    ensure_serves(&shard.replica, "first")?;
+    ensure!(
+        shard
+            .primary
+            .log()
+            .contains("because the append-only file takes no writes")
+    );
+    Ok(())
+}
+
+#[test]
+fn a_primary_with_an_endless_script_is_replaced() -> Result<()> {
+    let shard = Shard::start(&[("busy-reply-threshold", "100")])?;
+    let mut runner = shard.primary.connect()?;
+    runner.send(&["EVAL", "while true do end", "1", "k"])?;
+    ensure_serves(&shard.replica, "first")
+}
+
+#[test]
+fn writes_do_not_wait_for_a_replica_that_declines_promotion_or_shuts_down() -> Result<()> {
+    // A write that waited for the replica would time out.
+    let mut shard = Shard::start(&[("replica-lag-max", "6000000"), ("cluster-failover-time", "6000")])?;
+    let decline = |value| {
+        shard
+            .replica
+            .text(&["CONFIG", "SET", "cluster-replica-no-failover", value])
+    };
+    decline("yes")?;
+    wait_for_field(&shard.primary, "cluster_in_sync_replicas:0")?;
+    let mut writer = shard.primary.connect()?;
+    shard.replica.server()?.signal(Signal::SIGSTOP)?;
+    ensure!(writer.call(&["SET", "k", "second"])? == Reply::ok());
+    ensure!(writer.call(&["WAIT", "1", "50"])? == Reply::Integer(0));
+    shard.resume_replica()?;
+    ensure!(writer.call(&["WAIT", "1", "0"])? == Reply::Integer(1));
+    decline("no")?;
+    wait_for_field(&shard.replica, "cluster_in_sync_replicas:1")?;
+    shard.replica.end()?;
+    ensure!(writer.call(&["SET", "k", "third"])? == Reply::ok());
+    Ok(())
+}
+
+#[test]
+fn a_planned_failover_redirects_blocked_clients() -> Result<()> {
+    let shard = Shard::start(&[])?;
+    for (old, new) in [(&shard.primary, &shard.replica), (&shard.replica, &shard.primary)] {
+        let mut clients: Vec<Client> = (0..16).map(|_| old.connect()).collect::<Result<_>>()?;
+        clients
+            .iter_mut()
+            .try_for_each(|client| client.send(&["BLPOP", "q", "0"]))?;
+        wait_until("all clients block", || {
+            Ok(info(&mut old.connect()?, "clients", "blocked_clients")? == "16")
+        })?;
+        new.text(&["CLUSTER", "FAILOVER"])?;
+        for client in &mut clients {
+            let reply = client.receive()?;
+            ensure!(
+                matches!(&reply, Reply::Error(text) if text.starts_with(b"MOVED")),
+                "{reply:?}"
+            );
+        }
+        ensure_serves(new, "first")?;
+        wait_for_field(old, "cluster_catching_up:0")?;
+    }
+    Ok(())
+}
