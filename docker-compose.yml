@@ -39,7 +39,8 @@ x-node: &node
       --cluster-announce-client-ipv4 127.0.0.1
       --cluster-announce-client-external-only yes
   healthcheck:
-    test: redis-cli cluster info | grep cluster_state:ok
+    # A replica is healthy once it can take over.
+    test: redis-cli cluster info | grep -c -e cluster_state:ok -e cluster_catching_up:0 | grep -x 2
 
 x-member: &member
   <<: *common
