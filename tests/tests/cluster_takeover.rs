@@ -8,7 +8,8 @@ use holdfast_tests::wait::wait_until;
 #[test]
 fn replica_takes_over_from_a_dead_primary() -> Result<()> {
     let mut nodes = nodes::one_shard(1)?;
-    for node in &nodes {
+    for node in &mut nodes {
+        node.set("cluster-replica-no-failover", "yes");
         ensure!(node.text(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"])? == "OK");
     }
     for (dead, successor, how) in [(0, 1, "FORCE"), (1, 0, "TAKEOVER")] {

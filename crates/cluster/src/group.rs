@@ -17,7 +17,7 @@ use holdfast_consensus::storage::StoreError;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeGroup, NodeProfile, View, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
@@ -312,7 +312,7 @@ impl ControlPlane for RaftControlPlane {
         }
     }
 
-    fn report(&self, report: DataPlaneReport, profile: NodeProfile) {
+    fn report(&self, report: DataPlaneReport, profile: FailoverProfile) {
         self.handle.set_profile(profile);
         self.handle.report(report);
     }

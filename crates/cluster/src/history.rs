@@ -9,7 +9,7 @@ use holdfast_config::{Param, ReplicationAcks};
 use holdfast_log::ReplId;
 use holdfast_persistence::saving;
 use holdfast_topology::election::DataSource;
-use holdfast_topology::state::{ClusterEntry, DataPosition, NodeGroup, NodeProfile};
+use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
 use parking_lot::Mutex;
 
 use crate::Cluster;
@@ -55,9 +55,9 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
 }
 
 /// Returns this node's settings that decide failovers.
-pub(crate) fn profile(cluster: &Cluster) -> NodeProfile {
+pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
     let config = &cluster.engine.config;
-    NodeProfile {
+    FailoverProfile {
         has_aof: config.flag(Param::Appendonly),
         is_asynchronous: config.replication_acks() == ReplicationAcks::None,
         needs_replica: config.int(Param::MinInSyncReplicas) > 0,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_topology::election::DataPlaneReport;
 use holdfast_topology::state::{
-    Applied, ClusterEntry, ClusterState, Endpoint, Newcomer, NodeProfile, View, ViewCell,
+    Applied, ClusterEntry, ClusterState, Endpoint, FailoverProfile, Newcomer, View, ViewCell,
 };
 use holdfast_topology::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
 use parking_lot::Mutex;
@@ -131,7 +131,7 @@ impl ControlPlane for Agreed {
         }
     }
 
-    fn report(&self, _: DataPlaneReport, _: NodeProfile) {}
+    fn report(&self, _: DataPlaneReport, _: FailoverProfile) {}
 
     fn set_stalled(&self, _: bool) {}
 

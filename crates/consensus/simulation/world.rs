@@ -12,7 +12,7 @@ use holdfast_consensus::proto::envelope::Payload;
 use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{
-    Applied, ClusterEntry, DataPosition, Endpoint, Fence, NodeGroup, NodeProfile,
+    Applied, ClusterEntry, DataPosition, Endpoint, FailoverProfile, Fence, NodeGroup,
 };
 use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
@@ -345,10 +345,10 @@ impl World {
         self.say(|| format!("n{node} starts"));
         self.perform(node, output);
         // No copy may be lost in these scenarios, so elections wait without a limit.
-        let profile = NodeProfile {
+        let profile = FailoverProfile {
             has_aof: self.machines[node].persists,
             wait_ms: u64::MAX,
-            ..NodeProfile::default()
+            ..FailoverProfile::default()
         };
         self.input(node, ConsensusInput::Profile(profile));
         self.report(node);

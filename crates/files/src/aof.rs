@@ -14,4 +14,4 @@ pub use commands::{Commands, write_commands};
 pub use dir::{AofDir, AofDirError, Unnamed};
 pub use increment::{Increment, IncrementTail, ending};
 pub use manifest::{AofPart, Manifest, ManifestError, PartKind};
-pub use read::{AofError, AofItem, AofReader, Mark, Note};
+pub use read::{AofError, AofItem, AofReader, Note, PositionMark};

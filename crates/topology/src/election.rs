@@ -12,7 +12,7 @@ mod simulation;
 use std::cmp::Reverse;
 
 use crate::NodeId;
-use crate::state::{ClusterState, DataPosition, FailoverKind, Handover, NodeGroup, NodeProfile};
+use crate::state::{ClusterState, DataPosition, FailoverKind, FailoverProfile, Handover, NodeGroup};
 
 /// Where a node's data set came from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub enum Verdict {
 /// A member of the node group, with the facts that the election compares.
 struct Member {
     id: NodeId,
-    profile: NodeProfile,
+    profile: FailoverProfile,
     presence: Presence,
     is_primary: bool,
     /// True if the member had every acknowledged write before the failure.
@@ -217,7 +217,7 @@ fn contender<'m>(group: &NodeGroup, member: &'m Member) -> Option<Contender<'m>>
 
 /// Returns how long the election waits for a `missing` member before it settles for `best`, in ms. `policy` is the
 /// profile of the group's primary.
-fn wait_ms(policy: &NodeProfile, best: &Contender<'_>, missing: &Member) -> u64 {
+fn wait_ms(policy: &FailoverProfile, best: &Contender<'_>, missing: &Member) -> u64 {
     let is_loading = matches!(missing.presence, Presence::Present(_));
     // The first two waits need no time limit: the leader soon knows the member, and a load finishes. With
     // `min-in-sync-replicas`, the operator has chosen an outage over any loss.

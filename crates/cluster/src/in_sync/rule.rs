@@ -58,7 +58,7 @@ pub struct Replica {
 
 /// The directives that decide membership.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct InSyncLimits {
     /// The value of `replica-lag-max`, in ms.
     pub max_lag_ms: u64,
     /// The value of `min-in-sync-replicas`.
@@ -160,8 +160,8 @@ impl Rule {
     /// Decides which of `replicas` should join or leave the in-sync set. The interval between calls must be much
     /// shorter than `replica-lag-max`. `clock_ms` is the monotonic time. `end` is the log offset at which the last data
     /// change ends.
-    pub fn step(&mut self, clock_ms: u64, end: u64, limits: Limits, replicas: &[Replica]) -> Due {
-        let Limits { max_lag_ms, least } = limits;
+    pub fn step(&mut self, clock_ms: u64, end: u64, limits: InSyncLimits, replicas: &[Replica]) -> Due {
+        let InSyncLimits { max_lag_ms, least } = limits;
         let passed = clock_ms.saturating_sub(self.clock_ms.replace(clock_ms).unwrap_or(clock_ms));
         let passed = passed.min(MAX_STEP_MS);
         self.now_ms += passed;
@@ -372,7 +372,7 @@ mod tests {
                 declines_promotion: false,
             };
             let replicas = [self.replica, fast];
-            let limits = Limits {
+            let limits = InSyncLimits {
                 max_lag_ms: LAG_MS,
                 least: self.least,
             };

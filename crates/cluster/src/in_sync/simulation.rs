@@ -20,7 +20,7 @@ use holdfast_topology::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::rule::{Due, Limits, Replica, Rule};
+use super::rule::{Due, InSyncLimits, Replica, Rule};
 use SeededBug::*;
 
 const NODES: usize = 3;
@@ -336,7 +336,7 @@ impl NodeGroupSimulation {
         };
         let replicas: Vec<_> = (0..NODES).filter(|other| *other != me).map(replica).collect();
         let end = node.log.len() as u64;
-        let limits = Limits {
+        let limits = InSyncLimits {
             max_lag_ms: MAX_LAG_MS,
             least: if self.bug == Some(RemovesLastMember) {
                 0

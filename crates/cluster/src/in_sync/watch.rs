@@ -22,7 +22,7 @@ use holdfast_topology::state::{ClusterEntry, NodeGroup, View};
 use parking_lot::Mutex;
 
 use super::messages::HeldMessages;
-use super::rule::{Due, Limits, Replica, Rule};
+use super::rule::{Due, InSyncLimits, Replica, Rule};
 use super::{connected, declines_promotion};
 use crate::{Cluster, history};
 
@@ -319,7 +319,7 @@ impl Inner {
         });
         let replicas: Vec<Replica> = replicas.collect();
         let max_lag_ms = u64::try_from(cluster.engine.config.int(Param::ReplicaLagMax)).unwrap_or(0);
-        let limits = Limits {
+        let limits = InSyncLimits {
             max_lag_ms,
             least: self.least,
         };

@@ -7,7 +7,7 @@ mod entry;
 mod state;
 
 use holdfast_topology::election::{DataPlaneReport, DataSource};
-use holdfast_topology::state::{DataPosition, Endpoint, Fence, Former, Newcomer, NodeProfile};
+use holdfast_topology::state::{DataPosition, Endpoint, FailoverProfile, Fence, Former, Newcomer};
 use holdfast_topology::{ClusterId, MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 use thiserror::Error;
 
@@ -178,7 +178,7 @@ fn decode_former(message: &proto::entry::Former) -> Result<Former, Malformed> {
     })
 }
 
-fn encode_profile(profile: NodeProfile) -> proto::Profile {
+fn encode_profile(profile: FailoverProfile) -> proto::Profile {
     proto::Profile {
         has_aof: profile.has_aof,
         is_asynchronous: profile.is_asynchronous,
@@ -188,9 +188,9 @@ fn encode_profile(profile: NodeProfile) -> proto::Profile {
     }
 }
 
-fn decode_profile(m: Option<proto::Profile>) -> Result<NodeProfile, Malformed> {
+fn decode_profile(m: Option<proto::Profile>) -> Result<FailoverProfile, Malformed> {
     let m = m.ok_or(Malformed("profile of a node"))?;
-    Ok(NodeProfile {
+    Ok(FailoverProfile {
         has_aof: m.has_aof,
         is_asynchronous: m.is_asynchronous,
         needs_replica: m.needs_replica,

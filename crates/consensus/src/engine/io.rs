@@ -3,7 +3,9 @@
 //! Must not know: which component performs the I/O.
 
 use holdfast_topology::election::{DataPlaneReport, Verdict};
-use holdfast_topology::state::{Applied, ClusterChange, ClusterEntry, Endpoint, NodeProfile, Rejected, View};
+use holdfast_topology::state::{
+    Applied, ClusterChange, ClusterEntry, Endpoint, FailoverProfile, Rejected, View,
+};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, RaftId, Seeds};
 
 use crate::codec::Malformed;
@@ -48,7 +50,7 @@ pub enum ConsensusInput {
     /// The server reports the state of its data set.
     Report(DataPlaneReport),
     /// The server reports its settings that decide failovers.
-    Profile(NodeProfile),
+    Profile(FailoverProfile),
     /// The server reports whether it is unable to answer clients.
     Stalled(bool),
     /// CLUSTER MEET.

@@ -37,7 +37,7 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, NodeProfile, View};
+use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, FailoverProfile, View};
 use holdfast_topology::{BusAddress, ClusterId, NodeId, RaftId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
@@ -107,7 +107,7 @@ pub struct ConsensusEngine {
     serving: Serving,
     report: DataPlaneReport,
     /// The server's settings that decide failovers. `None` until the server has reported them.
-    profile: Option<NodeProfile>,
+    profile: Option<FailoverProfile>,
     /// True while the server is unable to answer clients.
     is_stalled: bool,
     proposals: Proposals,

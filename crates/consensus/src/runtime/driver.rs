@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_topology::election::Verdict;
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverKind, NodeProfile};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverKind, FailoverProfile};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
@@ -28,7 +28,7 @@ pub(super) enum DriverCommand {
     Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
     Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
     Report(DataPlaneReport),
-    Profile(NodeProfile),
+    Profile(FailoverProfile),
     Stalled(bool),
     Endpoint(Endpoint),
     ManualFailover(u64, u64),

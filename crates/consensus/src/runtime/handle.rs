@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeProfile, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, ViewCell};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
@@ -177,7 +177,7 @@ impl ClusterHandle {
     }
 
     /// Reports this node's settings that decide failovers. The request may be dropped, so repeat it.
-    pub fn set_profile(&self, profile: NodeProfile) {
+    pub fn set_profile(&self, profile: FailoverProfile) {
         let _ = self.inputs.try_send(DriverCommand::Profile(profile));
     }
 

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use holdfast_topology::election::DataPlaneReport;
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, NodeProfile, Rejected, ViewCell};
+use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected, ViewCell};
 use holdfast_topology::{NodeId, Seeds};
 
 /// The future result of a proposed change.
@@ -125,7 +125,7 @@ pub trait ControlPlane: Send + Sync + Debug {
 
     /// Reports the state of this node's data, and its settings that decide failovers. Call this several times per
     /// failover time.
-    fn report(&self, report: DataPlaneReport, profile: NodeProfile);
+    fn report(&self, report: DataPlaneReport, profile: FailoverProfile);
 
     /// Reports whether this node is unable to answer clients. A stalled primary is replaced if a replica can take over.
     /// Call this repeatedly.

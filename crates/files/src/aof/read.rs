@@ -68,7 +68,7 @@ pub struct AofReader<R> {
     valid_up_to: u64,
     in_multi: bool,
     last_annotation: Option<Note>,
-    last_mark: Option<Mark>,
+    last_mark: Option<PositionMark>,
     room: LineTracker,
     scratch: DecodeScratch,
 }
@@ -82,16 +82,16 @@ pub struct Note {
     pub text: Vec<u8>,
 }
 
-/// An annotation that starts with [`Mark::PREFIX`]. It stays of interest after further commands.
+/// An annotation that starts with [`PositionMark::PREFIX`]. It stays of interest after further commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct PositionMark {
     /// The line without the prefix and the terminator.
     pub text: Vec<u8>,
     /// Total size of the commands that were read after the line, in bytes.
     pub command_bytes: u64,
 }
 
-impl Mark {
+impl PositionMark {
     /// The beginning of the line.
     pub const PREFIX: &str = "#POSITION:";
 }
@@ -117,8 +117,8 @@ impl<R: BufRead> AofReader<R> {
         self.last_annotation.as_ref()
     }
 
-    /// Returns the most recent [`Mark`].
-    pub fn last_mark(&self) -> Option<&Mark> {
+    /// Returns the most recent [`PositionMark`].
+    pub fn last_mark(&self) -> Option<&PositionMark> {
         self.last_mark.as_ref()
     }
 
@@ -161,8 +161,8 @@ impl<R: BufRead> AofReader<R> {
             if let Some(AofItem::Command(args)) = &item {
                 note_transaction(&mut self.in_multi, &args[0], start)?;
                 self.count_commands(self.at - start);
-            } else if let Some(text) = line.strip_prefix(Mark::PREFIX.as_bytes()) {
-                self.last_mark = Some(Mark {
+            } else if let Some(text) = line.strip_prefix(PositionMark::PREFIX.as_bytes()) {
+                self.last_mark = Some(PositionMark {
                     text: text.to_vec(),
                     command_bytes: 0,
                 });

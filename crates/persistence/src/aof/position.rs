@@ -11,7 +11,7 @@
 //! A torn write can make the position slightly wrong. It is therefore never used for a partial resync.
 
 use bytes::Bytes;
-use holdfast_files::aof::Mark;
+use holdfast_files::aof::PositionMark;
 use holdfast_log::{MAX_OFFSET, ReplId};
 
 /// The position that a reader would compute at the end of the file that is being written.
@@ -26,12 +26,12 @@ impl WrittenPosition {
             .0
             .replace((id, offset))
             .map(|(id, start)| (id, start + bytes));
-        (computed != self.0).then(|| format!("{}{id}:{offset}\r\n", Mark::PREFIX).into())
+        (computed != self.0).then(|| format!("{}{id}:{offset}\r\n", PositionMark::PREFIX).into())
     }
 }
 
 /// Returns the position at the end of a file whose last `#POSITION` line is `mark`.
-pub(super) fn read(mark: &Mark) -> Option<(ReplId, u64)> {
+pub(super) fn read(mark: &PositionMark) -> Option<(ReplId, u64)> {
     let (id, offset) = std::str::from_utf8(&mark.text).ok()?.split_once(':')?;
     let offset = offset.parse::<u64>().ok()?.checked_add(mark.command_bytes)?;
     ReplId::parse(id.as_bytes()).zip(Some(offset).filter(|offset| *offset < MAX_OFFSET))

@@ -69,7 +69,7 @@ struct ModelNode {
 struct Simulation {
     bug: Option<SeededBug>,
     rng: TestRng,
-    profile: NodeProfile,
+    profile: FailoverProfile,
     state: ClusterState,
     nodes: [ModelNode; NODES],
     /// The position of the primary's data when its history began.
@@ -92,11 +92,11 @@ fn member(id_of: NodeId) -> usize {
 
 impl Simulation {
     fn new(seed: u64, bug: Option<SeededBug>) -> Self {
-        let profile = NodeProfile {
+        let profile = FailoverProfile {
             has_aof: seed.is_multiple_of(2),
             needs_replica: seed.is_multiple_of(3),
             wait_ms: WAIT_MS,
-            ..NodeProfile::default()
+            ..FailoverProfile::default()
         };
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -119,7 +119,7 @@ impl Simulation {
                 simulation.apply(ClusterEntry::SetReplica { node, primary });
             }
             let has_aof = profile.has_aof || bug == Some(WaitsForPrimaryWithoutAof);
-            let profile = NodeProfile { has_aof, ..profile };
+            let profile = FailoverProfile { has_aof, ..profile };
             simulation.apply(ClusterEntry::Profile { node, profile });
             simulation.nodes[member].is_reachable = true;
         }

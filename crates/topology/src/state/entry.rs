@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::former::Former;
 use super::lineage::{DataPosition, HistoryId};
 use super::migration::ReshardBatch;
-use super::node::{Endpoint, NodeProfile};
+use super::node::{Endpoint, FailoverProfile};
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
@@ -202,7 +202,7 @@ pub enum ClusterEntry {
         /// The node.
         node: NodeId,
         /// The new settings.
-        profile: NodeProfile,
+        profile: FailoverProfile,
     },
     /// Promotes a replica and demotes its primary.
     Failover {

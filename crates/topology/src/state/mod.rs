@@ -38,7 +38,7 @@ pub use lineage::{Branch, DataPosition, Handover, HistoryId, Lineage, MAX_BRANCH
 pub use migration::{
     MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
 };
-pub use node::{Endpoint, MAX_ADDRESS_BYTES, Node, NodeProfile};
+pub use node::{Endpoint, FailoverProfile, MAX_ADDRESS_BYTES, Node};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};
 pub use view::{Route, View, ViewCell, ViewReader};

@@ -47,7 +47,7 @@ impl Endpoint {
 /// The settings of a node that decide failovers. They are replicated, because the leader needs them while the node is
 /// down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeProfile {
+pub struct FailoverProfile {
     /// True if the node has an append-only file.
     pub has_aof: bool,
     /// True with `replication-acks none`.
@@ -60,7 +60,7 @@ pub struct NodeProfile {
     pub wait_ms: u64,
 }
 
-impl Default for NodeProfile {
+impl Default for FailoverProfile {
     /// Returns the profile of a node with the default configuration.
     fn default() -> Self {
         Self {
@@ -87,5 +87,5 @@ pub struct Node {
     /// True if the node is a Raft voter, false if it is a learner.
     pub voter: bool,
     /// The settings that decide failovers.
-    pub profile: NodeProfile,
+    pub profile: FailoverProfile,
 }

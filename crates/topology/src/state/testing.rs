@@ -119,7 +119,7 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
         }),
         (n(), any::<[bool; 4]>(), 0u64..3).prop_map(|(node, flags, wait_ms)| ClusterEntry::Profile {
             node,
-            profile: super::NodeProfile {
+            profile: super::FailoverProfile {
                 has_aof: flags[0],
                 is_asynchronous: flags[1],
                 needs_replica: flags[2],

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterChange, ClusterState, NodeId, Outcome, Rejected};
 use crate::state::{Endpoint, MAX_NODES, Newcomer, Node, NodeGroup};
-use crate::state::{Lineage, NodeProfile};
+use crate::state::{FailoverProfile, Lineage};
 
 impl ClusterState {
     /// Adds a node. Does nothing if the node has already joined with the same Raft ID. Rejects the join if the node ID
@@ -42,7 +42,7 @@ impl ClusterState {
             endpoint: newcomer.endpoint.clone(),
             node_group: newcomer.node_group,
             voter: false,
-            profile: NodeProfile::default(),
+            profile: FailoverProfile::default(),
         });
         let mut changes = vec![ClusterChange::Joined(newcomer.id)];
         if !newcomer.slots.is_empty() {

@@ -1,7 +1,7 @@
 //! Applies entries that change a node's role (primary or replica) or decide later failovers.
 
 use super::{ClusterChange, ClusterState, Fence, NodeGroupId, NodeId, Outcome, Rejected};
-use crate::state::{DataPosition, FailoverKind, Handover, HistoryId, MigrationPhase, NodeProfile};
+use crate::state::{DataPosition, FailoverKind, FailoverProfile, Handover, HistoryId, MigrationPhase};
 
 impl ClusterState {
     pub(super) fn set_replica(&mut self, node: NodeId, primary: NodeId) -> Outcome {
@@ -91,7 +91,7 @@ impl ClusterState {
         Ok(vec![ClusterChange::History(fence.node_group)])
     }
 
-    pub(super) fn set_profile(&mut self, id: NodeId, profile: NodeProfile) -> Outcome {
+    pub(super) fn set_profile(&mut self, id: NodeId, profile: FailoverProfile) -> Outcome {
         let node = self.nodes.get_mut(&id).ok_or(Rejected::UnknownNode(id))?;
         let has_changed = std::mem::replace(&mut node.profile, profile) != profile;
         Ok(Vec::from_iter(has_changed.then_some(ClusterChange::Profile(id))))
