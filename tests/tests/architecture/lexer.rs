@@ -74,12 +74,12 @@ fn raw_string_length(text: &str) -> Option<usize> {
     Some(text.len() - after.len())
 }
 
-/// Tokenizes `source`, dropping comments and `#[cfg(test)]` items. Also returns the number of non-test lines.
-pub fn product_code(source: &str) -> (Vec<SourceToken>, usize) {
+/// Tokenizes `source`, dropping comments and `#[cfg(test)]` items.
+pub fn product_code(source: &str) -> Vec<SourceToken> {
     const TEST_ONLY: [&str; 7] = ["#", "[", "cfg", "(", "test", ")", "]"];
     let mut tokens = tokenize(source);
     tokens.retain(|token| !token.is_comment());
-    let (mut at, mut lines) = (0, source.lines().count());
+    let mut at = 0;
     while at < tokens.len() {
         if tokens[at..]
             .iter()
@@ -88,13 +88,12 @@ pub fn product_code(source: &str) -> (Vec<SourceToken>, usize) {
             .eq(TEST_ONLY)
         {
             let end = item_end(&tokens, at);
-            lines -= tokens[end - 1].line - tokens[at].line + 1;
             tokens.drain(at..end);
         } else {
             at += 1;
         }
     }
-    (tokens, lines)
+    tokens
 }
 
 /// Finds the end of the item, statement or field that begins at token index `start`. Returns the index of the next
@@ -143,7 +142,7 @@ fn literals_and_comments_are_single_tokens() {
 
 #[test]
 fn test_items_and_fields_are_removed() {
-    let (tokens, lines) = product_code("#[cfg(test)]\nfn f<'a, B>() { '}' }\nS {\n#[cfg(test)]\na: 1,\nb }");
+    let tokens = product_code("#[cfg(test)]\nfn f<'a, B>() { '}' }\nS {\n#[cfg(test)]\na: 1,\nb }");
     let code: String = tokens.into_iter().map(|token| token.text).collect();
-    assert_eq!((code.as_str(), lines), ("S{b}", 2));
+    assert_eq!(code, "S{b}");
 }

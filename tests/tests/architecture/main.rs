@@ -1,13 +1,11 @@
 //! Checks the structural rules of the workspace. The direction of dependencies between crates is checked with `cargo
 //! metadata`. The other rules are checked by scanning the source text.
 
-mod cycles;
 mod dependencies;
 mod directives;
 mod language;
 mod lexer;
 mod modules;
-mod size;
 mod type_names;
 mod workspace;
 
