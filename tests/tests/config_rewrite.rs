@@ -240,3 +240,37 @@ fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     assert_eq!((owner(&config)?, owner(&users)?), before);
     Ok(())
 }
+
+#[test]
+fn secrets_are_neither_written_nor_shown() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("holdfast.conf");
+    std::fs::write(&file, "")?;
+    let options = Options::new()
+        .config(&file)
+        .wrapper(&["env", "HOLDFAST_PASSWORD=hush-1", "HOLDFAST_BUS_SECRET=hush-2"])
+        .directive("backup-s3-secret-key", "quiet");
+    let server = Server::start(Role::Subject, &options)?;
+    let mut client = server.connect()?;
+    assert_eq!(client.command("AUTH hush-1")?, Reply::ok());
+    assert_eq!(client.command("CONFIG REWRITE")?, Reply::ok());
+    let written = std::fs::read_to_string(&file)?;
+    ensure!(
+        !written.contains("hush") && !written.contains("user default"),
+        "{written}"
+    );
+    let shown = directives(&mut client)?;
+    for name in ["cluster-bus-secret", "backup-s3-secret-key"] {
+        assert_eq!(shown[name], b"(redacted)");
+    }
+    let command_line = std::fs::read_to_string(format!("/proc/{}/cmdline", server.pid()))?;
+    ensure!(
+        command_line.contains("--backup-s3-secret-key\0*****\0"),
+        "{command_line}"
+    );
+    // A password that was changed at run time belongs in the file.
+    client.command("CONFIG SET masterauth changed")?;
+    client.command("CONFIG REWRITE")?;
+    ensure!(std::fs::read_to_string(&file)?.contains("masterauth"));
+    Ok(())
+}

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use super::file::{ConfigError, Settings, read_all};
-use super::{Param, words};
+use super::{Config, Param, words};
 
 /// The environment variables that hold secrets, each with the directives that it sets. Each variable also has a `_FILE`
 /// form, such as `HOLDFAST_PASSWORD_FILE`, whose value is the path of a file with the secret.
@@ -14,6 +14,15 @@ const SECRETS: [(&str, &[Param]); 2] = [
     ("HOLDFAST_PASSWORD", &[Param::Requirepass, Param::Masterauth]),
     ("HOLDFAST_BUS_SECRET", &[Param::ClusterBusSecret]),
 ];
+
+impl Config {
+    /// Returns `true` if the directive still has the secret that an environment variable gave it. CONFIG REWRITE does
+    /// not write such a secret to the file.
+    pub fn is_from_environment(&self, param: Param) -> bool {
+        let mut secrets = self.environment.iter();
+        secrets.any(|(known, secret)| *known == param && *self.text(param) == **secret)
+    }
+}
 
 /// Reads configuration lines from the environment variable `HOLDFAST_DEFAULTS`. Call this before reading any other
 /// configuration, because later settings override earlier ones.
@@ -35,6 +44,7 @@ pub(super) fn read_secrets(settings: &mut Settings) -> Result<(), ConfigError> {
             let mut line = format!("{} ", param.name()).into_bytes();
             line.extend(words::quote(&secret));
             settings.read_text(&format!("variable {name}"), &line)?;
+            settings.environment.push((*param, secret.clone()));
         }
     }
     Ok(())

@@ -84,6 +84,8 @@ pub struct Settings {
     pub(super) included: Vec<Param>,
     /// Names of the directives that were read but have no effect.
     pub(super) unused: BTreeSet<&'static str>,
+    /// The secrets that environment variables have set.
+    pub(super) environment: Vec<(Param, Vec<u8>)>,
     pub(super) file: Option<PathBuf>,
     /// True once a `save` line has been read. The first `save` line replaces the default save points, and later lines
     /// add more.
@@ -117,6 +119,7 @@ impl Settings {
             lines: Vec::new(),
             included: Vec::new(),
             unused: BTreeSet::new(),
+            environment: Vec::new(),
             file: None,
             save_seen: false,
             open: Vec::new(),

@@ -80,6 +80,8 @@ pub struct Config {
     /// The default values, before any file was read. The default of `dir` is the directory in which the process
     /// started.
     defaults: Vec<ConfigValue>,
+    /// The secrets that environment variables have set.
+    environment: Vec<(Param, Vec<u8>)>,
     /// Absolute path of the file the server was started with.
     file: Option<PathBuf>,
     version: AtomicU64,
@@ -116,6 +118,7 @@ impl Config {
             lines: settings.lines,
             unused: settings.unused,
             defaults: settings.defaults,
+            environment: settings.environment,
             file: settings.file,
             version: AtomicU64::new(0),
             writer: Mutex::new(()),
@@ -212,7 +215,16 @@ impl Config {
         let mut found: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         let mut push = |name: &[u8], param: Param| {
             if !found.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
-                found.push((name.to_vec(), self.print(param)));
+                let value = self.print(param);
+                let is_redacted = param.row().write_only && !value.is_empty();
+                found.push((
+                    name.to_vec(),
+                    if is_redacted {
+                        b"(redacted)".to_vec()
+                    } else {
+                        value
+                    },
+                ));
             }
         };
         for &pattern in patterns {

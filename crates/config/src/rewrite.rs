@@ -98,14 +98,14 @@ impl Config {
     /// Returns the rewritten version of `old`.
     pub(super) fn rewritten(&self, old: &[u8], users: Option<&[UserLine]>) -> Result<Vec<u8>, ConfigError> {
         let mut lines = ConfigLines::parse(old);
-        for &param in Param::ALL {
+        for param in self.rewritable() {
             self.rewrite_rows(&mut lines, param);
         }
         if let Some(users) = users {
             lines.rewrite_users(users);
         }
         let read_back = self.read_back(&lines.text())?;
-        for &param in Param::ALL {
+        for param in self.rewritable() {
             let file_value = &read_back.values[param as usize];
             let value = self.value(param);
             // Like Redis, always write `dir`, because the server may next be started from another directory.
@@ -118,10 +118,18 @@ impl Config {
         Ok(lines.text())
     }
 
+    /// Returns the directives whose values belong in the file.
+    fn rewritable(&self) -> impl Iterator<Item = Param> {
+        Param::ALL
+            .iter()
+            .copied()
+            .filter(|param| !self.is_from_environment(*param))
+    }
+
     /// Returns a copy of `text` with lines appended for all missing directives.
     fn with_all_rows(&self, text: &[u8]) -> Vec<u8> {
         let mut lines = ConfigLines::parse(text);
-        for &param in Param::ALL {
+        for param in self.rewritable() {
             if !param.row().kind.is_file_only() && !lines.mentions(param) {
                 for line in written_lines(param, &self.value(param)) {
                     lines.append(line);

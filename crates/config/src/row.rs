@@ -25,6 +25,8 @@ pub struct Directive {
     /// True if a pattern such as `CONFIG GET *` omits this directive. CONFIG GET still returns it when given its exact
     /// name. Redis hides its test-only directives in this way.
     pub hidden: bool,
+    /// True if CONFIG GET does not show the value. Redis's own passwords are shown, because its tools read them.
+    pub write_only: bool,
     /// Whether the server uses or ignores the directive.
     pub status: Status,
     /// True if the value is the path of a file that CONFIG SET reloads even when the path is unchanged. Redis does this
@@ -201,6 +203,7 @@ impl Directive {
             computed: None,
             mutability: Mutability::Mutable,
             hidden: false,
+            write_only: false,
             status: Status::Used,
             reread: false,
             check: None,
@@ -229,6 +232,12 @@ impl Directive {
     /// Hides the directive from CONFIG GET patterns.
     pub const fn hidden(mut self) -> Self {
         self.hidden = true;
+        self
+    }
+
+    /// Hides the value from CONFIG GET.
+    pub const fn write_only(mut self) -> Self {
+        self.write_only = true;
         self
     }
 

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bug_report;
+pub mod command_line;
 pub mod health_file;
 pub mod logging;
 pub mod oom_score;

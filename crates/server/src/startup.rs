@@ -58,6 +58,7 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let logfile = text(&config, Param::Logfile);
     let level = LogLevel::from_code(config.int(Param::Loglevel));
     logging::start(&config).with_context(|| format!("Can't open the log file {logfile}"))?;
+    holdfast_process::command_line::hide_secrets();
     panic_report::install();
     banner(&config);
     match serve(config) {

@@ -26,7 +26,7 @@ impl Secrets {
     pub fn of(entry: &CommandEntry, frame: &Frame<'_>) -> Self {
         match entry.spec.name {
             "auth" => Self::From(1),
-            "acl|setuser" => Self::From(2),
+            "acl|setuser" | "acl|getuser" | "acl|deluser" => Self::From(2),
             "config|set" => Self::Directives,
             "hello" => option(frame, 2, &[("AUTH", 2), ("SETNAME", 1)]),
             "migrate" => option(
@@ -51,20 +51,20 @@ impl Secrets {
 }
 
 /// Finds the credentials that follow AUTH or AUTH2. `options` gives the argument count of each option, so that the
-/// search can skip the other options.
+/// search can skip the other options. If AUTH is repeated, the result spans all its occurrences.
 fn option(frame: &Frame<'_>, first: usize, options: &[(&str, usize)]) -> Secrets {
-    let mut at = first;
+    let (mut at, mut span) = (first, None);
     while let Some(word) = frame.get(at) {
         let known = options
             .iter()
             .find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()));
         let Some((name, words)) = known else { break };
         if name.starts_with("AUTH") {
-            return Secrets::Span(at + 1, at + 1 + words);
+            span = Some((span.map_or(at + 1, |(begin, _)| begin), at + 1 + words));
         }
         at += 1 + words;
     }
-    Secrets::None
+    span.map_or(Secrets::None, |(begin, end)| Secrets::Span(begin, end))
 }
 
 fn is_secret_directive(name: &[u8]) -> bool {

@@ -10,6 +10,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::{Param, SetError, UserLine};
+use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
 use holdfast_persistence::encryption;
 use holdfast_process::logging;
@@ -353,7 +354,13 @@ fn rewrite(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             name: account.name().to_vec(),
             rules: account.user().text(),
         };
-        server.engine.acl.users.all().iter().map(line).collect()
+        let mut accounts = server.engine.acl.users.all();
+        if server.engine.config.is_from_environment(Param::Requirepass) {
+            // A line for the default user would store the password's hash, and override the variable at the next start.
+            let implied = Acl::new(&server.engine.config).users.default_account().user();
+            accounts.retain(|account| account.name() != b"default" || account.user() != implied);
+        }
+        accounts.iter().map(line).collect()
     });
     server
         .engine

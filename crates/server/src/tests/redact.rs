@@ -31,6 +31,12 @@ fn passwords_are_hidden() {
             "CONFIG SET requirepass (redacted) maxmemory 1 masterauth (redacted)",
         ),
         ("CONFIG GET requirepass", "CONFIG GET requirepass"),
+        ("ACL GETUSER u", "ACL GETUSER (redacted)"),
+        ("ACL DELUSER u v", "ACL DELUSER (redacted) (redacted)"),
+        (
+            "MIGRATE h 1 k 0 1 AUTH p AUTH q COPY",
+            "MIGRATE h 1 k 0 1 AUTH (redacted) (redacted) (redacted) COPY",
+        ),
         ("SET auth p", "SET auth p"),
     ] {
         assert_eq!(shown(line), expected);
