@@ -9,11 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_storage::user_data;
 
+use crate::logging::one_line;
+
 /// Time allowed for the report of a SIGABRT, in seconds.
 const REPORT_TIMEOUT_SECS: u32 = 30;
 
 /// True if the process is aborting deliberately. The cause is already logged, so the SIGABRT needs no further report.
 static IS_ABORTING: AtomicBool = AtomicBool::new(false);
+
+/// The `tracing` target of reports. Only they may have several lines.
+pub(crate) const LOG_TARGET: &str = module_path!();
 
 /// Logs a panic with a backtrace. `command` describes the work that the thread was doing.
 pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str) {
@@ -25,6 +30,7 @@ pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str) {
         (None, None) => "no message".to_owned(),
     };
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let (message, command) = (one_line(&message), one_line(command));
     log_with_backtrace(&format!("Panic: {message}\nPlace: {place}\nIt ran: {command}"));
 }
 
@@ -40,7 +46,7 @@ pub fn on_abort_signal(running: impl FnOnce() -> Vec<String>) -> ! {
     // terminates the process in that case.
     nix::unistd::alarm::set(REPORT_TIMEOUT_SECS);
     if !IS_ABORTING.load(Ordering::SeqCst) {
-        let running = running().join("; ");
+        let running = one_line(&running().join("; "));
         let running = if running.is_empty() { "nothing" } else { &running };
         log(&format!("Crashed by signal: SIGABRT\nRunning: {running}"));
     }

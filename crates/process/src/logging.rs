@@ -22,6 +22,7 @@ use tz::TimeZone;
 
 use crate::supervisor::Supervisor;
 use line::LogLine;
+pub(crate) use line::one_line;
 use output::LogOutput;
 use syslog::Syslog;
 
@@ -121,6 +122,7 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             timestamp: line::timestamp(now, &self.zone, timestamp_format),
             level: level_of(event.metadata()),
             message: text.message + &text.fields,
+            is_report: event.metadata().target() == crate::bug_report::LOG_TARGET,
         };
         let format = |line: &LogLine| line.format(LogFormat::from_code(FORMAT.load(Relaxed))) + "\n";
         self.output.lock().write(&format(&line), |message| {
@@ -132,7 +134,7 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             })
         });
         if let Some(syslog) = &self.syslog {
-            let _lost = syslog.send(line.level, &line.message);
+            let _lost = syslog.send(line.level, &line.plain_message());
         }
     }
 }

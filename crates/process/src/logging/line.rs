@@ -16,9 +16,19 @@ pub(super) struct LogLine {
     pub timestamp: String,
     pub level: LogLevel,
     pub message: String,
+    /// True if the message is a crash report, whose line breaks are kept.
+    pub is_report: bool,
 }
 
 impl LogLine {
+    /// Returns the message for formats without quoting.
+    pub fn plain_message(&self) -> String {
+        match self.is_report {
+            true => self.message.clone(),
+            false => one_line(&self.message),
+        }
+    }
+
     /// Returns the line without a line ending.
     pub fn format(&self, format: LogFormat) -> String {
         let (pid, time, level) = (self.pid, &self.timestamp, self.level.word());
@@ -34,7 +44,7 @@ impl LogLine {
             LogLevel::Warning | LogLevel::Nothing => '#',
         };
         match format {
-            LogFormat::Legacy => format!("{pid}:{letter} {time} {mark} {}", self.message),
+            LogFormat::Legacy => format!("{pid}:{letter} {time} {mark} {}", self.plain_message()),
             LogFormat::Logfmt => format!(
                 r#"pid={pid} role={role} timestamp="{time}" level={level} message="{}""#,
                 escape(&self.message)
@@ -70,6 +80,18 @@ pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone, format: LogTimes
         }
         LogTimestampFormat::Milliseconds => since_epoch.as_millis().to_string(),
     }
+}
+
+/// Escapes line breaks and other control characters, so that text from a client cannot forge a line or command a terminal.
+pub(crate) fn one_line(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// Escapes text for a quoted JSON or logfmt string, so that a message cannot forge fields or lines.
