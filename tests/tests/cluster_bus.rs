@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use authority::Authority;
+use holdfast_tests::client::Client;
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Binary, Role};
@@ -73,7 +74,7 @@ fn check_disconnected(node: &Node, text: &[u8]) -> Result<()> {
 #[test]
 fn bus_rejects_garbage_and_warns_if_unauthenticated() -> Result<()> {
     let nodes = nodes::start(2, &[])?;
-    wait_for_log(&nodes[0], "set cluster-bus-secret or tls-cluster")?;
+    wait_for_log(&nodes[0], "accepts unauthenticated peers")?;
     for garbage in [
         &b"GET / HTTP/1.0\r\n\r\n"[..],
         b"*1\r\n$4\r\nPING\r\n",
@@ -116,6 +117,154 @@ fn another_secret_and_another_cluster_are_refused() -> Result<()> {
     assert!(knows(&ours[0], 2)? && knows(&others[1], 2)?);
     check_can_commit(&ours, "AK")?;
     check_can_commit(&others, "AE")
+}
+
+fn log_in(node: &Node, login: &str) -> Result<Client> {
+    let mut client = node.connect()?;
+    ensure!(
+        client.command(&format!("AUTH {login}"))? == Reply::ok(),
+        "{login}"
+    );
+    Ok(client)
+}
+
+/// Sends CLUSTER MEET and returns `true` if it succeeds.
+fn meets(client: &mut Client, other: &Node) -> Result<bool> {
+    let line = format!(
+        "CLUSTER MEET 127.0.0.1 {} {}",
+        other.address()?.port(),
+        other.bus_port()
+    );
+    Ok(client.command(&line)? == Reply::ok())
+}
+
+/// Checks that `stranger` and `node` refuse each other, by starting a CLUSTER MEET on each. Does not wait for the
+/// commands to time out.
+fn check_kept_apart(node: &Node, login: &str, stranger: &Node, stranger_login: &str) -> Result<()> {
+    let mut clients = [log_in(stranger, stranger_login)?, log_in(node, login)?];
+    for (client, other) in clients.iter_mut().zip([node, stranger]) {
+        client.send(&["CLUSTER", "MEET", "127.0.0.1", "1", &other.bus_port().to_string()])?;
+    }
+    wait_for_log(
+        node,
+        "127.0.0.1 was refused because it knows no password of this node",
+    )?;
+    wait_for_log(
+        node,
+        &format!("{} is unreachable: transport error: it ", stranger.bus_port()),
+    )?;
+    ensure!(
+        log_in(stranger, stranger_login)?
+            .text(&["CLUSTER", "NODES"])?
+            .lines()
+            .count()
+            == 1
+    );
+    Ok(())
+}
+
+#[test]
+fn every_kind_of_password_closes_the_bus() -> Result<()> {
+    let files = tempfile::tempdir()?;
+    let file = |name: &str, text: &str| -> Result<String> {
+        std::fs::write(files.path().join(name), text)?;
+        Ok(files.path().join(name).display().to_string())
+    };
+    let users = "user default off\nuser admin on >pw ~* &* +@all\nuser app on >app ~* +@read +@write\n";
+    let (users, inline) = (file("users.acl", users)?, file("users.conf", users)?);
+    let restricted = file(
+        "restricted.conf",
+        "user default on nopass +ping\nuser admin on >pw +@all\n",
+    )?;
+    for (directive, login) in [
+        (("requirepass", "pw"), "pw"),
+        (("masterauth", "pw"), "default any"),
+        (("aclfile", &*users), "admin pw"),
+        (("include", &*inline), "admin pw"),
+        (("include", &*restricted), "admin pw"),
+    ] {
+        let (node, friend) = (Node::start(&[directive])?, Node::start(&[directive])?);
+        // The stranger knows the password of an application.
+        let stranger = Node::start(&[("requirepass", "app")])?;
+        check_kept_apart(&node, login, &stranger, "app")?;
+        drop(stranger);
+        let node = Node::start(&[directive])?;
+        ensure!(meets(&mut log_in(&node, login)?, &friend)?, "{directive:?}");
+    }
+    Ok(())
+}
+
+/// Commits a change on `nodes[0]` and waits until each node has it. Each node comes with its password.
+fn check_connected(nodes: &[(&Node, &str)], user: &str) -> Result<()> {
+    let mut first = log_in(nodes[0].0, nodes[0].1)?;
+    wait_until("a change is committed", || {
+        Ok(first.call(&["ACL", "SETUSER", user])? == Reply::ok())
+    })?;
+    for (node, password) in nodes {
+        let mut client = log_in(node, password)?;
+        wait_until("the change arrives", || {
+            Ok(!client.call(&["ACL", "GETUSER", user])?.is_null())
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+fn members_stay_connected_while_passwords_change() -> Result<()> {
+    let mut nodes = nodes::start(3, &[])?;
+    for value in ["AK", "AE"] {
+        check_can_commit(&nodes, value)?;
+    }
+    nodes[2].end()?;
+    ensure!(nodes[0].text(&["CONFIG", "SET", "requirepass", "new"])? == "OK");
+    check_kept_apart(&nodes[0], "new", &Node::start(&[])?, "default any")?;
+    // No two nodes have the same password, and one was offline. The restarts end all existing connections.
+    nodes[1].end()?;
+    for (node, password) in nodes[1..].iter_mut().zip(["other", "old"]) {
+        node.set("requirepass", password);
+        node.restart()?;
+    }
+    check_connected(
+        &[(&nodes[0], "new"), (&nodes[1], "other"), (&nodes[2], "old")],
+        "ann",
+    )
+}
+
+#[test]
+fn removed_node_loses_access() -> Result<()> {
+    let mut nodes = nodes::start(3, &[])?;
+    for value in ["AK", "AE"] {
+        check_can_commit(&nodes, value)?;
+    }
+    let id = nodes[2].text(&["CLUSTER", "MYID"])?;
+    nodes[2].end()?;
+    wait_until("the node is removed", || {
+        Ok(nodes[0].call(&["CLUSTER", "FORGET", &id])? == Reply::ok())
+    })?;
+    for value in ["AK", "AE"] {
+        check_can_commit(&nodes[..2], value)?;
+    }
+    for node in &nodes[..2] {
+        ensure!(node.text(&["CONFIG", "SET", "requirepass", "new"])? == "OK");
+    }
+    // The removed node still has the member key in its files.
+    nodes[2].restart()?;
+    wait_for_log(&nodes[2], "it rejected this node")
+}
+
+#[test]
+fn protected_mode_covers_the_bus() -> Result<()> {
+    // Connecting a UDP socket sends nothing, but selects this machine's address on its network.
+    let probe = std::net::UdpSocket::bind("0.0.0.0:0")?;
+    probe.connect("192.0.2.1:9")?;
+    let ip = probe.local_addr()?.ip().to_string();
+    let node = Node::start(&[("bind", &format!("127.0.0.1 {ip}")), ("protected-mode", "yes")])?;
+    let stranger = Node::start(&[("protected-mode", "no")])?;
+    let mut client = stranger.connect()?;
+    client.send(&["CLUSTER", "MEET", &ip, "1", &node.bus_port().to_string()])?;
+    wait_for_log(&node, "this node is in protected mode")?;
+    ensure!(knows(&node, 1)?);
+    Ok(())
 }
 
 #[test]
@@ -183,7 +332,7 @@ fn a_node_with_a_foreign_certificate_is_no_peer() -> Result<()> {
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")?;
     wait_for_log(
         &nodes[1],
-        "127.0.0.1 was disconnected because it does not speak TLS",
+        "127.0.0.1 was disconnected because it does not speak the bus's protocol",
     )?;
     check_can_commit(&nodes, "AE")
 }

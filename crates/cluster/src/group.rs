@@ -11,7 +11,7 @@ use std::time::Instant;
 use holdfast_config::Param;
 use holdfast_consensus::engine::{self, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
 use holdfast_consensus::runtime::{
-    self, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
+    self, AnonymousTls, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
 };
 use holdfast_consensus::storage::StoreError;
 use holdfast_engine::Engine;
@@ -50,11 +50,11 @@ impl RaftControlPlane {
         engine: &Arc<Engine>,
         path: &Path,
         conversion: Option<&Conversion>,
+        security: Security,
         on_event: impl Fn(&ConsensusEvent) + Send + 'static,
     ) -> Result<Self, String> {
         let config = &engine.config;
         let mut rng = rand::rng();
-        let security = security(engine);
         let endpoint = endpoint::own(config);
         let seeds = match conversion {
             Some(conversion) => conversion.seeds(config, &BTreeSet::new())?,
@@ -84,11 +84,6 @@ impl RaftControlPlane {
             published: published(engine),
         };
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
-        if handle.is_open() {
-            tracing::warn!(
-                "The cluster bus on port {bus_port} accepts unauthenticated peers: set cluster-bus-secret or tls-cluster"
-            );
-        }
         tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
         Ok(Self {
             handle: Arc::new(handle),
@@ -149,15 +144,15 @@ fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
     handle.status().in_contact.then_some(now - silent)
 }
 
-/// Returns the authentication settings for the cluster bus.
-fn security(engine: &Arc<Engine>) -> Security {
-    let config = &engine.config;
-    let secret = config.text(Param::ClusterBusSecret);
-    let secret = (!secret.is_empty()).then(|| secret.to_vec());
-    if !config.flag(Param::TlsCluster) {
-        return secret.map_or(Security::Open, Security::Secret);
+/// Returns the TLS settings of the cluster bus. The caller must add the access rules.
+pub(crate) fn security(engine: &Arc<Engine>) -> Result<Security, String> {
+    if engine.config.flag(Param::TlsCluster) {
+        return Ok(Security::new(Arc::new(CurrentCertificates(Arc::downgrade(
+            engine,
+        )))));
     }
-    Security::Mutual(Arc::new(CurrentCertificates(Arc::downgrade(engine))), secret)
+    let tls = AnonymousTls::new().map_err(|error| format!("The cluster bus: {error}"))?;
+    Ok(Security::new(Arc::new(tls)))
 }
 
 /// Provides the server's current TLS certificates to the cluster bus.

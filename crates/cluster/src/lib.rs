@@ -10,6 +10,7 @@
 //! wide       cluster-wide users, functions, settings      search   queries and search definitions
 //! migration  moves slots with their keys                  strays   removes keys of lost slots
 //! down_reason why this node is not serving                reshard  batches CLUSTER SETSLOT changes
+//! bus_access which peers may use the bus
 //! ```
 //!
 //! Command routing and the control plane interface are in [`holdfast_engine::routing`].
@@ -33,6 +34,7 @@ pub mod slots;
 pub mod stall;
 pub mod strays;
 
+mod bus_access;
 mod down_reason;
 mod seeds;
 mod start;

@@ -16,6 +16,7 @@ use holdfast_storage::effects::DatabaseChange;
 use holdfast_topology::NodeId;
 use tokio::sync::Notify;
 
+use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
 use super::{ApplySetting, Cluster, convert, form, group, history, in_sync, react, reshard};
@@ -57,15 +58,19 @@ pub fn start(
         ConsensusEvent::Offer { epoch } => requests.offered(*epoch),
         _ => notify.notify_one(),
     };
+    let security = group::security(engine)?;
     let conversion = convert::begin(&path)?;
     let plane =
-        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), on_event).inspect_err(|_| {
-            if let Some(conversion) = &conversion {
-                conversion.undo(&path);
-            }
-        })?;
+        group::RaftControlPlane::start(engine, &path, conversion.as_ref(), security.clone(), on_event)
+            .inspect_err(|_| {
+                if let Some(conversion) = &conversion {
+                    conversion.undo(&path);
+                }
+            })?;
     let calls = plane.calls();
     let cluster = attach(replication, settings, Box::new(plane), manual_failover);
+    // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.
+    security.set_access(BusRules::new(&cluster));
     cluster
         .search
         .get_or_init(|| SearchNode::start(search, &cluster.routing, &cluster.key_moves, calls));
@@ -139,6 +144,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
         };
         runtime.spawn(reshard::commit_in_background(Arc::clone(&cluster)));
         runtime.block_on(async {
+            let mut member_key = MemberKey::new(&cluster);
             let manual_failover = &cluster.manual_failover;
             let mut reports =
                 tokio::time::interval(MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20));
@@ -148,11 +154,13 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
                     _ = reports.tick() => {
                         in_sync::watch::reconcile(&cluster);
                         react::report(&cluster);
+                        member_key.reconcile(&cluster);
                         failover::reconcile(&cluster);
                     }
                     () = manual_failover.changed.notified() => failover::reconcile(&cluster),
                     () = changed.notified() => {
                         react::on_view_change(&cluster);
+                        member_key.reconcile(&cluster);
                         failover::reconcile(&cluster);
                     }
                     () = cluster.engine.shutdown.cancelled() => return,

@@ -16,13 +16,6 @@ pub struct CallChunk {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SendEnd {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ChallengeRequest {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Challenge {
-    #[prost(string, tag = "1")]
-    pub text: ::prost::alloc::string::String,
-}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
     #[prost(string, tag = "1")]
@@ -877,7 +870,8 @@ pub mod bus_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// The service on the bus port. Two nodes use one stream of envelopes in each direction.
+    /// The service on the bus port. Two nodes use one stream of envelopes in each direction. Each connection starts with
+    /// the handshake in crates/consensus/src/runtime/auth.rs.
     #[derive(Debug, Clone)]
     pub struct BusClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -980,30 +974,7 @@ pub mod bus_client {
                 .insert(GrpcMethod::new("holdfast.cluster.v1.Bus", "Send"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Returns a challenge. The caller must answer it when opening a stream, to prove that it knows the secret.
-        pub async fn ask(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ChallengeRequest>,
-        ) -> std::result::Result<tonic::Response<super::Challenge>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/holdfast.cluster.v1.Bus/Ask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("holdfast.cluster.v1.Bus", "Ask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Sends one request and returns its response, each divided into chunks. Calls use connections of their own. The first
-        /// call on a connection must prove the secret. A call without chunks does only that.
+        /// Sends one request and returns its response, each divided into chunks. Calls use connections of their own.
         pub async fn call(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::CallChunk>,
@@ -1048,25 +1019,20 @@ pub mod bus_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::Envelope>>,
         ) -> std::result::Result<tonic::Response<super::SendEnd>, tonic::Status>;
-        /// Returns a challenge. The caller must answer it when opening a stream, to prove that it knows the secret.
-        async fn ask(
-            &self,
-            request: tonic::Request<super::ChallengeRequest>,
-        ) -> std::result::Result<tonic::Response<super::Challenge>, tonic::Status>;
         /// Server streaming response type for the Call method.
         type CallStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::CallChunk, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
-        /// Sends one request and returns its response, each divided into chunks. Calls use connections of their own. The first
-        /// call on a connection must prove the secret. A call without chunks does only that.
+        /// Sends one request and returns its response, each divided into chunks. Calls use connections of their own.
         async fn call(
             &self,
             request: tonic::Request<tonic::Streaming<super::CallChunk>>,
         ) -> std::result::Result<tonic::Response<Self::CallStream>, tonic::Status>;
     }
-    /// The service on the bus port. Two nodes use one stream of envelopes in each direction.
+    /// The service on the bus port. Two nodes use one stream of envelopes in each direction. Each connection starts with
+    /// the handshake in crates/consensus/src/runtime/auth.rs.
     #[derive(Debug)]
     pub struct BusServer<T> {
         inner: Arc<T>,
@@ -1182,49 +1148,6 @@ pub mod bus_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/holdfast.cluster.v1.Bus/Ask" => {
-                    #[allow(non_camel_case_types)]
-                    struct AskSvc<T: Bus>(pub Arc<T>);
-                    impl<T: Bus> tonic::server::UnaryService<super::ChallengeRequest>
-                    for AskSvc<T> {
-                        type Response = super::Challenge;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ChallengeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bus>::ask(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

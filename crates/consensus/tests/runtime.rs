@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_consensus::engine::{ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
 use holdfast_consensus::runtime::{
-    BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security, start,
+    AnonymousTls, BusAccess, BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security,
+    start,
 };
 use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{ClusterEntry, Endpoint, Fence, Rejected};
@@ -19,6 +20,25 @@ use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
 
 /// Generous timeout for every wait. These tests do not check timing.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Requires a secret of each peer. `None` admits all peers.
+struct Secret(Option<&'static str>);
+
+impl BusAccess for Secret {
+    fn keys(&self) -> Vec<Vec<u8>> {
+        self.0.into_iter().map(Vec::from).collect()
+    }
+
+    fn admit_without_key(&self, _: std::net::IpAddr) -> Result<(), &'static str> {
+        self.0.map_or(Ok(()), |_| Err("lacks the secret"))
+    }
+}
+
+fn security(secret: Option<&'static str>) -> Security {
+    let security = Security::new(Arc::new(AnonymousTls::new().unwrap()));
+    security.set_access(Secret(secret));
+    security
+}
 
 struct Nodes {
     folder: tempfile::TempDir,
@@ -180,7 +200,7 @@ impl Nodes {
 
 #[test]
 fn nodes_meet_fail_over_and_come_back() {
-    let mut nodes = Nodes::new(4, Security::Secret(b"a secret".to_vec()));
+    let mut nodes = Nodes::new(4, security(Some("a secret")));
     nodes
         .propose(
             0,
@@ -274,7 +294,7 @@ fn nodes_meet_fail_over_and_come_back() {
 
 #[test]
 fn calls_carry_large_messages_time_out_and_survive_a_restart() {
-    let mut nodes = Nodes::new(2, Security::Secret(b"a secret".to_vec()));
+    let mut nodes = Nodes::new(2, security(Some("a secret")));
     nodes.meet(1, 0).unwrap();
     nodes.until("both know both", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)
@@ -297,32 +317,31 @@ fn calls_carry_large_messages_time_out_and_survive_a_restart() {
         nodes.call(0, to, large.clone(), TIMEOUT).as_ref() == Ok(&reversed)
     });
 
-    nodes.security = Security::Secret(b"another".to_vec());
+    nodes.security = security(Some("another"));
     restart(&mut nodes);
     nodes.until("the call is refused", |nodes| {
         let error = nodes.call(0, to, vec![1], TIMEOUT).unwrap_err();
-        error.to_string().contains("requires proof of its secret")
+        error.to_string().contains("it rejected this node")
     });
 }
 
 #[test]
 fn unauthenticated_peers_are_rejected() {
-    let mut nodes = Nodes::new(2, Security::Secret(b"a secret".to_vec()));
+    let mut nodes = Nodes::new(2, security(Some("a secret")));
     nodes.handles[1].take().unwrap().stop();
-    nodes.security = Security::Secret(b"another".to_vec());
+    nodes.security = security(Some("another"));
     nodes.start(1, Vec::new());
     let Err(MeetError::Refused(why)) = nodes.meet(1, 0) else {
         panic!("they met")
     };
-    let expected = "no answer: it rejected this node: this bus requires proof of its secret";
-    assert_eq!(why, expected);
+    assert!(why.contains("it rejected this node"), "{why}");
     assert!(nodes.node(0).traffic()[3] > 0);
     assert_eq!(nodes.node(0).view().get().state.nodes.len(), 1);
 }
 
 #[test]
 fn node_unreachable_at_its_announced_port_does_not_join() {
-    let mut nodes = Nodes::new(2, Security::Open);
+    let mut nodes = Nodes::new(2, security(None));
     let served = ClusterEntry::AssignSlots {
         node: nodes.id(0),
         slots: SlotSet::all(),
@@ -356,7 +375,7 @@ fn node_unreachable_at_its_announced_port_does_not_join() {
 
 #[test]
 fn node_answers_meet_at_an_alternate_address() {
-    let nodes = Nodes::new(2, Security::Open);
+    let nodes = Nodes::new(2, security(None));
     for node in 0..2 {
         let served = ClusterEntry::AssignSlots {
             node: nodes.id(node),
@@ -380,7 +399,7 @@ fn node_answers_meet_at_an_alternate_address() {
 
 #[test]
 fn nodes_find_each_other_by_their_seeds() {
-    let mut nodes = Nodes::new(3, Security::Open);
+    let mut nodes = Nodes::new(3, security(None));
     let seeds: Vec<BusAddress> = (0..3).map(|node| nodes.address(node)).collect();
     for node in 0..3 {
         nodes.handles[node].take().unwrap().stop();
@@ -410,7 +429,7 @@ fn message_with_many_subscribers_does_not_block_its_node() {
         drop(slow.lock());
     });
     let takes_long = telling.lock().unwrap();
-    let nodes = Nodes::with_subscriber(2, Security::Secret(b"a secret".to_vec()), published);
+    let nodes = Nodes::with_subscriber(2, security(Some("a secret")), published);
     nodes.meet(1, 0).unwrap();
     nodes.until("both know each other", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)
@@ -432,7 +451,7 @@ fn oversized_message_does_not_affect_later_ones() {
     let published: Published = Arc::new(move |_, message, _| {
         let _ = message_sender.send(message.len());
     });
-    let nodes = Nodes::with_subscriber(2, Security::Secret(b"a secret".to_vec()), published);
+    let nodes = Nodes::with_subscriber(2, security(Some("a secret")), published);
     nodes.meet(1, 0).unwrap();
     nodes.until("both know each other", |nodes| {
         (0..2).all(|node| nodes.node(node).view().get().state.nodes.len() == 2)

@@ -16,6 +16,7 @@ use crate::registry::Registry;
 
 pub use disconnect::{disconnect_denied_subscribers, disconnect_user};
 pub use file::{load, load_at_start, read_users, save};
+pub use holdfast_acl::PasswordHash;
 pub use permit::{Origin, allows, note_wrong_password, permit, permit_prefixes, permit_waiter};
 
 /// The users and the log of denied requests.
@@ -63,6 +64,25 @@ impl Acl {
         Arc::clone(Users::new(&defaults(config)).default_account())
     }
 
+    /// Returns `true` if a client can administer the server without logging in.
+    pub fn is_open_to_administer(&self) -> bool {
+        self.users.default_is_open() && is_administrator(&self.users.default_account().user())
+    }
+
+    /// Returns the password hashes of the enabled administrators. If there are none, returns those of the default user.
+    pub fn administrator_passwords(&self) -> Vec<PasswordHash> {
+        let users = self.users.all().into_iter().map(|account| account.user());
+        let administrators = users.filter(|user| user.is_enabled() && is_administrator(user));
+        let hashes: Vec<_> = administrators
+            .flat_map(|user| user.passwords().to_vec())
+            .collect();
+        let default = self.users.default_account().user();
+        if hashes.is_empty() && default.is_enabled() {
+            return default.passwords().to_vec();
+        }
+        hashes
+    }
+
     /// Sets the default user's password from `requirepass`.
     pub fn apply_requirepass(&self, config: &Config) {
         let password = config.text(Param::Requirepass);
@@ -70,6 +90,12 @@ impl Acl {
             self.users.set_default_password(&password, &defaults(config));
         }
     }
+}
+
+/// Returns `true` if the user may run ACL SETUSER, and can therefore obtain every permission.
+fn is_administrator(user: &User) -> bool {
+    let command = Registry::get().find_full(b"acl|setuser");
+    command.is_some_and(|command| user.may_run(command.id))
 }
 
 /// Validates a `user` line of the configuration file. The first argument is the user name.

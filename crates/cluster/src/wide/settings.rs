@@ -14,6 +14,9 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use holdfast_config::Param;
 
+/// The name under which the bus's member key is stored among the cluster-wide settings. It is not a directive.
+pub(crate) const MEMBER_KEY: &str = "bus member key";
+
 /// Applies committed cluster-wide settings to this node. The `server` crate implements this trait.
 pub trait ApplySetting: Send + Sync {
     /// Sets one directive on this node, like CONFIG SET.
@@ -47,7 +50,8 @@ pub(super) fn follow(settings: &Weak<dyn ApplySetting>, before: Option<&Table>, 
         return;
     };
     let known = |name: &String| before.and_then(|before| before.get(name));
-    for (name, value) in now.iter().filter(|(name, value)| known(name) != Some(*value)) {
+    let directives = now.iter().filter(|(name, _)| *name != MEMBER_KEY);
+    for (name, value) in directives.filter(|(name, value)| known(name) != Some(*value)) {
         if let Err(error) = Arc::clone(&settings).apply(name.as_bytes(), value) {
             tracing::error!("Failed to apply a cluster-wide setting: {error}");
         }

@@ -1,30 +1,37 @@
-//! Bus authentication. A peer must present a certificate from the cluster's CA or prove that it knows the shared
-//! secret.
+//! Bus authentication. Each connection starts with a TLS handshake (see `anonymous`). Both nodes then prove that they have a
+//! key in common, before either one sends a message ([ADR 0053](../../../../docs/adr/0053-bus-access.md)).
 //!
-//! With a secret, each stream starts with a challenge from the receiver. The sender responds with the challenge's
-//! HMAC-SHA256, keyed with the secret. A response is valid only once, and only on the node that issued the challenge.
-//! It expires after a few seconds on that node's clock.
+//! ```text
+//! connecting node:  count, then a proof for each of its keys
+//! accepting node:   PROVEN and its own proof for one of these keys, or OPEN, or REFUSED
+//! ```
 //!
-//! This keeps out peers that lack the secret, even if they can eavesdrop. Use TLS if an attacker can modify packets or
-//! take over a node's address.
+//! A proof is an HMAC-SHA256 over the sender's role and a secret of the TLS session. It is therefore valid only on one
+//! connection and in one direction, and a third party can neither replay nor relay it.
 //!
-//! Must not know: the content of messages.
+//! Must not know: where the keys come from, the content of messages.
 
-use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use hmac::{Hmac, Mac};
-use parking_lot::Mutex;
 use sha2::Sha256;
-use tokio_rustls::rustls::{ClientConfig, ServerConfig};
-use tonic::metadata::MetadataMap;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::SetOnce;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, ConnectionCommon, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// Provides the TLS settings of the cluster bus. The bus fetches the settings again for each new connection, so
 /// certificates can change at run time.
 pub trait BusTls: Send + Sync {
-    /// Returns the configurations for inbound and outbound connections. Both must verify the peer's certificate.
+    /// Returns the configurations for inbound and outbound connections.
     ///
     /// # Errors
     /// Returns an error if no configuration is available. The connection is then closed.
@@ -34,151 +41,242 @@ pub trait BusTls: Send + Sync {
     fn explain(&self, error: &io::Error) -> String;
 }
 
-/// The authentication required on the bus.
-#[derive(Clone)]
-pub enum Security {
-    /// No authentication: any host that can reach the interface is accepted.
-    Open,
-    /// Peers must know the shared secret.
-    Secret(Vec<u8>),
-    /// Peers must present a certificate from the CA, and must also know the secret if one is set.
-    Mutual(Arc<dyn BusTls>, Option<Vec<u8>>),
+/// Decides which peers may use the bus. The bus asks again for each new connection, so the answers can change at run
+/// time.
+pub trait BusAccess: Send + Sync {
+    /// Returns this node's keys, the most important one first. A peer that has one of them is admitted.
+    fn keys(&self) -> Vec<Vec<u8>>;
+
+    /// Checks that a peer at `ip` may use the bus without a key.
+    ///
+    /// # Errors
+    /// Returns the reason for the refusal, for this node's log. It completes the sentence "The peer ...".
+    fn admit_without_key(&self, ip: IpAddr) -> Result<(), &'static str>;
 }
+
+/// The encryption and the access rules of the bus.
+#[derive(Clone)]
+pub struct Security {
+    tls: Arc<dyn BusTls>,
+    access: Arc<SetOnce<Box<dyn BusAccess>>>,
+}
+
+/// Why a handshake failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    /// The peer closed the connection, as in a port scan.
+    #[error("it closed the connection during the handshake")]
+    Closed,
+    #[error("{0}")]
+    Tls(String),
+    /// This node refused the peer.
+    #[error("it {0}")]
+    Refused(&'static str),
+    #[error(
+        "it rejected this node. Give both nodes the same requirepass, masterauth or cluster-bus-secret; the log of that \
+         node has details"
+    )]
+    Rejected,
+}
+
+/// Maximum number of keys that a node offers or accepts.
+const MAX_KEYS: usize = 64;
+/// Interval between checks that a connection without a key is still allowed. The connection is closed after two failed
+/// checks. The delay lets a cluster-wide password reach the nodes that are connected this way.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+const REFUSED: u8 = 0;
+const PROVEN: u8 = 1;
+const OPEN: u8 = 2;
+
+const CONNECTING_ROLE: &[u8] = b"connecting";
+const ACCEPTING_ROLE: &[u8] = b"accepting";
+
+type Proof = [u8; 32];
+type SessionSecret = [u8; 32];
 
 impl Security {
-    /// Returns `true` if the bus requires no authentication.
-    pub fn is_open(&self) -> bool {
-        matches!(self, Security::Open)
-    }
-
-    pub(super) fn secret(&self) -> Option<&[u8]> {
-        match self {
-            Security::Open => None,
-            Security::Secret(secret) => Some(secret),
-            Security::Mutual(_, secret) => secret.as_deref(),
-        }
-    }
-
-    pub(super) fn tls(&self) -> Option<Arc<dyn BusTls>> {
-        match self {
-            Security::Open | Security::Secret(_) => None,
-            Security::Mutual(tls, _) => Some(Arc::clone(tls)),
-        }
-    }
-}
-
-/// TLS handshake timeout. Without it, a stalled handshake would hold a connection forever or block the messages to a
-/// peer.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const PROOF_HEADER: &str = "holdfast-proof";
-/// Time allowed for answering a challenge, in seconds.
-const CHALLENGE_TIMEOUT_SECS: u64 = 10;
-
-/// Authenticates peers. It issues challenges and verifies the responses.
-pub(super) struct Guard {
-    security: Security,
-    /// Private key for signing challenges. The guard recognizes its own challenges by their signature, so it does not
-    /// have to store anything for unauthenticated peers.
-    key: [u8; 32],
-    /// Challenges that have been answered correctly, ordered by issue time.
-    used: Mutex<BTreeSet<(u64, String)>>,
-}
-
-impl Guard {
-    pub(super) fn new(security: Security) -> Self {
+    /// Creates the settings. Handshakes wait until [`Security::set_access`] is called.
+    pub fn new(tls: Arc<dyn BusTls>) -> Self {
         Self {
-            security,
-            key: rand::random(),
-            used: Mutex::default(),
+            tls,
+            access: Arc::default(),
         }
     }
 
-    /// Creates a challenge for a peer to answer. `now` is monotonic time in seconds.
-    pub(super) fn challenge(&self, now: u64) -> String {
-        let text = format!("{now}.{:032x}", rand::random::<u128>());
-        format!("{text}.{}", sign(&self.key, &text))
+    /// Sets the access rules. A second call is ignored.
+    pub fn set_access(&self, access: impl BusAccess + 'static) {
+        let _already_set = self.access.set(Box::new(access));
     }
 
-    /// Returns `true` if a stream with this metadata is authorized.
-    pub(super) fn admits(&self, metadata: &MetadataMap, now: u64) -> bool {
-        let Some(secret) = self.security.secret() else {
-            return true;
+    /// Performs the handshake of an outbound connection.
+    pub(super) async fn connect(
+        &self,
+        name: ServerName<'static>,
+        stream: TcpStream,
+    ) -> Result<Admitted, HandshakeError> {
+        let failed = |error| self.handshake_error(&error);
+        let access = self.access.wait().await;
+        let ip = stream.peer_addr().map_err(failed)?.ip().to_canonical();
+        let connector = TlsConnector::from(self.tls.configs().map_err(failed)?.1);
+        let mut stream = connector.connect(name, stream).await.map_err(failed)?;
+        let session = session_secret(stream.get_ref().1).map_err(failed)?;
+        let mut keys = access.keys();
+        keys.truncate(MAX_KEYS);
+        let mut offer = vec![keys.len() as u8];
+        offer.extend(keys.iter().flat_map(|key| prove(key, CONNECTING_ROLE, &session)));
+        send(&mut stream, &offer).await.map_err(failed)?;
+        let is_proven = match stream.read_u8().await.map_err(failed)? {
+            PROVEN => {
+                let mut proof = Proof::default();
+                stream.read_exact(&mut proof).await.map_err(failed)?;
+                keys.iter()
+                    .any(|key| verify(key, ACCEPTING_ROLE, &session, &[proof]))
+            }
+            OPEN => false,
+            _ => return Err(HandshakeError::Rejected),
         };
-        let proof = metadata.get(PROOF_HEADER).and_then(|value| value.to_str().ok());
-        let Some((challenge, answer)) = proof.and_then(|proof| proof.rsplit_once('.')) else {
-            return false;
-        };
-        let Some((text, code)) = challenge.rsplit_once('.') else {
-            return false;
-        };
-        if !is_signed(&self.key, text, code) || !is_signed(secret, challenge, answer) {
-            return false;
+        if !is_proven {
+            access.admit_without_key(ip).map_err(HandshakeError::Refused)?;
         }
-        let time = text
-            .split_once('.')
-            .and_then(|(time, _)| time.parse::<u64>().ok());
-        let Some(time) = time.filter(|time| now.saturating_sub(*time) <= CHALLENGE_TIMEOUT_SECS) else {
-            return false;
+        Ok(self.admitted(stream.into(), ip, is_proven))
+    }
+
+    /// Performs the handshake of an inbound connection. A peer without a key receives nothing that depends on a key.
+    pub(super) async fn accept(&self, stream: TcpStream, ip: IpAddr) -> Result<Admitted, HandshakeError> {
+        let failed = |error| self.handshake_error(&error);
+        let access = self.access.wait().await;
+        let acceptor = TlsAcceptor::from(self.tls.configs().map_err(failed)?.0);
+        let mut stream = acceptor.accept(stream).await.map_err(failed)?;
+        let session = session_secret(stream.get_ref().1).map_err(failed)?;
+        let count = stream.read_u8().await.map_err(failed)?;
+        let mut proofs = vec![Proof::default(); usize::from(count).min(MAX_KEYS)];
+        let received = stream.read_exact(proofs.as_flattened_mut()).await;
+        received.map_err(failed)?;
+        let mut keys = access.keys().into_iter().take(MAX_KEYS);
+        let common = keys.find(|key| verify(key, CONNECTING_ROLE, &session, &proofs));
+        let answer = match &common {
+            Some(key) => Ok([&[PROVEN][..], &prove(key, ACCEPTING_ROLE, &session)].concat()),
+            None => access.admit_without_key(ip).map(|()| vec![OPEN]),
         };
-        let mut used = self.used.lock();
-        *used = used.split_off(&(now.saturating_sub(CHALLENGE_TIMEOUT_SECS), String::new()));
-        used.insert((time, text.to_owned()))
+        let sent = send(&mut stream, answer.as_deref().unwrap_or(&[REFUSED])).await;
+        answer.map_err(HandshakeError::Refused)?;
+        sent.map_err(failed)?;
+        Ok(self.admitted(stream.into(), ip, common.is_some()))
+    }
+
+    fn admitted(&self, stream: TlsStream<TcpStream>, ip: IpAddr, is_proven: bool) -> Admitted {
+        let keyless = (!is_proven).then(|| Keyless {
+            security: self.clone(),
+            ip,
+            checked_at: Instant::now(),
+            was_refused: false,
+        });
+        Admitted { stream, keyless }
+    }
+
+    fn handshake_error(&self, error: &io::Error) -> HandshakeError {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
+                HandshakeError::Closed
+            }
+            _ => HandshakeError::Tls(self.tls.explain(error)),
+        }
     }
 }
 
-/// Computes the response to a peer's challenge and stores it in the metadata of an outbound stream.
-pub(super) fn answer(security: &Security, metadata: &mut MetadataMap, challenge: &str) {
-    let Some(secret) = security.secret() else { return };
-    if let Ok(value) = format!("{challenge}.{}", sign(secret, challenge)).parse() {
-        metadata.insert(PROOF_HEADER, value);
+async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
+/// Returns a secret that only the two ends of this TLS session know (RFC 5705).
+fn session_secret<Side>(connection: &ConnectionCommon<Side>) -> io::Result<SessionSecret> {
+    connection
+        .export_keying_material(SessionSecret::default(), b"EXPERIMENTAL holdfast bus", None)
+        .map_err(io::Error::other)
+}
+
+fn mac(key: &[u8], role: &[u8], session: &SessionSecret) -> Hmac<Sha256> {
+    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    mac.chain_update(role).chain_update(session)
+}
+
+fn prove(key: &[u8], role: &[u8], session: &SessionSecret) -> Proof {
+    mac(key, role, session).finalize().into_bytes().into()
+}
+
+/// Returns `true` if one of `proofs` was made with `key`.
+fn verify(key: &[u8], role: &[u8], session: &SessionSecret, proofs: &[Proof]) -> bool {
+    let mac = mac(key, role, session);
+    proofs.iter().any(|proof| mac.clone().verify_slice(proof).is_ok())
+}
+
+/// A connection that has completed the handshake.
+pub(super) struct Admitted {
+    stream: TlsStream<TcpStream>,
+    keyless: Option<Keyless>,
+}
+
+/// The state of a connection that was admitted without a key. Such a connection ends when the bus stops being open.
+struct Keyless {
+    security: Security,
+    ip: IpAddr,
+    checked_at: Instant,
+    was_refused: bool,
+}
+
+impl Keyless {
+    fn recheck(&mut self) -> io::Result<()> {
+        if self.checked_at.elapsed() < RECHECK_INTERVAL {
+            return Ok(());
+        }
+        let access = self.security.access.get();
+        let is_refused = access.is_none_or(|access| access.admit_without_key(self.ip).is_err());
+        if is_refused && self.was_refused {
+            return Err(io::Error::other("the bus now requires authentication"));
+        }
+        (self.checked_at, self.was_refused) = (Instant::now(), is_refused);
+        Ok(())
     }
 }
 
-fn keyed(key: &[u8], text: &str) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(text.as_bytes());
-    mac
+impl AsyncRead for Admitted {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        // A peer cannot avoid this check by staying silent, because it must answer the pings of HTTP/2.
+        this.keyless.as_mut().map_or(Ok(()), Keyless::recheck)?;
+        Pin::new(&mut this.stream)
+            .poll_read(cx, buf)
+            .map(|read| match read {
+                // The peer exited without ending the TLS session. HTTP/2 detects truncated messages.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+                read => read,
+            })
+    }
 }
 
-fn sign(key: &[u8], text: &str) -> String {
-    hex::encode(keyed(key, text).finalize().into_bytes())
+impl AsyncWrite for Admitted {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+    }
 }
 
-fn is_signed(key: &[u8], text: &str, code: &str) -> bool {
-    hex::decode(code).is_ok_and(|code| keyed(key, text).verify_slice(&code).is_ok())
+impl Connected for Admitted {
+    type ConnectInfo = TcpConnectInfo;
+
+    fn connect_info(&self) -> TcpConnectInfo {
+        self.stream.get_ref().0.connect_info()
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn answered(secret: &str, challenge: &str) -> MetadataMap {
-        let mut proof = MetadataMap::new();
-        answer(
-            &Security::Secret(secret.as_bytes().to_vec()),
-            &mut proof,
-            challenge,
-        );
-        proof
-    }
-
-    #[test]
-    fn proof_is_single_use_and_bound_to_time_node_and_secret() {
-        let security = Security::Secret(b"s3cret".to_vec());
-        let (guard, other) = (Guard::new(security.clone()), Guard::new(security));
-        let proof = answered("s3cret", &guard.challenge(1000));
-        assert!(!guard.admits(&MetadataMap::new(), 1000), "no proof");
-        assert!(
-            !other.admits(&proof, 1000),
-            "another node, or a later incarnation of this one"
-        );
-        assert!(!guard.admits(&proof, 1011), "too late");
-        assert!(guard.admits(&proof, 1010));
-        assert!(!guard.admits(&proof, 1010), "used before");
-        assert!(!guard.admits(&answered("other", &guard.challenge(1000)), 1000));
-        for garbage in ["", ".", "1000.7", "1000.7.zz", "1000.7.00"] {
-            assert!(!guard.admits(&answered("s3cret", garbage), 1000), "{garbage}");
-        }
-        assert!(Guard::new(Security::Open).admits(&MetadataMap::new(), 1000));
-    }
-}
+mod tests;

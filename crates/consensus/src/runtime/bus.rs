@@ -8,30 +8,28 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_topology::{BusAddress, NodeId, monotonic_ms};
+use holdfast_topology::{BusAddress, NodeId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Server};
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::accept;
 use super::answer::{Answering, is_for};
-use super::auth::{Guard, Security};
+use super::auth::Security;
 use super::chunks::Chunks;
-use super::connect::{Connector, connect, prove};
+use super::connect::connect;
 use super::driver::DriverCommand;
 use super::handle::DriverShared;
 use super::notices::{chain, chain_of_status};
 use super::peers::{Peers, unix_ms};
-use super::preauth::BusCaller;
 use crate::engine::Outgoing;
 use crate::proto::bus_client::BusClient;
 use crate::proto::bus_server::{Bus, BusServer};
 use crate::proto::envelope::Payload;
-use crate::proto::{CallChunk, Challenge, ChallengeRequest, Envelope, Publish, SendEnd};
+use crate::proto::{CallChunk, Envelope, Publish, SendEnd};
 
-/// Maximum message size, in bytes. It is large because a snapshot is sent as one message. Unauthenticated connections
-/// have a much lower limit: see `preauth`.
+/// Maximum message size, in bytes. It is large because a snapshot is sent as one message.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// Maximum number of queued messages per peer.
 pub(super) const MAX_QUEUED_MESSAGES: usize = 1024;
@@ -47,7 +45,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Parts {
     pub listeners: Vec<TcpListener>,
     pub security: Security,
-    pub tls: Option<Connector>,
     pub inputs: mpsc::Sender<DriverCommand>,
     /// Queue for pub/sub messages received from other nodes.
     pub published: mpsc::Sender<Publish>,
@@ -57,7 +54,6 @@ pub(super) struct Parts {
 /// The sending side: a queue and a task for each address.
 pub(super) struct BusSender {
     security: Security,
-    tls: Option<Connector>,
     shared: Arc<DriverShared>,
     /// The registry that tracks this sender's connections.
     peers: Arc<Peers>,
@@ -65,15 +61,9 @@ pub(super) struct BusSender {
 }
 
 impl BusSender {
-    pub(super) fn new(
-        security: Security,
-        tls: Option<Connector>,
-        shared: Arc<DriverShared>,
-        peers: Arc<Peers>,
-    ) -> Self {
+    pub(super) fn new(security: Security, shared: Arc<DriverShared>, peers: Arc<Peers>) -> Self {
         Self {
             security,
-            tls,
             shared,
             peers,
             queues: BTreeMap::new(),
@@ -92,7 +82,6 @@ impl BusSender {
         let peer = PeerSender {
             address: to.clone(),
             security: self.security.clone(),
-            tls: self.tls.clone(),
             shared: Arc::clone(&self.shared),
             peers: Arc::clone(&self.peers),
         };
@@ -127,7 +116,6 @@ impl BusSender {
 struct PeerSender {
     address: BusAddress,
     security: Security,
-    tls: Option<Connector>,
     shared: Arc<DriverShared>,
     peers: Arc<Peers>,
 }
@@ -140,10 +128,10 @@ impl PeerSender {
                 self.peers.forget_address(&self.address);
                 return;
             };
-            let reached = connect(&self.address, self.tls.as_ref(), KEEPALIVE_INTERVAL).await;
+            let reached = connect(&self.address, &self.security, KEEPALIVE_INTERVAL).await;
             if let Err(error) = &reached {
                 let (notice, why) = (self.notice(), chain(error));
-                if self.shared.notices.due(&notice) {
+                if self.shared.notices.due(&format!("{notice}: {why}")) {
                     tracing::warn!("Cluster bus: {notice} is unreachable: {why}");
                 }
                 self.peers.record_failure(&self.address, why);
@@ -151,7 +139,7 @@ impl PeerSender {
             if let Ok(client) = reached {
                 let client = client.max_encoding_message_size(MAX_MESSAGE_BYTES);
                 back_off = BACK_OFF;
-                self.shared.notices.over(&self.notice());
+                self.shared.notices.over(&format!("{}:", self.notice()));
                 self.peers.open.lock().insert(self.address.clone(), unix_ms());
                 let idle = self.stream(client, first, &mut messages).await;
                 if idle {
@@ -173,21 +161,16 @@ impl PeerSender {
         format!("peer {}:{}", self.address.host, self.address.port)
     }
 
-    /// Logs a warning if a stream ended with an error. An error means that the peer refused the stream or died. The
-    /// warning is rate-limited, even across reconnects.
+    /// Logs a warning if a stream ended with an error. The warning is rate-limited, even across reconnects.
     fn ended(&self, result: &Result<Response<SendEnd>, Status>) {
         let Err(status) = result else { return };
         let notice = self.notice();
-        let what = match status.code() {
-            Code::Unauthenticated => "rejected this node",
-            _ => "broke off",
-        };
         let why = chain_of_status(status);
-        if self.shared.notices.due(&format!("{notice} refuses")) {
-            tracing::warn!("Cluster bus: {notice} {what}: {why}");
+        if self.shared.notices.due(&format!("{notice} broke off")) {
+            tracing::warn!("Cluster bus: {notice} broke off: {why}");
         }
         self.peers
-            .record_failure(&self.address, format!("it {what}: {why}"));
+            .record_failure(&self.address, format!("it broke off: {why}"));
     }
 
     /// Sends messages until the stream breaks or the idle timeout expires. Returns `true` on idle timeout.
@@ -198,12 +181,7 @@ impl PeerSender {
         messages: &mut mpsc::Receiver<Envelope>,
     ) -> bool {
         let (into, stream) = mpsc::channel(16);
-        let mut request = Request::new(ReceiverStream::new(stream));
-        if let Err(status) = prove(&self.security, &mut client, request.metadata_mut()).await {
-            self.ended(&Err(status));
-            return false;
-        }
-        let call = client.send(request);
+        let call = client.send(ReceiverStream::new(stream));
         tokio::pin!(call);
         let mut next = Some(first);
         loop {
@@ -238,7 +216,6 @@ impl PeerSender {
 
 /// The receiving side.
 struct Receiver {
-    guard: Arc<Guard>,
     published: mpsc::Sender<Publish>,
     calls: Arc<Answering>,
     inputs: mpsc::Sender<DriverCommand>,
@@ -265,57 +242,23 @@ impl Drop for Inbound {
     }
 }
 
-impl Receiver {
-    /// Checks that the request proves knowledge of the bus secret. If it does, lifts the limits that apply to
-    /// unauthenticated connections.
-    fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let caller = BusCaller::of(request);
-        if self.guard.admits(request.metadata(), monotonic_ms() / 1000) {
-            if let Some(caller) = caller {
-                caller.is_peer();
-            }
-            return Ok(());
-        }
-        Peers::count(&self.shared.peers.refused);
-        let from = caller.and_then(|caller| caller.from);
-        let from = from.map_or_else(String::new, |from| from.ip().to_canonical().to_string());
-        if self.shared.notices.due(&format!("proof {from}")) {
-            tracing::warn!(
-                "Cluster bus: {from} was refused because it does not know the secret of this bus (cluster-bus-secret)"
-            );
-        }
-        Err(Status::unauthenticated("this bus requires proof of its secret"))
-    }
-}
-
 #[tonic::async_trait]
 impl Bus for Receiver {
     type CallStream = Chunks;
 
     async fn call(&self, request: Request<Streaming<CallChunk>>) -> Result<Response<Chunks>, Status> {
-        if !BusCaller::of(&request).is_some_and(BusCaller::is_authenticated) {
-            self.admit(&request)?;
-        }
         self.calls.answer(request.into_inner()).await.map(Response::new)
     }
 
-    async fn ask(&self, _: Request<ChallengeRequest>) -> Result<Response<Challenge>, Status> {
-        let text = self.guard.challenge(monotonic_ms() / 1000);
-        Ok(Response::new(Challenge { text }))
-    }
-
     async fn send(&self, request: Request<Streaming<Envelope>>) -> Result<Response<SendEnd>, Status> {
-        let caller = BusCaller::of(&request).cloned();
-        let ip = |address: &SocketAddr| address.ip().to_canonical().to_string();
-        let from = caller.as_ref().and_then(|caller| caller.from.as_ref().map(ip));
-        self.admit(&request)?;
+        let ip = |address: SocketAddr| address.ip().to_canonical().to_string();
+        let from = request.remote_addr().map(ip);
         let mut inbound = Inbound {
             shared: Arc::clone(&self.shared),
             since: unix_ms(),
             node: None,
         };
-        let to = caller.as_ref().and_then(|caller| caller.to.as_ref().map(ip));
-        let to = to.unwrap_or_default();
+        let to = request.local_addr().map(ip).unwrap_or_default();
         let mut stream = request.into_inner();
         while let Some(mut envelope) = stream.message().await? {
             if let Some(ip) = &from {
@@ -379,11 +322,9 @@ fn fill_address(envelope: &mut Envelope, ip: &str) {
 
 /// Starts listening. Must be called inside a tokio runtime.
 pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<BusSender> {
-    let guard = Arc::new(Guard::new(parts.security.clone()));
     for listener in parts.listeners {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let receiver = Receiver {
-            guard: Arc::clone(&guard),
             published: parts.published.clone(),
             calls: Arc::clone(&parts.calls),
             inputs: parts.inputs.clone(),
@@ -394,22 +335,13 @@ pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_INTERVAL));
-        let (tls, shared) = (parts.security.tls(), Arc::clone(&shared));
-        let guarded = accept::guard(listener, tls.is_some(), Arc::clone(&shared));
+        let admitted = accept::admitted(listener, parts.security.clone(), Arc::clone(&shared));
         tokio::spawn(async move {
-            let served = match tls {
-                Some(tls) => {
-                    server
-                        .serve_with_incoming(service, accept::secure(guarded, tls, shared))
-                        .await
-                }
-                None => server.serve_with_incoming(service, guarded).await,
-            };
-            if let Err(error) = served {
+            if let Err(error) = server.serve_with_incoming(service, admitted).await {
                 tracing::error!("the cluster bus: {error}");
             }
         });
     }
     let peers = Arc::clone(&shared.peers);
-    Ok(BusSender::new(parts.security, parts.tls, shared, peers))
+    Ok(BusSender::new(parts.security, shared, peers))
 }

@@ -15,12 +15,12 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, oneshot};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 use super::answer::{Answerer, Answering, MAX_CALL_TIMEOUT};
 use super::auth::Security;
 use super::chunks::{self, MAX_CALL_BYTES};
-use super::connect::{Connector, connect, prove};
+use super::connect::connect;
 use super::notices::{chain, chain_of_status};
 use crate::proto::CallChunk;
 use crate::proto::bus_client::BusClient;
@@ -97,11 +97,7 @@ impl BusCalls {
         &self.runtime
     }
 
-    pub(super) fn start(
-        security: Security,
-        tls: Option<Connector>,
-        view: Arc<ViewCell>,
-    ) -> std::io::Result<Self> {
+    pub(super) fn start(security: Security, view: Arc<ViewCell>) -> std::io::Result<Self> {
         let runtime = holdfast_threads::runtime()
             .thread_name("cluster-query")
             .enable_all()
@@ -116,7 +112,6 @@ impl BusCalls {
             answering: Arc::new(Answering::new(Arc::clone(&view), handle.clone())),
             connections: Arc::new(CallConnections {
                 security,
-                tls,
                 view,
                 open: Mutex::default(),
             }),
@@ -136,7 +131,6 @@ type SharedClient = Arc<OnceCell<BusClient<Channel>>>;
 /// The sending side of calls: one connection for each address.
 struct CallConnections {
     security: Security,
-    tls: Option<Connector>,
     view: Arc<ViewCell>,
     open: Mutex<BTreeMap<BusAddress, SharedClient>>,
 }
@@ -148,21 +142,14 @@ impl CallConnections {
         let node = view.state.nodes.get(&node);
         let node = node.ok_or_else(|| Status::not_found("it has left the cluster"))?;
         let address = BusAddress::from(&node.endpoint);
-        let send = || {
-            let timeout = deadline.saturating_duration_since(Instant::now());
-            let first = CallChunk {
-                data: Bytes::new(),
-                cluster: view.state.cluster.to_string(),
-                to: node.raft_id,
-                timeout_ms: timeout.as_millis() as u64 + 1,
-            };
-            self.send(&address, first, request.clone())
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let first = CallChunk {
+            data: Bytes::new(),
+            cluster: view.state.cluster.to_string(),
+            to: node.raft_id,
+            timeout_ms: timeout.as_millis() as u64 + 1,
         };
-        match send().await {
-            // `tonic` replaces a broken connection automatically, but does not authenticate the new one.
-            Err(status) if status.code() == Code::Unauthenticated => send().await,
-            result => result,
-        }
+        self.send(&address, first, request).await
     }
 
     async fn send(&self, address: &BusAddress, first: CallChunk, request: Bytes) -> Result<Vec<u8>, Status> {
@@ -196,15 +183,9 @@ impl CallConnections {
         Arc::clone(open.entry(address.clone()).or_default())
     }
 
-    /// Connects, and authenticates the connection with an empty call. A real request is not used for this, because it
-    /// could exceed the peer's size limit for unauthenticated connections.
     async fn open(&self, address: &BusAddress) -> Result<BusClient<Channel>, Status> {
-        let connected = connect(address, self.tls.as_ref(), KEEPALIVE_INTERVAL).await;
-        let mut client = connected.map_err(|error| Status::unavailable(chain(&error)))?;
-        let mut empty = Request::new(tokio_stream::empty());
-        prove(&self.security, &mut client, empty.metadata_mut()).await?;
-        client.call(empty).await?;
-        Ok(client)
+        let connected = connect(address, &self.security, KEEPALIVE_INTERVAL).await;
+        connected.map_err(|error| Status::unavailable(chain(&error)))
     }
 }
 

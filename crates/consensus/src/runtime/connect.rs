@@ -6,27 +6,22 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use holdfast_topology::BusAddress;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tonic::Status;
 use tonic::codegen::Service;
-use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Uri};
 
-use super::auth::{BusTls, HANDSHAKE_TIMEOUT, Security, answer};
-use crate::proto::ChallengeRequest;
+use super::auth::{Admitted, Security};
 use crate::proto::bus_client::BusClient;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of the handshake. Without it, a stalled handshake would block the messages to a peer.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum amount of unread response data on one connection, in bytes. It limits how long the peer's Raft thread can
 /// spend writing to the connection without yielding.
 const RESPONSE_WINDOW_BYTES: u32 = 1 << 20;
@@ -34,7 +29,7 @@ const RESPONSE_WINDOW_BYTES: u32 = 1 << 20;
 /// Connects to a peer. The connection is closed if the peer does not answer a ping within `keepalive`.
 pub(super) async fn connect(
     address: &BusAddress,
-    tls: Option<&Connector>,
+    security: &Security,
     keepalive: Duration,
 ) -> Result<BusClient<Channel>, tonic::transport::Error> {
     let host = &address.host;
@@ -48,55 +43,34 @@ pub(super) async fn connect(
         .parse()
         .unwrap_or_default();
     let endpoint = Channel::builder(uri)
-        .tcp_nodelay(true)
         .initial_connection_window_size(RESPONSE_WINDOW_BYTES)
         .http2_keep_alive_interval(keepalive)
         .keep_alive_timeout(keepalive)
         .keep_alive_while_idle(true);
-    let channel = match tls {
-        Some(tls) => endpoint.connect_with_connector(tls.clone()).await?,
-        None => endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await?,
-    };
+    let channel = endpoint.connect_with_connector(Connector::new(security)).await?;
     Ok(BusClient::new(channel))
 }
 
-/// If the bus uses a shared secret, requests a challenge from the peer and puts the answer in `metadata`. The answer
-/// proves that this node knows the secret.
-pub(super) async fn prove(
-    security: &Security,
-    client: &mut BusClient<Channel>,
-    metadata: &mut MetadataMap,
-) -> Result<(), Status> {
-    if security.secret().is_some() {
-        let asked = client.ask(ChallengeRequest {});
-        let late = |_| Status::deadline_exceeded("no answer");
-        let challenge = tokio::time::timeout(CONNECT_TIMEOUT, asked)
-            .await
-            .map_err(late)??;
-        answer(security, metadata, &challenge.get_ref().text);
-    }
-    Ok(())
-}
-
-/// Connector for outbound TLS connections.
-#[derive(Clone)]
-pub(super) struct Connector {
+/// Opens connections and performs their handshakes. `tonic` also uses it to replace a broken connection.
+struct Connector {
     tcp: HttpConnector,
-    tls: Arc<dyn BusTls>,
+    security: Security,
 }
 
 impl Connector {
-    /// Creates a connector. `tls` determines which certificates are trusted.
-    pub(super) fn new(tls: Arc<dyn BusTls>) -> Self {
+    fn new(security: &Security) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
-        Self { tcp, tls }
+        Self {
+            tcp,
+            security: security.clone(),
+        }
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TlsStream<TcpStream>>;
+    type Response = TokioIo<Admitted>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
@@ -106,18 +80,16 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let (tcp, tls) = (self.tcp.call(uri), self.tls.clone());
+        let (tcp, security) = (self.tcp.call(uri), self.security.clone());
         Box::pin(async move {
             let name = ServerName::try_from(host).map_err(io::Error::other)?;
             let stream = tcp.await.map_err(io::Error::other)?.into_inner();
-            let mut config = Arc::unwrap_or_clone(tls.configs()?.1);
-            config.alpn_protocols = vec![b"h2".to_vec()];
-            let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
+            let handshake = security.connect(name, stream);
             let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timeout");
             let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
                 .await
                 .map_err(late)?
-                .map_err(|error| io::Error::new(error.kind(), tls.explain(&error)))?;
+                .map_err(io::Error::other)?;
             Ok(TokioIo::new(stream))
         })
     }

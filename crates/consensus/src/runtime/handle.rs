@@ -31,7 +31,6 @@ pub(super) struct DriverShared {
     pub node: Mutex<NodeId>,
     pub peers: Arc<Peers>,
     pub notices: super::notices::Notices,
-    pub boundless: bool,
 }
 
 /// The reason a meet request failed.
@@ -262,15 +261,10 @@ impl ClusterHandle {
     }
 
     /// Returns the bus counters since startup, in this order: sent messages, received messages, dropped messages,
-    /// refused streams.
+    /// refused connections.
     pub fn traffic(&self) -> [u64; 4] {
         let peers = &self.shared.peers;
         [&peers.sent, &peers.received, &peers.dropped, &peers.refused].map(|c| c.load(Ordering::Relaxed))
-    }
-
-    /// Returns `true` if the bus requires no authentication.
-    pub fn is_open(&self) -> bool {
-        self.shared.boundless
     }
 
     /// Stops the control plane, and waits until the log is written and its file is closed.

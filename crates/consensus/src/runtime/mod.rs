@@ -8,6 +8,7 @@
 //! accept.rs   connection admission           notices.rs rate limiting of log messages
 //! preauth.rs  limits before authentication   publish.rs pub/sub between nodes
 //! calls.rs    requests to other nodes        answer.rs  requests from other nodes
+//! anonymous.rs  TLS without certificates
 //! chunks.rs   the parts of a large request or response
 //! ```
 //!
@@ -29,6 +30,7 @@
 //! Must not know: what the engine decides, or why.
 
 mod accept;
+mod anonymous;
 mod answer;
 mod auth;
 mod bus;
@@ -53,8 +55,9 @@ use holdfast_topology::state::ViewCell;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+pub use anonymous::AnonymousTls;
 pub use answer::Answerer;
-pub use auth::{BusTls, Security};
+pub use auth::{BusAccess, BusTls, Security};
 pub use calls::{BusCallError, BusCalls};
 pub use chunks::MAX_CALL_BYTES;
 pub use handle::{ClusterHandle, MeetError, Peer};
@@ -71,10 +74,9 @@ pub struct RuntimeOptions {
     pub founding: Founding,
     /// Path of the log file.
     pub path: PathBuf,
-    /// The sockets on which the bus accepts connections. If [`Security`] requires no authentication, the caller should
-    /// bind them to one network interface only.
+    /// The sockets on which the bus accepts connections.
     pub listen: Vec<TcpListener>,
-    /// The authentication required on the bus.
+    /// The encryption and the access rules of the bus.
     pub security: Security,
     /// Callback for each event. The callback must not block, because it runs on the engine's thread.
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
@@ -142,12 +144,10 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         node: Mutex::new(engine.node_id()),
         peers: Arc::default(),
         notices: notices::Notices::default(),
-        boundless: options.security.is_open(),
     });
     let (writer, log_thread) = writer::start(Box::new(store), written, Arc::clone(&shared))?;
-    let tls = options.security.tls().map(connect::Connector::new);
-    let publisher = publish::start(options.security.clone(), tls.clone(), Arc::clone(&shared))?;
-    let calls = BusCalls::start(options.security.clone(), tls.clone(), Arc::clone(&shared.view))?;
+    let publisher = publish::start(options.security.clone(), Arc::clone(&shared))?;
+    let calls = BusCalls::start(options.security.clone(), Arc::clone(&shared.view))?;
     let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();
     let driver = driver::Driver {
@@ -165,7 +165,6 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
     let bus = bus::Parts {
         listeners: options.listen,
         security: options.security,
-        tls,
         inputs: inputs.clone(),
         published: publish::receive(options.published)?,
         calls: calls.answering(),

@@ -35,9 +35,9 @@ impl Notices {
         due
     }
 
-    /// Marks a problem as resolved, so that its next occurrence is logged immediately.
-    pub(super) fn over(&self, what: &str) {
-        self.logged_at.lock().remove(what);
+    /// Marks the problems that start with `prefix` as resolved, so that their next occurrence is logged immediately.
+    pub(super) fn over(&self, prefix: &str) {
+        self.logged_at.lock().retain(|what, _| !what.starts_with(prefix));
     }
 }
 

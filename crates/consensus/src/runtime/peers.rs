@@ -38,7 +38,7 @@ pub(super) struct Peers {
     pub received: AtomicU64,
     /// Number of messages dropped because a peer did not accept them.
     pub dropped: AtomicU64,
-    /// Number of refused streams.
+    /// Number of refused connections.
     pub refused: AtomicU64,
 }
 
@@ -73,7 +73,7 @@ impl Peers {
     /// Returns the likely reason why an address did not reply.
     pub(super) fn no_reply_reason(&self, address: &BusAddress) -> Option<String> {
         let last_error = self.last_errors.lock().get(address).cloned();
-        // An open connection does not prove that a recent failure is over. If the peer rejects this node, this node
+        // An open connection does not prove that a recent failure is over. If the peer ends each stream, this node
         // keeps reconnecting, and each attempt opens the connection for a moment.
         let is_old = |at: u64| unix_ms().saturating_sub(at) > RECENT_MS;
         match (last_error, self.open.lock().contains_key(address)) {

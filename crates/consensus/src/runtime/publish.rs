@@ -19,7 +19,6 @@ use tokio::sync::mpsc;
 
 use super::auth::Security;
 use super::bus::{BusSender, MAX_MESSAGE_BYTES, MAX_QUEUED_MESSAGES};
-use super::connect::Connector;
 use super::handle::DriverShared;
 use super::peers::Peers;
 use crate::proto::envelope::Payload;
@@ -94,17 +93,13 @@ fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
 }
 
 /// Starts the sending thread, which exits when the publisher is dropped.
-pub(super) fn start(
-    security: Security,
-    tls: Option<Connector>,
-    shared: Arc<DriverShared>,
-) -> std::io::Result<Publisher> {
+pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> std::io::Result<Publisher> {
     let (queue, published) = mpsc::channel(MAX_WAITING);
     let bytes = Arc::new(AtomicUsize::new(0));
     let runtime = holdfast_threads::runtime().enable_all().build()?;
     let delivery = PublishDelivery {
         // These connections do not appear in CLUSTER LINKS.
-        sender: BusSender::new(security, tls, Arc::clone(&shared), Arc::default()),
+        sender: BusSender::new(security, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
     };

@@ -1,0 +1,146 @@
+//! Decides which peers may use the cluster bus ([ADR 0053](../../../docs/adr/0053-bus-access.md)).
+//!
+//! If `cluster-bus-secret` is set, it is the only key. Otherwise a new node joins with a password, and members recognize
+//! each other by the *member key*, a random value in the cluster state. Passwords can therefore change in any order.
+//!
+//! Must not know: how a peer proves that it has a key.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use holdfast_config::Param;
+use holdfast_consensus::runtime::BusAccess;
+use holdfast_engine::Engine;
+use holdfast_engine::acl::PasswordHash;
+use holdfast_topology::state::{ClusterEntry, View};
+use tokio::task::JoinHandle;
+
+use crate::Cluster;
+use crate::wide::settings::MEMBER_KEY;
+
+/// The access rules of the bus. They follow the current configuration and users.
+pub(crate) struct BusRules(Weak<Cluster>);
+
+impl BusRules {
+    /// Creates the rules. Logs a warning if they admit any host, or no new node.
+    pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
+        let engine = &cluster.engine;
+        let is_protected = engine.config.flag(Param::TlsCluster) || has_secret(engine);
+        if !is_protected && !requires_key(engine) {
+            tracing::warn!(
+                "The cluster bus accepts unauthenticated peers: set requirepass, cluster-bus-secret or tls-cluster"
+            );
+        } else if !is_protected && passwords(engine).is_empty() {
+            tracing::warn!(
+                "No new node can join through the cluster bus, because no administrator has a password: set masterauth \
+                 or cluster-bus-secret on all nodes"
+            );
+        }
+        Self(Arc::downgrade(cluster))
+    }
+}
+
+impl BusAccess for BusRules {
+    fn keys(&self) -> Vec<Vec<u8>> {
+        let Some(cluster) = self.0.upgrade() else {
+            return Vec::new();
+        };
+        let engine = &cluster.engine;
+        if has_secret(engine) {
+            return vec![engine.config.text(Param::ClusterBusSecret).to_vec()];
+        }
+        let member_key = member_key(&cluster.plane().view().get()).map(Vec::from);
+        let passwords = passwords(engine).into_iter().map(|hash| hash.hex().into_bytes());
+        member_key.into_iter().chain(passwords).collect()
+    }
+
+    fn admit_without_key(&self, ip: IpAddr) -> Result<(), &'static str> {
+        let cluster = self.0.upgrade().ok_or("connected during the shutdown")?;
+        let (engine, config) = (&cluster.engine, &cluster.engine.config);
+        if has_secret(engine) {
+            Err("does not know the secret of this bus (cluster-bus-secret)")
+        } else if requires_key(engine) {
+            Err(
+                "knows no password of this node. Give both nodes the same requirepass, masterauth or administrator",
+            )
+        } else if config.flag(Param::ProtectedMode) && !config.flag(Param::TlsCluster) && !ip.is_loopback() {
+            Err(
+                "is on another host, and this node is in protected mode. Set requirepass on all nodes, or protected-mode no",
+            )
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn has_secret(engine: &Engine) -> bool {
+    !engine.config.text(Param::ClusterBusSecret).is_empty()
+}
+
+/// Returns `true` if the passwords and users of this node close the bus.
+fn requires_key(engine: &Engine) -> bool {
+    if engine.acl.is_open_to_administer() {
+        return !engine.config.text(Param::Masterauth).is_empty();
+    }
+    // If certificates replace all passwords, the certificate of the peer is sufficient.
+    !engine.config.flag(Param::TlsCluster) || !passwords(engine).is_empty()
+}
+
+/// Returns the hashes of the passwords that admit a node. An application's password is not among them, because a member
+/// of the cluster can create users.
+fn passwords(engine: &Engine) -> Vec<PasswordHash> {
+    let masterauth = engine.config.text(Param::Masterauth);
+    let masterauth = (!masterauth.is_empty()).then(|| PasswordHash::of(&masterauth));
+    masterauth
+        .into_iter()
+        .chain(engine.acl.administrator_passwords())
+        .collect()
+}
+
+fn member_key(view: &View) -> Option<Bytes> {
+    view.state.settings.get(MEMBER_KEY).cloned()
+}
+
+/// Creates the member key when a cluster forms, and replaces it when a node has left.
+pub(crate) struct MemberKey {
+    seen: Arc<View>,
+    /// The last key that a removed node may know.
+    exposed: Option<Bytes>,
+    proposal: Option<JoinHandle<()>>,
+}
+
+impl MemberKey {
+    pub(crate) fn new(cluster: &Cluster) -> Self {
+        Self {
+            seen: cluster.view(),
+            exposed: None,
+            proposal: None,
+        }
+    }
+
+    /// Proposes a new key if one is needed and this node is the Raft leader. Must be called inside a tokio runtime.
+    pub(crate) fn reconcile(&mut self, cluster: &Cluster) {
+        let view = cluster.plane().view().get();
+        let before = std::mem::replace(&mut self.seen, Arc::clone(&view));
+        let has_left = |node| !view.state.nodes.contains_key(node);
+        if !Arc::ptr_eq(&before, &view) && before.state.nodes.keys().any(has_left) {
+            self.exposed = member_key(&before);
+        }
+        let key = member_key(&view);
+        if (key.is_some() && key != self.exposed)
+            || view.state.nodes.len() < 2
+            || has_secret(&cluster.engine)
+            || self.proposal.as_ref().is_some_and(|task| !task.is_finished())
+            || cluster.plane().group().leader != Some(view.me)
+        {
+            return;
+        }
+        let proposed = cluster.plane().propose(ClusterEntry::Setting {
+            name: MEMBER_KEY.to_owned(),
+            value: Some(rand::random::<[u8; 32]>().to_vec().into()),
+        });
+        // A failed proposal is repeated by a later call.
+        self.proposal = Some(tokio::spawn(async move { drop(proposed.await) }));
+    }
+}
