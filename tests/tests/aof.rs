@@ -313,7 +313,11 @@ fn aof_is_toggled_at_runtime() -> Result<()> {
             "+OK"
         );
         assert_eq!(text(&mut client, &format!("SET policy {policy}"))?, "+OK");
-        assert_eq!(text(&mut client, "WAITAOF 1 0 30000")?, "*2   :1   :0");
+        let (timeout, synced) = if policy == "no" { (100, 0) } else { (30000, 1) };
+        assert_eq!(
+            text(&mut client, &format!("WAITAOF 1 0 {timeout}"))?,
+            format!("*2   :{synced}   :0")
+        );
     }
     let digest = text(&mut client, "DEBUG DIGEST")?;
     assert_eq!(text(&mut client, "CONFIG SET appendonly no")?, "+OK");

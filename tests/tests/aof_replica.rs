@@ -125,3 +125,30 @@ fn replica_killed_during_sync_has_old_or_new_data() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn waitaof_reports_only_completed_syncs() -> Result<()> {
+    let dirs = [TempDir::new()?, TempDir::new()?];
+    let options = with_file(dirs[0].path(), "no").directive("repl-diskless-sync-delay", "0");
+    let primary = Server::start(Role::Subject, &options)?;
+    let replica = Server::start(Role::Subject, &with_file(dirs[1].path(), "no"))?;
+    let (mut source, mut client) = (primary.connect()?, replica.connect()?);
+    assert_eq!(text(&mut source, "WAITAOF 1 0 60000")?, "*2   :1   :0");
+    client.command(&format!("REPLICAOF 127.0.0.1 {}", primary.address().port()))?;
+    wait_until_synced(&mut source, &mut client)?;
+    source.command("INCR a")?;
+    assert_eq!(text(&mut source, "WAIT 1 60000")?, ":1");
+    assert_eq!(text(&mut source, "WAITAOF 1 1 1200")?, "*2   :0   :0");
+    client.command("CONFIG SET appendfsync always")?;
+    assert_eq!(text(&mut source, "WAITAOF 0 1 60000")?, "*2   :0   :1");
+    source.command("CONFIG SET appendfsync always")?;
+    assert_eq!(text(&mut source, "WAITAOF 1 1 60000")?, "*2   :1   :1");
+    // No file and no replica has a write whose transaction is still running.
+    let script =
+        "redis.call('incr', 'a') return {redis.call('wait', 1, 0), unpack(redis.call('waitaof', 1, 1, 0))}";
+    assert_eq!(
+        text(&mut source, &format!("EVAL \"{script}\" 0"))?,
+        "*3   :0   :0   :0"
+    );
+    Ok(())
+}

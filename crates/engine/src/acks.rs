@@ -10,7 +10,6 @@ mod serve;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_resp::{Proto, Reply};
 use parking_lot::Mutex;
@@ -67,8 +66,8 @@ pub struct Acks {
     /// The progress of the in-sync replicas in cluster mode. A failover may promote any in-sync replica, so a write is
     /// safe only when every in-sync replica has the write. `replicas` then holds only replicas that decline promotion.
     in_sync: Mutex<Option<InSync>>,
-    /// Offset up to which the local append-only file is synced, or 0 if there is no such file.
-    local: AtomicU64,
+    /// Offset up to which the local append-only file is synced, or `None` if there is no such file.
+    local: Mutex<Option<u64>>,
     waiters: Mutex<Waiters>,
 }
 
@@ -110,7 +109,8 @@ impl Acks {
     pub fn count(&self, need: &AckCondition) -> AckCount {
         let has = |received: u64, synced: u64| match need.local {
             None => received >= need.offset,
-            Some(_) => synced >= need.offset,
+            // A replica without an append-only file has the offset 0.
+            Some(_) => synced >= need.offset.max(1),
         };
         let others = || {
             let replicas = self.replicas.lock();
@@ -121,9 +121,9 @@ impl Acks {
             Some(all) => all.replicas + others(),
             None => others(),
         };
-        let local = self.local.load(Ordering::Acquire);
+        let local = *self.local.lock();
         AckCount {
-            local: i64::from(local > 0 && local >= need.offset),
+            local: i64::from(local >= Some(need.offset)),
             replicas: replicas as i64,
         }
     }
@@ -142,11 +142,6 @@ impl Acks {
     /// Removes a disconnected replica.
     pub fn forget(&self, id: u64) {
         self.replicas.lock().remove(&id);
-    }
-
-    /// Returns the offset up to which the local append-only file is synced, or 0 if there is no such file.
-    pub fn local_synced(&self) -> u64 {
-        self.local.load(Ordering::Acquire)
     }
 }
 

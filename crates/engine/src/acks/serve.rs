@@ -1,7 +1,6 @@
 //! Records acknowledgements, and replies to clients in WAIT or WAITAOF once their condition is met.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use holdfast_resp::Reply;
 
@@ -39,13 +38,15 @@ impl Acks {
 
     /// Records that the append-only file is synced up to `offset`.
     pub fn synced(&self, engine: &Engine, offset: u64) {
-        self.local.fetch_max(offset, Ordering::Release);
+        let mut local = self.local.lock();
+        *local = Some(offset).max(*local);
+        drop(local);
         self.serve(engine);
     }
 
     /// Records that the append-only file was disabled. Clients that are waiting for a local sync get an error.
     pub fn on_aof_disabled(&self, engine: &Engine) {
-        self.local.store(0, Ordering::Release);
+        *self.local.lock() = None;
         let waiters = self.waiters.lock();
         let of_kinds = waiters
             .iter()

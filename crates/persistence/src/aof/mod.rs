@@ -102,6 +102,8 @@ pub struct Aof {
     needs_new_base: AtomicBool,
     /// The log offset up to which the AOF is synced to disk. With `appendfsync no`, this is the written offset instead.
     safe: AtomicU64,
+    /// The log offset up to which the AOF is synced to disk, with every `appendfsync` policy.
+    synced: AtomicU64,
     /// The log has been written to the operating system up to this offset. That data survives a process crash.
     written: AtomicU64,
     /// The log offset up to which clients may have received replies without waiting for an fsync.
@@ -134,6 +136,7 @@ impl Default for Aof {
             rotates: AtomicBool::new(false),
             needs_new_base: AtomicBool::new(false),
             safe: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
             written: AtomicU64::new(0),
             relied_on: AtomicU64::new(0),
             finished: AtomicU64::new(0),
@@ -214,6 +217,7 @@ impl Aof {
             AofState::On
         };
         self.safe.store(reader.place(), Ordering::Release);
+        self.synced.store(reader.place(), Ordering::Release);
         self.written.store(reader.place(), Ordering::Release);
         self.relied_on.store(0, Ordering::Release);
         let dir = Arc::new(Mutex::new(dir));
@@ -251,6 +255,7 @@ impl Aof {
         });
         self.set_state(state);
         self.apply_policy(persistence);
+        self.note_synced(persistence, 0);
         // A client may have run `CONFIG SET appendonly no` while the writer thread was starting. That command found no
         // writer to stop, so apply the setting again.
         self.apply_appendonly(persistence, false)
@@ -271,6 +276,7 @@ impl Aof {
         self.report_error(persistence, None);
         self.apply_policy(persistence);
         self.note_safe(persistence, self.safe.load(Ordering::Acquire));
+        self.note_synced(persistence, 0);
     }
 
     /// Records that the writer has stopped.
@@ -365,6 +371,17 @@ impl Aof {
             return Some(0);
         }
         (self.state() == AofState::On).then(|| self.open_to(persistence))
+    }
+
+    /// Returns the log offset up to which the AOF is synced to disk. Returns 0 if the AOF is not on, or still holds the
+    /// data from before a full synchronization.
+    pub fn synced_offset(&self) -> u64 {
+        let is_current = !self.is_outdated() && self.state() == AofState::On;
+        if is_current {
+            self.synced.load(Ordering::Acquire)
+        } else {
+            0
+        }
     }
 
     /// Returns `true` if the files still hold the data from before a full synchronization.
@@ -493,8 +510,15 @@ impl Aof {
                 .engine
                 .gate
                 .advance(gate::GateSource::AppendOnlyFile, offset);
-            persistence.engine.acks.synced(&persistence.engine, offset);
             self.commits.note_progress();
+        }
+    }
+
+    /// Records that the log is on disk up to at least `offset`, and reports the synced offset to WAITAOF.
+    fn note_synced(&self, persistence: &Persistence, offset: u64) {
+        let synced = self.synced.fetch_max(offset, Ordering::AcqRel).max(offset);
+        if self.state() == AofState::On {
+            persistence.engine.acks.synced(&persistence.engine, synced);
         }
     }
 

@@ -365,10 +365,8 @@ impl Mirror<'_> {
     fn acknowledgement(&mut self) -> Vec<u8> {
         let end = self.replication.offset_to_acknowledge();
         self.acked_offset = end;
-        // Just after a full sync, `local_synced` can still be an offset in the old log. Report 0 in that case, because
-        // nothing in the new log has been fsynced yet.
-        let synced = Some(self.replication.engine.acks.local_synced()).filter(|synced| *synced <= end);
-        let (offset, synced) = (end.to_string(), synced.unwrap_or(0).to_string());
+        let synced = self.replication.persistence.aof.synced_offset();
+        let (offset, synced) = (end.to_string(), synced.to_string());
         let mut argv: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
         if self.replication.engine.config.flag(Param::Appendonly) {
             argv.extend([&b"FACK"[..], synced.as_bytes()]);

@@ -112,10 +112,15 @@ fn wait_for(
 ) -> ServerResult {
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
+    // The writes of a running transaction or script reach the log only at its end.
+    let transaction = call.w.transaction.as_ref();
+    let offset = match transaction.is_some_and(|transaction| transaction.count > 0) {
+        true => u64::MAX,
+        // The client's offset can be beyond the end of the log if, for example, a role change has reset the log.
+        false => session.seen_to.min(engine.log.end_offset()),
+    };
     let need = AckCondition {
-        // Limit the client's offset to the end of the log. The offset can be too large if, for example, a role change
-        // has reset the log.
-        offset: session.seen_to.min(engine.log.end_offset()),
+        offset,
         replicas,
         local,
     };

@@ -47,9 +47,9 @@ impl Writer {
         }
     }
 
-    /// Treats the written data as if it had been synced, for `appendfsync no`.
+    /// Releases the written data from the log without syncing it, for `appendfsync no`.
     pub(in crate::aof) fn leave_unsynced(&mut self) {
-        self.is_unsynced |= self.written != self.safe;
+        self.is_unsynced |= self.written.len != self.safe.len;
         self.make_safe(self.written);
     }
 
@@ -141,5 +141,8 @@ impl Writer {
         self.safe = place;
         self.reader.advance_to(place.offset);
         self.persistence.aof.note_safe(&self.persistence, place.offset);
+        if !self.is_unsynced {
+            self.persistence.aof.note_synced(&self.persistence, place.offset);
+        }
     }
 }
