@@ -87,7 +87,7 @@ impl Engine {
         if !self.should_evict(w) {
             return EvictionOutcome::Proceed;
         }
-        if w.policy == EvictionPolicy::NoEviction {
+        if w.policy == EvictionPolicy::NoEviction || w.import_mode {
             self.stats.note_exceeded(true, w.steady_ms);
             return EvictionOutcome::OutOfMemory;
         }
@@ -101,14 +101,11 @@ impl Engine {
         outcome
     }
 
-    /// Returns `true` if memory is full and eviction is allowed. When eviction is suspended, as in import mode, full
+    /// Returns `true` if memory is full and eviction is allowed. When eviction is suspended, as during a pause, full
     /// memory causes no OOM errors either.
     fn should_evict(&self, w: &Worker) -> bool {
         memory::publish();
-        self.is_over(w.maxmemory)
-            && !self.ignores_maxmemory()
-            && !w.import_mode
-            && !self.is_frozen_at(w.steady_ms)
+        self.is_over(w.maxmemory) && !self.ignores_maxmemory() && !self.is_frozen_at(w.steady_ms)
     }
 
     fn evict_until_time_limit(&self, w: &mut Worker) -> EvictionOutcome {

@@ -121,7 +121,8 @@ fn a_wait_for_replicas_ends_when_enough_have_acknowledged() {
     // WAIT returns immediately for a client that has not read or written any data.
     assert_eq!(fixture.run(&mut other, "WAIT 2 0"), ":2 ");
     let mut third = fixture.session();
-    assert_eq!(fixture.run(&mut third, "WAITAOF 0 2 0"), "*2 :0 :2 ");
+    // Replicas without an append-only file never count for WAITAOF.
+    assert_eq!(fixture.run(&mut third, "WAITAOF 0 0 0"), "*2 :0 :0 ");
     assert_eq!(fixture.run(&mut writer, "WAITAOF 0 1 0"), "");
     ack(&fixture, 100, written, written);
     assert_eq!(fixture.run(&mut writer, ""), "*2 :0 :1 ");
@@ -219,6 +220,18 @@ fn only_the_import_source_sees_expired_keys() {
     assert_eq!(fixture.run(&mut reader, "INCR m"), ":1 ");
     fixture.run(&mut importer, "CONFIG SET import-mode no");
     assert_eq!(fixture.run(&mut reader, "GET n\nDBSIZE"), "$-1 :1 ");
+}
+
+#[test]
+fn import_mode_refuses_writes_instead_of_evicting() {
+    let mut fixture = ServerFixture::new();
+    let mut client = fixture.session();
+    fixture.run(
+        &mut client,
+        "SET kept 1\nCONFIG SET import-mode yes maxmemory-policy allkeys-lru maxmemory 1",
+    );
+    assert!(fixture.run(&mut client, "SET k v").starts_with("-OOM"));
+    assert_eq!(fixture.run(&mut client, "DBSIZE"), ":1 ");
 }
 
 #[test]
