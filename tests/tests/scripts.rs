@@ -217,13 +217,95 @@ fn results_and_replies_are_bounded() -> Result<()> {
     ensure!(format!("{reply:?}").contains("not enough memory"), "{reply:?}");
     let drops = "local n = 0 for i = 1, 100 do n = n + #redis.call('getrange', 'k', i, -1) end return n > 0";
     assert_eq!(client.call(&["EVAL", drops, "0"])?.integer(), Some(1));
-    // Check that the memory limit does not abort a script that has already written data.
-    let writes = format!(
-        "redis.call('incr', 'n') {}",
-        keeps.replace("return", "redis.call('incr', 'n') return")
-    );
-    assert_eq!(client.call(&["EVAL", &writes, "0"])?.integer(), Some(100));
-    assert_eq!(client.command("GET n")?.text(), Some("2"));
+    Ok(())
+}
+
+#[test]
+fn every_way_to_gather_memory_is_limited() -> Result<()> {
+    let _alone = run_exclusively();
+    let options = Options::new()
+        .directive("lua-memory-limit", "8mb")
+        .directive("appendonly", "yes");
+    let server = start(&options)?;
+    let mut client = connect(&server)?;
+    client.command("SETRANGE k 999999 x")?;
+    client.command("SADD s 1")?;
+    let setup = "local big, bigs, keys = redis.call('get', 'k'), {}, {} \
+                 for i = 1, 300 do bigs[i], keys[i] = big, 'k' end";
+    for script in [
+        "redis.call('incr', 'n') for i = 1, 300 do bigs[i] = big .. i end",
+        "redis.call('mget', unpack(keys))",
+        "redis.call('srandmember', 's', -1000000)",
+        "redis.call('exists', unpack(bigs))",
+        "redis.acl_check_cmd('exists', unpack(bigs))",
+        "redis.log(redis.LOG_DEBUG, unpack(bigs))",
+        "for i = 1, 300 do redis.call('set', 'copy', big) end",
+        "cjson.encode(bigs)",
+        "cmsgpack.pack(bigs)",
+        "struct.pack(string.rep('s', 300), unpack(bigs))",
+        "big:gsub('.+', string.rep('%0', 300))",
+        "return bigs",
+    ] {
+        let reply = client.call(&["EVAL", &format!("{setup} {script}"), "0"])?;
+        let reply: String = reply.lines().concat().chars().take(300).collect();
+        ensure!(reply.contains("lua-memory-limit"), "{script}: {reply}");
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        let peak_kb: u64 = peak.context("no peak")?.trim_end_matches("kB").trim().parse()?;
+        ensure!(peak_kb < 250_000, "{script}: {peak_kb} kB");
+    }
+    let library = "#!lua name=l\nlocal d = ('x'):rep(1e6) for i = 1, 300 do \
+                   redis.register_function{function_name = 'f' .. i, callback = function() end, description = d} end";
+    ensure!(client.call(&["FUNCTION", "LOAD", library])?.is_error());
+    Ok(())
+}
+
+#[test]
+fn memory_of_a_running_script_evicts_no_keys() -> Result<()> {
+    let _alone = run_exclusively();
+    let server = start(&Options::new().threads(2))?;
+    let (mut runner, mut client) = (connect(&server)?, connect(&server)?);
+    let maxmemory = number(&mut client, "memory", "used_memory")? + (16 << 20);
+    client.command(&format!(
+        "CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru"
+    ))?;
+    let holds = "local t = {} for i = 1, 320 do t[i] = string.rep('x', 100000) .. i end \
+                 for i = 1, 3e6 do end redis.log(redis.LOG_WARNING, 'holding') while true do end";
+    client.command("CONFIG SET busy-reply-threshold 600000")?;
+    client.command("SET kept 1")?;
+    runner.send(&["EVAL", holds, "0"])?;
+    wait_until("the script holds its memory", || {
+        Ok(server.log().contains("holding"))
+    })?;
+    assert_eq!(client.command("SET other 1")?, Reply::ok());
+    assert_eq!(client.command("EXISTS kept")?, Reply::Integer(1));
+    wait_until("the script is killed", || {
+        Ok(!client.command("SCRIPT KILL")?.is_error())
+    })?;
+    Ok(())
+}
+
+/// The script changes `KEYS` in a way that the analysis of its source does not notice.
+#[test]
+fn undeclared_key_is_found_at_run_time() -> Result<()> {
+    let _alone = run_exclusively();
+    let server = start(&Options::new().directive("appendonly", "yes"))?;
+    let mut client = connect(&server)?;
+    let redirect = "local _, t = ipairs(KEYS) t[1] = ARGV[1]";
+    let (slow, incr) = ("for i = 1, 3e6 do end", "redis.call('incr', KEYS[1])");
+    for (key, script, expected) in [
+        ("{a}n", format!("{redirect} {slow} return {incr}"), 101),
+        ("{a}m", format!("{redirect} {incr} {slow} return {incr}"), 102),
+        ("{b}n", format!("{incr} {redirect} {slow} return {incr}"), 101),
+    ] {
+        client.call(&["SET", key, "100"])?;
+        let reply = client.call(&["EVAL", &script, "1", "{a}x", key])?;
+        assert_eq!(reply, Reply::Integer(expected), "{script}");
+        assert_eq!(client.call(&["INCRBY", key, "0"])?, reply, "{script}");
+    }
+    let digest = client.command("DEBUG DIGEST")?;
+    assert_eq!(client.command("DEBUG LOADAOF")?, Reply::ok());
+    assert_eq!(client.command("DEBUG DIGEST")?, digest);
     Ok(())
 }
 
@@ -347,5 +429,19 @@ fn watchdog_reports_a_slow_command() -> Result<()> {
     ensure!(slow.receive()?.is_error());
     ensure!(!waiting.receive()?.is_error());
     ensure!(number(&mut slow, "stats", "eventloop_stalls")? >= before + 2);
+    Ok(())
+}
+
+#[test]
+fn client_text_cannot_forge_a_log_line() -> Result<()> {
+    let server = start(&Options::new())?;
+    let script = "redis.log(redis.LOG_WARNING, ARGV[1])";
+    connect(&server)?.call(&["EVAL", script, "0", "a\r\n1:M forged\x1b"])?;
+    wait_until("the text is logged", || Ok(server.log().contains("forged")))?;
+    ensure!(
+        server.log().contains(r"a\r\n1:M forged\u{1b}"),
+        "{}",
+        server.log()
+    );
     Ok(())
 }

@@ -108,7 +108,8 @@ pub(crate) fn narrow_if_slow(
     }
 }
 
-fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4]> {
+/// Returns the key arguments of a command.
+pub(crate) fn keys_of<'f>(entry: &CommandEntry, frame: &Frame<'f>) -> SmallVec<[&'f [u8]; 4]> {
     if let KeyPlan::One(index) = entry.keys {
         return frame.get(index.into()).into_iter().collect();
     }

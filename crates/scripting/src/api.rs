@@ -12,6 +12,7 @@ use mlua::{Lua, MultiValue, Table, Value, Variadic};
 use crate::args;
 use crate::host::{self, Called, LogLevel, Tick};
 use crate::library::{self, Registered};
+use crate::limits::{BufferLimit, OUT_OF_MEMORY, out_of_memory};
 use crate::numbers::{Random, c_int, sha1_hex};
 use crate::reply::{self, ReplyFieldNames};
 use crate::strings;
@@ -22,6 +23,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The argument buffer is reused up to this size, in bytes. A larger buffer is freed.
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
+/// A reply up to this size is converted without Lua's memory limit, in bytes. Its Lua value can be 30 times as large.
+const MAX_UNCHECKED_REPLY_BYTES: usize = 16 << 10;
 
 /// State shared between the `Vm` and the Rust callbacks that Lua calls.
 #[derive(Debug)]
@@ -59,7 +62,7 @@ impl ApiState {
     }
 
     /// Returns an error if the running code must be aborted. Called by the Lua hook.
-    pub(crate) fn tick(&self) -> mlua::Result<()> {
+    pub(crate) fn tick(&self, lua: &Lua) -> mlua::Result<()> {
         if let Ok(loading) = self.loading.try_borrow()
             && let Some((since, _)) = &*loading
         {
@@ -81,6 +84,10 @@ impl ApiState {
         if self.dying.get() || host::with(|h| h.tick()) == Some(Tick::Stop) {
             self.dying.set(true);
             return Err(stop());
+        }
+        if let Some(limit) = host::with(|host| host.memory_limit(lua.used_memory())).flatten() {
+            self.memory_limit.set(limit);
+            lua.set_memory_limit(limit)?;
         }
         Ok(())
     }
@@ -155,15 +162,25 @@ fn stop() -> mlua::Error {
 /// Lua's.
 ///
 /// # Errors
-/// Returns an error if there are no arguments, or if any argument is not a string or a number.
-fn read_args(argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> {
+/// Returns an error if there are no arguments, if any argument is not a string or a number, or if the arguments exceed
+/// the memory limit.
+fn read_args(state: &ApiState, argv: &mut OwnedFrame, args: &[Value]) -> Result<(), &'static str> {
     argv.clear();
     if args.is_empty() {
         return Err("ERR Please specify at least one argument for this redis lib call");
     }
+    let (limit, mut bytes) = (BufferLimit::new(state.memory_limit.get()), 0);
     for arg in args {
         match arg {
-            Value::String(text) => argv.push(&text.as_bytes()),
+            Value::String(text) => {
+                let text = text.as_bytes();
+                bytes += text.len();
+                if limit.check(bytes).is_err() {
+                    *argv = OwnedFrame::default();
+                    return Err("ERR the arguments are too large: not enough memory");
+                }
+                argv.push(&text);
+            }
             Value::Integer(i) => argv.push(&number_text(*i as f64)),
             Value::Number(x) => argv.push(&number_text(*x)),
             _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
@@ -189,7 +206,7 @@ fn error_table(lua: &Lua, names: &ReplyFieldNames, text: impl AsRef<[u8]>) -> ml
 /// Runs `f` with Lua's memory limit disabled. While a limit is set, `mlua` needs a protected call to create each string
 /// or table. Avoiding those calls makes `f` three times as fast.
 ///
-/// Memory use stays bounded, because `f` only converts one reply that the server has already built. The limit is
+/// Memory use stays bounded, because `f` converts only a small reply this way. The limit is
 /// checked after `f` returns, so a script cannot bypass the limit by accumulating replies.
 fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
     lua.set_memory_limit(0)?;
@@ -199,7 +216,7 @@ fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>
     if is_over() {
         lua.gc_collect()?;
         if is_over() {
-            result = Err(mlua::Error::MemoryError("not enough memory".to_owned()));
+            result = Err(out_of_memory());
             lua.gc_collect()?; // freeing the reply makes space for the error
         }
     }
@@ -211,7 +228,7 @@ fn unlimited<R>(lua: &Lua, state: &ApiState, f: impl FnOnce() -> mlua::Result<R>
 /// them.
 fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
-    if let Err(text) = read_args(&mut argv, args) {
+    if let Err(text) = read_args(state, &mut argv, args) {
         return match raise {
             true => Err(RaisedError::at(lua, text, false)),
             false => error_table(lua, &state.names, text),
@@ -223,6 +240,9 @@ fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Resul
         let value = match host.call(frame, proto) {
             Called::Reply(bytes) => match reply::error_text(bytes) {
                 Some(text) if raise => Err(RaisedError::at(lua, text, true)),
+                Some(_) | None if bytes.len() > MAX_UNCHECKED_REPLY_BYTES => {
+                    convert_large_reply(lua, state, bytes, proto)
+                }
                 Some(_) | None => reply::to_lua(lua, &state.names, bytes, proto),
             },
             Called::Stop => {
@@ -230,9 +250,6 @@ fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Resul
                 Err(stop())
             }
         };
-        if let Some(limit) = host.memory_limit() {
-            state.memory_limit.set(limit);
-        }
         Some(value)
     });
     if argv.memory() > MAX_KEPT_ARGV_BYTES {
@@ -247,9 +264,24 @@ fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Resul
     })
 }
 
+/// Converts a reply under the memory limit. Collects garbage if the reply does not fit, because Lua 5.1 does not.
+#[cold]
+fn convert_large_reply(lua: &Lua, state: &ApiState, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
+    let convert = || {
+        lua.set_memory_limit(state.memory_limit.get())?;
+        let value = reply::to_lua(lua, &state.names, bytes, proto);
+        lua.set_memory_limit(0)?;
+        if value.is_err() {
+            lua.gc_collect()?;
+        }
+        value
+    };
+    convert().or_else(|_| convert())
+}
+
 fn may_call(lua: &Lua, state: &ApiState, args: &[Value]) -> mlua::Result<Value> {
     let mut argv = state.argv.borrow_mut();
-    read_args(&mut argv, args).map_err(|text| RaisedError::at(lua, text, false))?;
+    read_args(state, &mut argv, args).map_err(|text| RaisedError::at(lua, text, false))?;
     match host::with(|host| argv.frame().and_then(|frame| host.may_call(frame))).flatten() {
         Some(allowed) => Ok(Value::Boolean(allowed)),
         None => Err(RaisedError::at(
@@ -292,6 +324,7 @@ fn log(lua: &Lua, args: &[Value]) -> mlua::Result<()> {
                 line.push(b' ');
             }
             line.extend_from_slice(&text.as_bytes());
+            BufferLimit::of(lua).check(line.len())?;
         }
     }
     host::with(|host| host.log(level, &line));
@@ -407,9 +440,9 @@ pub(crate) fn natives(lua: &Lua, state: &Rc<ApiState>) -> mlua::Result<Table> {
         })?,
     )?;
     native.set("math", math(lua, state)?)?;
-    native.set("string", strings::table(lua, state)?)?;
+    native.set("string", strings::table(lua)?)?;
     let s = Rc::clone(state);
-    native.set("tick", lua.create_function(move |_, ()| s.tick())?)?;
+    native.set("tick", lua.create_function(move |lua, ()| s.tick(lua))?)?;
     let began = Instant::now();
     native.set(
         "clock",
@@ -514,5 +547,11 @@ fn register(state: &ApiState, args: MultiValue) -> Result<(), &'static str> {
         return Err("Function already exists in the library");
     }
     functions.push(function);
+    let size = |f: &Registered| f.name.len() + f.description.as_ref().map_or(0, Vec::len);
+    let limit = BufferLimit::new(state.memory_limit.get());
+    if limit.check(functions.iter().map(size).sum()).is_err() {
+        functions.pop();
+        return Err(OUT_OF_MEMORY);
+    }
     Ok(())
 }

@@ -42,9 +42,9 @@ pub enum Tick {
 pub trait Host {
     /// Runs a command and returns its reply, encoded in protocol `proto`. The reply is valid until the next call.
     fn call(&mut self, argv: Frame<'_>, proto: Proto) -> Called<'_>;
-    /// Called after each command to update the memory limit of the Lua state. Returns the new limit in bytes, or `None`
-    /// to use the script's initial limit.
-    fn memory_limit(&self) -> Option<usize> {
+    /// Called periodically with the memory use of the Lua state. Returns the new limit in bytes, or `None` to keep the
+    /// current one.
+    fn memory_limit(&mut self, _used_bytes: usize) -> Option<usize> {
         None
     }
     /// Returns whether the user may run this command with these keys, or `None` if the command is unknown.

@@ -45,5 +45,6 @@ pub use host::{Called, Host, LogLevel, Tick};
 pub use key_use::{KeyArgs, KeysOf, uses_only_declared_keys};
 pub use libraries::install as install_libraries;
 pub use library::{LibraryLoadError, Registered};
+pub use limits::OUT_OF_MEMORY;
 pub use numbers::sha1_hex;
 pub use vm::{Compiled, ScriptError, ScriptReturn, Vm, VmOptions};

@@ -12,7 +12,7 @@ use memchr::memmem;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use crate::args::{LuaArgs, add};
-use crate::limits::MAX_OUTPUT_BYTES;
+use crate::limits::BufferLimit;
 use crate::numbers::c_int;
 use crate::step_counter::StepCounter;
 
@@ -128,6 +128,7 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
     let replacement = args.string(3)?;
     let (is_anchored, items) = anchor(until_nul(&pattern));
     let mut matcher = Matcher::new(args, &text, items);
+    let limit = BufferLimit::of(args.lua()).for_output();
     let (mut out, mut at, mut count) = (Vec::new(), Some(0), 0);
     while let Some(from) = at
         && count < most
@@ -137,10 +138,7 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
         };
         count += 1;
         out.extend_from_slice(&text[from..found.begin]);
-        matcher.expand(&replacement.as_bytes(), found, &mut out)?;
-        if out.len() > MAX_OUTPUT_BYTES {
-            return Err(Error::MemoryError("not enough memory".to_owned()));
-        }
+        matcher.expand(&replacement.as_bytes(), found, limit, &mut out)?;
         at = position_after_match(found, &text, &mut out);
         if is_anchored {
             break;
@@ -508,7 +506,13 @@ impl<'a> Matcher<'a> {
 
     /// Expands a `gsub` replacement string and appends the result to `out`. `%0` stands for the whole match, and `%1`
     /// to `%9` for the captures. Any other byte after `%` is copied literally.
-    fn expand(&self, replacement: &[u8], found: MatchSpan, out: &mut Vec<u8>) -> Result<()> {
+    fn expand(
+        &self,
+        replacement: &[u8],
+        found: MatchSpan,
+        limit: BufferLimit,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
         let mut rest = replacement;
         while let Some(at) = memchr::memchr(b'%', rest) {
             out.extend_from_slice(&rest[..at]);
@@ -522,10 +526,11 @@ impl<'a> Matcher<'a> {
                 },
                 byte => out.push(byte),
             }
+            limit.check(out.len())?;
             rest = rest.get(at + 2..).unwrap_or_default();
         }
         out.extend_from_slice(rest);
-        Ok(())
+        limit.check(out.len())
     }
 }
 

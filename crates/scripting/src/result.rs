@@ -53,7 +53,9 @@ impl ResultBudget {
                 self.steps = left;
                 Ok(())
             }
-            Some(_) | None => Err(Error::runtime("the result of the script is too large")),
+            Some(_) | None => Err(Error::runtime(
+                "the result of the script is too large for lua-memory-limit or client-output-buffer-limit",
+            )),
         }
     }
 }

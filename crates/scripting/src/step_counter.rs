@@ -46,6 +46,6 @@ impl<'l> StepCounter<'l> {
             .lua
             .app_data_ref::<Rc<ApiState>>()
             .map(|state| Rc::clone(&state));
-        state.map_or(Ok(()), |state| state.tick())
+        state.map_or(Ok(()), |state| state.tick(self.lua))
     }
 }

@@ -4,6 +4,7 @@
 use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 
 use crate::args::{LuaArgs, MAX_RESULTS, add, truncate};
+use crate::limits::BufferLimit;
 
 /// Size of the widest integer, in bytes.
 const MAX_INTEGER_BYTES: usize = 32;
@@ -122,7 +123,9 @@ fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     let mut format = StructFormat::new(args, &text);
     let mut out = Vec::new();
     let mut number = 1;
+    let limit = BufferLimit::of(args.lua());
     while let Some((option, size)) = format.next()? {
+        limit.check(out.len())?;
         out.resize(out.len() + format.padding(out.len(), option, size), 0);
         if takes_value(option) {
             number += 1;

@@ -121,7 +121,7 @@ impl Vm {
         let s = Rc::clone(&state);
         lua.set_global_hook(
             HookTriggers::new().every_nth_instruction(HOOK_INTERVAL_INSTRUCTIONS),
-            move |_, _| s.tick().map(|()| VmState::Continue),
+            move |lua, _| s.tick(lua).map(|()| VmState::Continue),
         )?;
         Ok(Self {
             function_env: made.get("function_env")?,

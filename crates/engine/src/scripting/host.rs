@@ -1,8 +1,8 @@
 //! Handles calls from a running script, such as `redis.call`. A command from a script must pass the admission checks
 //! for scripts. It then runs like any other command.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_commands::args::Args;
@@ -10,10 +10,11 @@ use holdfast_commands::key_positions::needs_all_shards;
 use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
 use holdfast_resp::{Frame, Proto};
-use holdfast_scripting::{Called, Host, LogLevel, Tick};
+use holdfast_scripting::{Called, Host, LogLevel, OUT_OF_MEMORY, Tick};
 use holdfast_storage::encoding::table::keys_equal;
 use holdfast_storage::keyspace::{Extender, HashedKey, Locked, ShardSet};
 
+use super::budget::ScriptMemory;
 use super::busy::{RunningScript, ScriptKind};
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
@@ -22,7 +23,7 @@ use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
 use crate::routing::check;
 use crate::session::Session;
 use crate::worker::Worker;
-use crate::{acl, memory};
+use crate::{acl, locking};
 
 /// The server-side state of one script run, including its locked shards.
 pub(super) struct ScriptHost<'a, 'k> {
@@ -34,6 +35,14 @@ pub(super) struct ScriptHost<'a, 'k> {
     pub(super) state: ScriptState,
     /// `None` until the script is registered as long-running.
     pub(super) running: Option<Arc<RunningScript>>,
+    pub(super) memory: ScriptMemory,
+    /// All declared keys. Filled when a key is not among [`ScriptRules::first_keys`].
+    pub(super) sorted_keys: Vec<&'a [u8]>,
+    /// Index of the transaction's first log record that `logged_bytes` does not include yet. `None` before the first
+    /// write, because earlier records belong to other commands of the transaction.
+    pub(super) first_logged: Option<usize>,
+    /// Size of the script's writes and messages, which wait in the transaction until they are logged.
+    pub(super) logged_bytes: usize,
 }
 
 /// The restrictions on a script run.
@@ -47,10 +56,10 @@ pub(super) struct ScriptRules<'a> {
     /// The first few declared keys, so that a command on one of them need not hash it again.
     pub(super) first_keys: &'a [HashedKey<'a>],
     pub(super) beyond: UndeclaredKeys<'a, 'a>,
-    /// Memory limit of the Lua state, in bytes. It applies until the script's first write.
+    /// The value of `lua-memory-limit`, in bytes.
     pub(super) memory_limit: usize,
-    /// The argument indices of the declared keys. `None` unless the script's source proves that it uses no other keys.
-    /// With this proof, a slow script can release its shards and keep only these keys locked.
+    /// The argument indices of the declared keys. `None` unless source analysis expects no other keys, and the script
+    /// has used no other key so far. While this is set, a slow script keeps only these keys locked, not their shards.
     pub proven_keys: Option<std::ops::Range<usize>>,
 }
 
@@ -62,8 +71,7 @@ pub(super) enum UndeclaredKeys<'e, 'k> {
     /// Restart the script with all shards locked. If the script has already had side effects, lock the remaining shards
     /// instead, using the `Extender` permit.
     ///
-    /// The value is `None` if the script is read-only, or is proven to use only its declared keys. Such a script does
-    /// not need an `Extender`.
+    /// The value is `None` if the script is read-only, or if source analysis expects no undeclared key.
     StartOver(Option<&'e Extender<'k>>),
 }
 
@@ -128,12 +136,17 @@ impl ScriptHost<'_, '_> {
                 if locks_all_shards(entry) {
                     self.ensure_all_locked()?;
                 }
+                self.check_declared_keys(entry, &frame);
                 self.admit_locked(entry, &frame)?;
                 self.note_write(entry)?;
                 self.seen.has_output |= !entry.is(Flags::REPEATABLE);
                 self.w.counters.commands += 1;
+                let messages = self.pending_messages();
                 self.session
                     .run_server(entry, handler, args, self.w, Some(&mut *self.locked));
+                if self.pending_messages() != messages {
+                    self.logged_bytes += frame.iter().map(<[u8]>::len).sum::<usize>();
+                }
             }
             Run::Container => return Err("ERR Unknown Redis command called from script".into()),
         }
@@ -146,9 +159,15 @@ impl ScriptHost<'_, '_> {
         admit(Moment::Locked(self.locked), requester, self.w, entry, frame)
     }
 
-    /// Called before each command of a script. The first write makes the script unkillable. If a kill has already been
+    /// Called before each command of a script. Refuses it if the script's pending writes exceed the memory limit. The
+    /// first write makes the script unkillable. If a kill has already been
     /// requested, the script is stopped before that write.
     fn note_write(&mut self, entry: &CommandEntry) -> Result<(), Refusal> {
+        if entry.may_be_logged() && self.pending_log_bytes() > self.rules.memory_limit {
+            return Err(Refusal::Error(format!(
+                "ERR the writes of this script are too large: {OUT_OF_MEMORY}"
+            )));
+        }
         if !entry.is(Flags::WRITE) {
             return Ok(());
         }
@@ -160,6 +179,61 @@ impl ScriptHost<'_, '_> {
         }
         self.state.wrote = true;
         Ok(())
+    }
+
+    /// Returns the size of the script's writes that are waiting to be logged.
+    fn pending_log_bytes(&mut self) -> usize {
+        if let Some(transaction) = &self.w.transaction {
+            let records = &transaction.commands;
+            let first = self.first_logged.replace(records.len()).unwrap_or(records.len());
+            let new = records.iter().skip(first).map(|(_, record)| record.len());
+            self.logged_bytes += new.sum::<usize>();
+        }
+        self.logged_bytes
+    }
+
+    /// Returns a value that changes when a Pub/Sub message is added to the transaction.
+    fn pending_messages(&self) -> Option<usize> {
+        let transaction = self.w.transaction.as_ref()?;
+        Some(transaction.messages.len() + transaction.cluster_messages.len())
+    }
+
+    /// Checks that a command uses only declared keys, if the locks rely on that. Otherwise, locks whole shards again.
+    fn check_declared_keys(&mut self, entry: &CommandEntry, frame: &Frame<'_>) {
+        let Some(declared) = self.rules.proven_keys.clone() else {
+            return;
+        };
+        let is_declared = |key: &[u8]| {
+            if self
+                .rules
+                .first_keys
+                .iter()
+                .any(|known| keys_equal(known.key, key))
+            {
+                return true;
+            }
+            if self.sorted_keys.is_empty() {
+                let command = self.rules.command;
+                self.sorted_keys
+                    .extend(declared.clone().map(|index| command.arg(index)));
+                self.sorted_keys.sort_unstable();
+            }
+            self.sorted_keys
+                .binary_search_by(|known| (*known).cmp(key))
+                .is_ok()
+        };
+        if !locking::keys_of(entry, frame).into_iter().all(is_declared) {
+            self.note_undeclared_key();
+        }
+    }
+
+    /// Locks the whole shards of the declared keys for the rest of the run. Other clients may have used the other keys
+    /// of these shards until now. Their commands count as running before the script, which has not used those keys.
+    #[cold]
+    fn note_undeclared_key(&mut self) {
+        self.seen.used_undeclared_key = true;
+        self.rules.proven_keys = None;
+        self.locked.rejoin();
     }
 
     /// Ensures that the shards of a command's keys are locked. For a single-key command, returns the key with its hash.
@@ -181,6 +255,9 @@ impl ScriptHost<'_, '_> {
                     .iter()
                     .find(|known| keys_equal(known.key, key));
                 let hash = declared.map_or_else(|| keyspace.hash(key), |known| known.hash);
+                if declared.is_none() {
+                    self.check_declared_keys(entry, frame);
+                }
                 self.ensure_shard_locked(keyspace.shard_of(hash.slot))?;
                 Ok(Some(HashedKey { key, hash }))
             }
@@ -189,6 +266,7 @@ impl ScriptHost<'_, '_> {
                 if needs_all_shards(entry.spec, frame) {
                     return self.ensure_all_locked().map(|()| None);
                 }
+                self.check_declared_keys(entry, frame);
                 match execute::shards_of(keyspace, entry, frame) {
                     ShardSet::All => self.ensure_all_locked()?,
                     ShardSet::Some(shards) => {
@@ -215,7 +293,7 @@ impl ScriptHost<'_, '_> {
     }
 
     fn ensure_all_locked(&mut self) -> Result<(), Refusal> {
-        self.seen.used_undeclared_key = true;
+        self.note_undeclared_key();
         if self.locked.holds_all() {
             return Ok(());
         }
@@ -234,11 +312,14 @@ impl ScriptHost<'_, '_> {
             self.seen.must_restart = true;
             return Err(Refusal::Stop);
         }
-        let Some(extender) = extender else {
-            debug_assert!(
-                false,
-                "source analysis showed that the script uses only declared keys"
-            );
+        // A script that has deceived the source analysis has no permit. It cannot wait for one, because the holder of the
+        // permit may be waiting for this script's shards.
+        let keyspace = self.locked.keyspace();
+        let late_permit = extender
+            .is_none()
+            .then(|| keyspace.extend_permit_unless(&AtomicBool::new(true)))
+            .flatten();
+        let Some(extender) = extender.or(late_permit.as_ref()) else {
             return Err(
                 "ERR The script uses a key that it did not declare. Pass the names of all keys as KEYS."
                     .into(),
@@ -266,14 +347,18 @@ impl Host for ScriptHost<'_, '_> {
             Err(Refusal::Error(text)) => self.error(&text),
             Err(Refusal::Stop) => return Called::Stop,
         }
+        if self.w.reply.take_truncated() {
+            self.w.reply.clear();
+            self.error(&format!(
+                "ERR the reply is too large for a script: {OUT_OF_MEMORY}"
+            ));
+        }
         Called::Reply(self.w.reply.as_bytes())
     }
 
-    fn memory_limit(&self) -> Option<usize> {
-        // Raise the Lua memory limit after the script's first write. If the script ran out of memory from here on, only
-        // some of its writes would be applied.
-        let is_limited = self.state.wrote && self.rules.memory_limit != 0;
-        is_limited.then(|| self.rules.memory_limit.max(memory_after_write()))
+    fn memory_limit(&mut self, used_bytes: usize) -> Option<usize> {
+        let bytes = used_bytes + self.logged_bytes;
+        Some(self.memory.update(&self.w.engine, bytes, self.rules.memory_limit))
     }
 
     fn may_call(&mut self, argv: Frame<'_>) -> Option<bool> {
@@ -291,7 +376,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn tick(&mut self) -> Tick {
-        if let Some(keys) = self.rules.proven_keys.take() {
+        if let Some(keys) = self.rules.proven_keys.clone() {
             self.locked
                 .narrow(keys.map(|index| self.rules.command.arg(index)));
         }
@@ -348,13 +433,6 @@ impl Drop for ScriptHost<'_, '_> {
 
 /// Grace period for a running script during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
-
-/// Returns how many bytes Lua may use once a script has written data. This is half of the memory available to the
-/// process. With more, the operating system would soon kill the server.
-fn memory_after_write() -> usize {
-    static HALF: OnceLock<usize> = OnceLock::new();
-    *HALF.get_or_init(|| (memory::process_limit() / 2) as usize)
-}
 
 fn log_line(level: LogLevel, text: &[u8]) {
     let text = String::from_utf8_lossy(text);

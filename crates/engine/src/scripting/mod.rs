@@ -4,14 +4,16 @@
 //! commands/scripting    EVAL, FCALL, SCRIPT, FUNCTION: arguments and replies
 //!   -> run              which shards a run locks, and whether it must restart with all of them
 //!   -> host             requests from a running script: commands, the log, the clock
-//!   -> key_use          key positions of commands, to prove that a script uses only declared keys
+//!   -> key_use          key positions of commands, to predict that a script uses only declared keys
 //!   -> local            this thread's Lua state and compiled scripts
+//!   -> budget           how much memory a script may use
 //! cache, libraries      sources by digest and by name, shared by all threads
 //! busy                  long-running scripts: kill requests and BUSY replies
 //! ```
 //!
 //! See docs/adr/0010-scripting.md for the rationale.
 
+mod budget;
 pub mod busy;
 pub mod cache;
 mod commit;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 
 use holdfast_scripting::CjsonSettings;
 
+use crate::memory::MemoryPool;
 use busy::Busy;
 use cache::ScriptCache;
 use libraries::Libraries;
@@ -40,6 +43,8 @@ pub struct Scripts {
     pub busy: Busy,
     /// The `cjson` settings, shared by all scripts.
     pub cjson: Arc<CjsonSettings>,
+    /// The memory of running scripts.
+    memory: MemoryPool,
 }
 
 impl Scripts {
@@ -50,6 +55,7 @@ impl Scripts {
             libraries: Libraries::default(),
             busy: Busy::new(rows),
             cjson: Arc::default(),
+            memory: MemoryPool::default(),
         }
     }
 }

@@ -3,8 +3,8 @@
 //! The choice of shards depends on whether the script is known to use only its declared keys. A script is in one of
 //! four states:
 //!
-//! - `certain`: source analysis (`key_use`) proves that the script uses only its declared keys. Only their shards are
-//!   locked.
+//! - `certain`: source analysis (`key_use`) shows that the script uses only its declared keys. Only their shards are
+//!   locked. A script can deceive the analysis, so `host` still checks each key.
 //! - `unknown`: all shards are locked. After the run, the state becomes `declared` if the script used only its declared
 //!   keys, and `undeclared` otherwise.
 //! - `declared`: only the shards of the declared keys are locked. The script runs concurrently with commands and
@@ -19,15 +19,16 @@
 
 use std::sync::Arc;
 
-use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_scripting::{
-    Host, LibraryLoadError, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm, library_header,
+    Host, LibraryLoadError, OUT_OF_MEMORY, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm,
+    library_header,
 };
 use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
 use smallvec::SmallVec;
 
 use super::Learned;
+use super::budget::{self, ScriptMemory};
 use super::busy::ScriptKind;
 use super::host::{LoadingHost, ScriptEffects, ScriptHost, ScriptRules, UndeclaredKeys};
 use super::libraries::{Function, Library};
@@ -110,7 +111,7 @@ pub fn run(
     let requester = Requester::Script(call.session, &mut state);
     admit(Moment::BeforeLock, requester, call.w, call.entry, &job.command).map_err(refused)?;
     let initial_state = state;
-    let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
+    let limit = budget::limit(&engine);
 
     let mut once =
         |call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>, beyond: UndeclaredKeys<'_, '_>| {
@@ -137,7 +138,12 @@ pub fn run(
                 locked,
                 seen: ScriptEffects::default(),
                 running: None,
+                memory: ScriptMemory::default(),
+                sorted_keys: Vec::new(),
+                first_logged: None,
+                logged_bytes: 0,
             };
+            local.reply.set_limit(limit);
             std::mem::swap(&mut host.w.reply, &mut local.reply);
             let result = invoke(&local.vm, &mut host, limit);
             std::mem::swap(&mut host.w.reply, &mut local.reply);
@@ -219,7 +225,7 @@ pub fn run(
             }
         },
     };
-    let answered = answer(call, local, job, result);
+    let answered = answer(call, local, job, result, limit);
     engine.scripts.busy.end_silent(call.w.id);
     answered
 }
@@ -229,12 +235,13 @@ fn answer(
     local: &Local,
     job: &ScriptJob<'_>,
     result: Result<ScriptReturn, ScriptError>,
+    limit: usize,
 ) -> ServerResult {
     let error = match result {
         Ok(answer) => {
             let begin = call.w.reply.len();
             let counted = local.vm.is_counted(&answer);
-            let most = call.session.engine.reply_limit(&call.session.client);
+            let most = call.session.engine.reply_limit(&call.session.client).min(limit);
             local.vm.write(answer, &mut call.w.reply, most);
             let reply = &call.w.reply.as_bytes()[begin..];
             if let Some(text) = reply.strip_prefix(b"-")
@@ -248,6 +255,9 @@ fn answer(
         Err(error) => error,
     };
     let mut text = error.text;
+    if text.ends_with(OUT_OF_MEMORY.as_bytes()) {
+        text.extend_from_slice(format!(" (lua-memory-limit is {limit} bytes)").as_bytes());
+    }
     text.extend_from_slice(format!(" script: {}", job.name).as_bytes());
     if let Some((source, line)) = error.place {
         text.extend_from_slice(format!(", on {source}:{line}.").as_bytes());
@@ -296,7 +306,7 @@ pub fn load(
     code: &[u8],
     quiet: bool,
 ) -> Result<Vec<Registered>, LibraryLoadError> {
-    let limit = engine.config.int(Param::LuaMemoryLimit).max(0) as usize;
+    let limit = budget::limit(engine);
     let header = library_header(code).map_err(|e| LibraryLoadError::Compile(e.to_string()))?;
     local
         .vm

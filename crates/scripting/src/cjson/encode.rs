@@ -10,7 +10,7 @@ use mlua::{Error, Function, Result, Table, Value};
 use super::number;
 use super::settings::CjsonSettings;
 use crate::args::{LuaArgs, as_double, type_name};
-use crate::limits::MAX_OUTPUT_BYTES;
+use crate::limits::{BufferLimit, MAX_OUTPUT_BYTES};
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
@@ -45,6 +45,7 @@ impl Encoder {
         let mut run = JsonEncoder {
             next: &self.next,
             out: self.buffer.take(),
+            limit: BufferLimit::of(args.lua()),
             open: Vec::new(),
             max_depth: usize::try_from(load(&settings.encode_max_depth))
                 .unwrap_or(0)
@@ -94,6 +95,7 @@ enum JsonShape {
 struct JsonEncoder<'a> {
     next: &'a Function,
     out: Vec<u8>,
+    limit: BufferLimit,
     open: Vec<JsonEncodeFrame>,
     max_depth: usize,
     sparse_convert: bool,
@@ -148,6 +150,7 @@ impl JsonEncoder<'_> {
         if self.out.len() > MAX_OUTPUT_BYTES {
             return Err(too_long());
         }
+        self.limit.check(self.out.len())?;
         self.pace.spend(STEPS_PER_VALUE)?;
         match value {
             Value::Table(table) => self.begin(table),

@@ -3,7 +3,7 @@
 use mlua::{Error, Result, Table, Value};
 
 use crate::args::{LuaArgs, as_double};
-use crate::limits::MAX_OUTPUT_BYTES;
+use crate::limits::{BufferLimit, MAX_OUTPUT_BYTES};
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 
 /// Maximum nesting depth. Tables nested more deeply are written as `nil`. Without a limit, a table that contains itself
@@ -22,6 +22,7 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
     }
     let mut packer = Packer {
         out: Vec::new(),
+        limit: BufferLimit::of(args.lua()),
         pace: StepCounter::new(args.lua()),
     };
     for value in args.values() {
@@ -38,6 +39,7 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
 /// iterates over a table. `pack` adds the line number afterwards.
 struct Packer<'a> {
     out: Vec<u8>,
+    limit: BufferLimit,
     pace: StepCounter<'a>,
 }
 
@@ -48,6 +50,7 @@ impl Packer<'_> {
                 "MessagePack output exceeds {MAX_OUTPUT_BYTES} bytes"
             )));
         }
+        self.limit.check(self.out.len())?;
         self.pace.spend(STEPS_PER_VALUE)?;
         match value {
             Value::String(string) => {

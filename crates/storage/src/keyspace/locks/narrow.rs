@@ -128,9 +128,12 @@ impl Locked<'_> {
         }
     }
 
-    /// Reverses [`Locked::narrow`]. Waits for commands that are using the other keys of the shards.
+    /// Reverses [`Locked::narrow`], if it was called. Waits for commands that are using the other keys of the shards.
     #[cold]
-    fn rejoin(&mut self) {
+    pub fn rejoin(&mut self) {
+        if !std::mem::take(&mut self.is_narrowed) {
+            return;
+        }
         let keyspace = self.keyspace;
         for (number, shard) in self.each() {
             if shard.reserved.is_empty() && keyspace.narrowing(number).is_some() {
