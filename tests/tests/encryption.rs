@@ -174,6 +174,32 @@ fn damaged_files_are_refused_and_stay() -> Result<()> {
 }
 
 #[test]
+fn key_id_keeps_its_key_while_encryption_is_off() -> Result<()> {
+    let dir = small_dump()?;
+    let server = start(dir.path(), true)?;
+    let mut client = server.connect()?;
+    assert_eq!(
+        client.call(&["CONFIG", "SET", "encryption-key-file", ""])?,
+        Reply::ok()
+    );
+    write_keys(dir.path(), &TWO.replace("two", "one"))?;
+    let error = client
+        .command("CONFIG SET encryption-key-file keys")?
+        .lines()
+        .join("");
+    assert!(
+        error.contains("gives the key \"one\" a different value"),
+        "{error}"
+    );
+    write_keys(dir.path(), ONE)?;
+    assert_eq!(
+        client.command("CONFIG SET encryption-key-file keys")?,
+        Reply::ok()
+    );
+    Ok(())
+}
+
+#[test]
 fn keys_are_rotated_while_the_server_runs() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let dump = dir.path().join("dump.rdb");

@@ -14,7 +14,7 @@ use crate::Persistence;
 /// first key in the key file. If no key file is configured, new files are not encrypted.
 ///
 /// # Errors
-/// Returns an error if the key file is invalid or assigns a different key to a known id. The previous keys stay in
+/// Returns an error if the key file is invalid or assigns a different key to an id that this process has used. The previous keys stay in
 /// effect.
 pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
     let encryption = &persistence.saving.encryption;
@@ -29,13 +29,16 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
         }
         return Ok(());
     };
-    let new = match &old {
-        Some(old) => old.reload(&path)?,
+    let known = encryption.known_keys();
+    let new = match &known {
+        Some(known) => known.reload(&path)?,
         None => KeyRing::load(&path)?,
     };
     warn_of_permissions(&path);
     let gone: Vec<&str> = old
-        .iter()
+        .as_deref()
+        .or(known.as_ref())
+        .into_iter()
         .flat_map(|old| old.ids())
         .filter(|id| !new.ids().any(|known| known == *id))
         .collect();

@@ -30,6 +30,8 @@ use crate::fs::{Fs, SyncFile, WriteFile, replace};
 pub struct EncryptedFs {
     inner: Arc<dyn Fs>,
     keys: RwLock<Option<Arc<KeyRing>>>,
+    /// All keys that were ever set. Files may still need a key that is no longer configured.
+    known: RwLock<Option<KeyRing>>,
     /// The encryption key of each file that was written through this `EncryptedFs`, by path. An entry is kept as long
     /// as its file exists.
     written: Mutex<HashMap<PathBuf, KeyRing>>,
@@ -41,6 +43,7 @@ impl EncryptedFs {
     pub fn new(inner: Arc<dyn Fs>, keys: Option<KeyRing>) -> Self {
         Self {
             inner,
+            known: RwLock::new(keys.clone()),
             keys: RwLock::new(keys.map(Arc::new)),
             written: Mutex::default(),
         }
@@ -48,7 +51,16 @@ impl EncryptedFs {
 
     /// Replaces the keys. Files already written by this instance keep their own keys.
     pub fn set_keys(&self, keys: Option<KeyRing>) {
+        if let Some(keys) = &keys {
+            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+            *known = Some(keys.with(known.as_ref()));
+        }
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.map(Arc::new);
+    }
+
+    /// Returns all keys that were ever set, or `None` if encryption was never on.
+    pub fn known_keys(&self) -> Option<KeyRing> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the keys, or `None` if encryption is off.
