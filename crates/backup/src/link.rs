@@ -1,10 +1,11 @@
 //! A blocking RESP2 connection to a server, with pipelining.
 //!
-//! A pipeline is sent again after CLUSTERDOWN, because a busy node can lose its lease for a moment. Each pipeline must
-//! therefore be safe to repeat.
+//! A pipeline is sent again after CLUSTERDOWN or an expired lease, because a busy node can lose its lease for a moment.
+//! Each pipeline must therefore be safe to repeat.
 
 use std::time::{Duration, Instant};
 
+use holdfast_engine::routing::check::LATE as LEASE_EXPIRED;
 use holdfast_resp::{RespValue, decode_value, encode_command};
 use holdfast_wire::outbound::PeerStream;
 
@@ -84,7 +85,8 @@ impl ServerLink {
             let RespValue::Error(text) = reply else {
                 return Ok(reply);
             };
-            if !text.starts_with(b"CLUSTERDOWN") || start.elapsed() > CLUSTER_DOWN_TIMEOUT {
+            let is_temporary = text.starts_with(b"CLUSTERDOWN") || text == LEASE_EXPIRED.as_bytes();
+            if !is_temporary || start.elapsed() > CLUSTER_DOWN_TIMEOUT {
                 return Err(failed(String::from_utf8_lossy(&text)).about(&self.address));
             }
             std::thread::sleep(CLUSTER_DOWN_PAUSE);
@@ -136,5 +138,23 @@ pub fn elements(reply: &RespValue) -> &[RespValue] {
         elements
     } else {
         &[]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn pipeline_is_repeated_after_an_expired_lease() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = PeerStream::Plain(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let (mut server, _) = listener.accept().unwrap();
+        write!(server, "-{LEASE_EXPIRED}\r\n:1\r\n").unwrap();
+        let mut link = ServerLink::open(String::new(), stream, b"", b"").unwrap();
+        assert!(matches!(link.call(&[b"DEL", b"k"]), Ok(RespValue::Int(1))));
     }
 }

@@ -117,7 +117,8 @@ impl RestoreTool {
             })?;
         target
             .wait_for_marker(false)
-            .map_err(|error| error.about("all keys are restored, but a primary may still refuse clients"))?;
+            .and_then(|()| target.wait_for_replicas())
+            .map_err(|error| error.about("all keys are restored, but a node may still refuse clients"))?;
         target
             .save_after_finish()
             .map_err(|error| error.about("all keys are restored, but writing them to disk failed"))?;

@@ -154,3 +154,28 @@ fn backups_and_the_schedule_survive_a_failover() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let source = start(&[("backup-destination", &path)])?;
+    run(&source, &["DEBUG POPULATE 100", "BACKUP START WAIT"])?;
+    let nodes = cluster(2, &["0 16383"], &path)?;
+    let (primary, replica) = (nodes[0].server()?, nodes[1].server()?);
+    nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    wait_for_reply(primary, "INFO replication", "state=online")?;
+    // The replica stays a live member, but cannot connect to its primary.
+    run(
+        primary,
+        &["ACL SETUSER default -psync", "CLIENT KILL TYPE replica"],
+    )?;
+    assert_has(
+        &restore_error(&path, primary, &["--timeout", "5"])?,
+        "0 of 1 replicas",
+    );
+    assert_eq!(info(primary, "restore_incomplete")?, "1");
+    run(primary, &["ACL SETUSER default +psync"])?;
+    restore(&path, primary, &[])?;
+    assert_eq!(reply(replica, "DBSIZE")?, ":100");
+    Ok(())
+}

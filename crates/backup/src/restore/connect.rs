@@ -51,9 +51,9 @@ pub struct RestoreConnection {
     /// Verify the servers as a replica does: accept any name in a certificate from --cacert.
     #[arg(long, requires_all = ["cacert", "cert"])]
     any_server_name: bool,
-    /// The time to wait for a reply, including the reply to SAVE.
+    /// The time to wait for a reply, including the reply to SAVE, and for the replicas.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
-    timeout: u32,
+    pub timeout: u32,
 }
 
 impl RestoreConnection {

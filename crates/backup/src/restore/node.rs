@@ -6,7 +6,7 @@ use holdfast_engine::RESTORE_CLIENT_NAME;
 use holdfast_files::aof::Commands;
 use holdfast_rdb::file::RdbRecord;
 use holdfast_rdb::{Dialect, payload};
-use holdfast_resp::decode_value;
+use holdfast_resp::{RespValue, decode_value};
 use holdfast_storage::snapshot::{KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
 
@@ -21,7 +21,9 @@ const COMMAND_OVERHEAD_BYTES: usize = 4096;
 const SAVE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long a node may take to learn that the marker was set or removed.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(30);
-const MARKER_POLL_PAUSE: Duration = Duration::from_millis(10);
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+/// How long one WAIT may block, in ms. WAIT makes the replicas report their offsets.
+const WAIT_TIMEOUT_MS: &[u8] = b"200";
 
 pub struct RestoreNode {
     pub link: ServerLink,
@@ -29,6 +31,8 @@ pub struct RestoreNode {
     max_command_bytes: usize,
     /// The value of `evicted_keys` before the restore.
     evicted_keys: Option<String>,
+    /// The value of `master_replid2` before the restore. It changes when the node is promoted.
+    previous_history: Option<String>,
 }
 
 impl RestoreNode {
@@ -38,7 +42,9 @@ impl RestoreNode {
             link,
             max_command_bytes: usize::MAX,
             evicted_keys: None,
+            previous_history: None,
         };
+        node.previous_history = node.info("replication", "master_replid2:")?;
         node.evicted_keys = node.info("stats", "evicted_keys:")?;
         for limit in ["proto-max-bulk-len", "client-query-buffer-limit"] {
             if let Some(limit) = node.setting(limit).and_then(|limit| limit.parse().ok()) {
@@ -69,7 +75,7 @@ impl RestoreNode {
                     format!("the node still reports restore_incomplete:{outdated}; check its CLUSTER INFO");
                 return Err(failed(message).about(&self.link.address));
             }
-            std::thread::sleep(MARKER_POLL_PAUSE);
+            std::thread::sleep(POLL_PAUSE);
         }
         Ok(())
     }
@@ -156,6 +162,55 @@ impl RestoreNode {
             );
         }
         Ok(())
+    }
+
+    /// Waits until all replicas have the node's writes, so that a failover cannot lose restored keys. Fails if that takes
+    /// longer than `timeout`, or if a failover has already happened.
+    pub fn wait_for_replicas(&mut self, is_cluster: bool, timeout: Duration) -> Result<()> {
+        let number = |text: &str| text.parse::<u64>().ok();
+        let end = self.info("replication", "master_repl_offset:")?;
+        let (end, start) = (end.as_deref().and_then(number), Instant::now());
+        loop {
+            let reply = self.link.call(&[b"INFO", b"replication"])?;
+            let text = String::from_utf8_lossy(bytes(&reply));
+            let field = |prefix: &str| text.lines().find_map(|line| line.strip_prefix(prefix));
+            if field("role:") != Some("master")
+                || field("master_replid2:") != self.previous_history.as_deref()
+            {
+                return Err(failed("a failover happened during the restore").about(&self.link.address));
+            }
+            let online = text.lines().filter(|line| line.contains(",state=online,"));
+            let offsets =
+                online.filter_map(|line| line.split(',').find_map(|part| part.strip_prefix("offset=")));
+            let complete = offsets.filter(|offset| number(offset) >= end).count() as u64;
+            let mut expected = field("connected_slaves:").and_then(number).unwrap_or(0);
+            if is_cluster {
+                expected = expected.max(self.live_cluster_replicas()?);
+            }
+            if complete >= expected {
+                return Ok(());
+            }
+            if start.elapsed() > timeout {
+                let message = format!(
+                    "only {complete} of {expected} replicas have the restored keys; repair or stop the others, or raise --timeout"
+                );
+                return Err(failed(message).about(&self.link.address));
+            }
+            let expected = expected.to_string();
+            self.link.call(&[b"WAIT", expected.as_bytes(), WAIT_TIMEOUT_MS])?;
+            std::thread::sleep(POLL_PAUSE);
+        }
+    }
+
+    /// Counts this node's replicas that have not failed, including those that are not connected to it yet.
+    fn live_cluster_replicas(&mut self) -> Result<u64> {
+        let id = self.link.call(&[b"CLUSTER", b"MYID"])?;
+        let replicas = self.link.call(&[b"CLUSTER", b"REPLICAS", bytes(&id)])?;
+        let is_live = |line: &&RespValue| {
+            let flags = bytes(line).split(|byte| *byte == b' ').nth(2).unwrap_or_default();
+            !flags.split(|byte| *byte == b',').any(|flag| flag == b"fail")
+        };
+        Ok(elements(&replicas).iter().filter(is_live).count() as u64)
     }
 
     /// Waits until the restored keys are on disk. Does not wait if the node is configured without durability, for

@@ -28,6 +28,8 @@ pub struct RestoreTarget {
     /// True if the target holds an unfinished restore of the same backup.
     is_resumed: bool,
     pinged_at: Instant,
+    /// How long to wait for the replicas of one primary.
+    timeout: Duration,
 }
 
 impl RestoreTarget {
@@ -54,6 +56,7 @@ impl RestoreTarget {
             is_cluster,
             is_resumed: false,
             pinged_at: Instant::now(),
+            timeout: Duration::from_secs(connection.timeout.into()),
         };
         target.check_empty(backup)?;
         Ok(target)
@@ -149,7 +152,7 @@ impl RestoreTarget {
         self.nodes[self.owners[usize::from(key_slot(&record.key))]].put(record)
     }
 
-    /// Waits until the servers have acknowledged all keys, and loads the function libraries. Then removes the marker
+    /// Waits until the servers and their replicas have acknowledged all keys, and loads the function libraries. Then removes the marker
     /// that flags the restore as incomplete.
     pub fn finish(&mut self, libraries: &[Vec<u8>]) -> Result<()> {
         self.nodes
@@ -161,10 +164,17 @@ impl RestoreTarget {
         if self.is_cluster {
             self.nodes.iter_mut().try_for_each(RestoreNode::save)?;
         }
+        self.wait_for_replicas()?;
         self.nodes[0]
             .link
             .call(&[b"FUNCTION", b"DELETE", marker::LIBRARY.as_bytes()])
             .map(drop)
+    }
+
+    /// Waits until the replicas of every primary have all its writes.
+    pub fn wait_for_replicas(&mut self) -> Result<()> {
+        let mut nodes = self.nodes.iter_mut();
+        nodes.try_for_each(|node| node.wait_for_replicas(self.is_cluster, self.timeout))
     }
 
     /// Makes a standalone server save a snapshot. Does nothing in a cluster. Call this last, or the snapshot would
