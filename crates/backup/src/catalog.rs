@@ -2,7 +2,7 @@
 //!
 //! A backup is complete if it has a manifest. The manifest is therefore written last and deleted first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 use holdfast_topology::SlotSet;
@@ -12,6 +12,8 @@ use crate::error::{Result, failed};
 use crate::store::BackupStore;
 
 const MANIFEST: &str = "manifest.json";
+/// Length of the UTC date at the start of a backup's name.
+const DATE_LEN: usize = 8;
 const FORMAT: u32 = 1;
 const MAX_MANIFEST_BYTES: u64 = 8 << 20;
 /// A backup folder that has no manifest is deleted once it is this old, in ms. A newer folder is kept, because its
@@ -221,12 +223,18 @@ pub fn delete(store: &dyn BackupStore, name: &str) -> Result<()> {
     files.iter().try_for_each(|(file, _)| store.delete(name, file))
 }
 
-/// Deletes old backups. Keeps the `keep` newest backups up to and including `latest`. Empty backups have their own
-/// quota of `keep`, so an empty backup never causes a backup with data to be deleted. A backup with a missing or
-/// truncated file counts toward neither quota.
+/// Deletes old backups, up to and including `latest`. Keeps these:
+///
+/// - The `keep` newest backups with keys.
+/// - The first backup with keys of each of the last `keep` days that have one. A burst of backups therefore cannot
+///   replace all older ones.
+/// - The `keep` newest empty backups.
+///
+/// A backup with a missing or truncated file is not counted, and is deleted once `keep` newer ones are intact.
 pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Result<()> {
     let abandoned = new_name(latest.time * 1000 - ABANDONED_AFTER_MS)?;
     let (mut empty, mut with_keys) = (0, 0);
+    let (mut obsolete, mut first_by_day) = (Vec::new(), BTreeMap::new());
     for name in names(store)?.into_iter().filter(|name| *name <= latest.name) {
         let is_obsolete = match BackupManifest::read(store, &name) {
             Ok(Some(manifest)) => {
@@ -236,8 +244,11 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
                     &mut with_keys
                 };
                 let has_enough = *count >= keep;
-                if !has_enough && manifest.check_sizes(store).is_ok() {
+                if manifest.check_sizes(store).is_ok() {
                     *count += 1;
+                    if manifest.keys() > 0 {
+                        first_by_day.insert(name[..DATE_LEN].to_owned(), name.clone());
+                    }
                 }
                 has_enough
             }
@@ -247,10 +258,12 @@ pub fn prune(store: &dyn BackupStore, latest: &BackupManifest, keep: u64) -> Res
                 false
             }
         };
-        if is_obsolete {
-            delete(store, &name)?;
-            tracing::info!(name, "Deleted an old backup");
-        }
+        obsolete.extend(is_obsolete.then_some(name));
+    }
+    let daily: BTreeSet<_> = first_by_day.values().rev().take(keep as usize).collect();
+    for name in obsolete.iter().filter(|name| !daily.contains(name)) {
+        delete(store, name)?;
+        tracing::info!(name, "Deleted an old backup");
     }
     Ok(())
 }

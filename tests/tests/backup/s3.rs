@@ -112,8 +112,11 @@ fn a_store_that_goes_away_fails_only_the_running_backup_needs_minio() -> Result<
 
     let minio = Minio::start(&dir, &address, &source)?;
     assert_eq!(reply(&source, "BACKUP LIST")?, before);
-    run(&source, &["BACKUP VERIFY", "BACKUP START WAIT"])?;
-    assert!(reply(&source, "BACKUP LIST")?.starts_with("*1 "));
+    run(&source, &["BACKUP VERIFY"])?;
+    // Retention keeps the newest backup and the first one of the day. Only one of these three can be the first of a day.
+    let names = [back_up(&source)?, back_up(&source)?, back_up(&source)?];
+    let list = reply(&source, "BACKUP LIST")?;
+    assert!(list.contains(&names[2]) && !(list.contains(&names[0]) && list.contains(&names[1])));
     let target = start(&[])?;
     restore(
         "s3://backups/shop",

@@ -116,16 +116,27 @@ fn retention_keeps_data_and_unrelated_files() -> Result<()> {
     }
     let source = start(&[("backup-destination", &path), ("backup-keep", "2")])?;
     let mut kept = vec![dir.path().join("1-photos")];
-    for change in ["SET key value", "FLUSHALL"] {
-        run(&source, &[change, "BACKUP START WAIT"])?;
-        kept.extend([back_up(&source)?, back_up(&source)?].map(|name| dir.path().join(name)));
+    run(&source, &["SET key value"])?;
+    // Date three backups back. A burst of new backups must not replace the one of the day before.
+    for day in ["20200102", "20200103", "20200104"] {
+        let old = dir.path().join(format!("{day}-000000.000-0000"));
+        fs::rename(dir.path().join(back_up(&source)?), &old)?;
+        kept.extend((day == "20200104").then_some(old));
     }
+    let burst = (0..5).map(|_| back_up(&source)).collect::<Result<Vec<_>>>()?;
+    if burst[0][..8] != burst[4][..8] {
+        // The burst crossed midnight, so it has two first backups.
+        return retention_keeps_data_and_unrelated_files();
+    }
+    kept.extend([0, 3, 4].map(|index| dir.path().join(&burst[index])));
+    run(&source, &["FLUSHALL", "BACKUP START WAIT"])?;
+    kept.extend([back_up(&source)?, back_up(&source)?].map(|name| dir.path().join(name)));
     assert_eq!(entries(&dir)?, kept);
     restore(&path, &source, &[])?;
     assert_eq!(reply(&source, "DBSIZE")?, ":1");
     run(&source, &["CONFIG SET backup-interval 1"])?;
     wait_until("two scheduled backups replace the old ones", || {
-        Ok(!kept[2].exists())
+        Ok(!kept[4].exists())
     })
 }
 
@@ -134,7 +145,13 @@ fn retention_does_not_count_a_backup_with_a_missing_file() -> Result<()> {
     let (dir, path) = directory()?;
     let source = start(&[("backup-destination", &path), ("backup-keep", "2")])?;
     run(&source, &["SET key value"])?;
-    let intact = dir.path().join(back_up(&source)?);
+    // The first backup of a day would be kept anyway.
+    let (first, intact) = (
+        dir.path().join("20200101-000000.000-0000"),
+        dir.path().join("20200101-000001.000-0000"),
+    );
+    fs::rename(dir.path().join(back_up(&source)?), first)?;
+    fs::rename(dir.path().join(back_up(&source)?), &intact)?;
     let damaged = dir.path().join(back_up(&source)?);
     fs::remove_file(&entries(&damaged)?[0])?;
     back_up(&source)?;
