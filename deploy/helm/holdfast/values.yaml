@@ -29,6 +29,16 @@ tls:
   existingSecret: ""
   requireClientCertificates: false
 
+networkPolicy:
+  # Restricts incoming connections, if the network plugin supports it. The pods of this release always reach each other.
+  enabled: true
+  # The peers that may use the client port, as in `from` of a NetworkPolicy. The default is this namespace.
+  clients:
+    - podSelector: {}
+  # The peers that may use the admin port, such as Prometheus. The default is all namespaces.
+  monitoring:
+    - namespaceSelector: {}
+
 # More lines for holdfast.conf. They override the chart's lines. Keep `maxmemory` well below the memory limit.
 config: ""
 
@@ -40,7 +50,10 @@ persistence:
 resources:
   requests:
     cpu: 250m
-    memory: 256Mi
+    memory: 1Gi
+  # The chart sets `maxmemory` to 60 % of this limit. Use a whole number with Mi, Gi, M or G.
+  limits:
+    memory: 1Gi
 
 # Time for the failover and the final save.
 terminationGracePeriodSeconds: 120

@@ -105,6 +105,10 @@ def main(cleanup):
         assert "cache-holdfast-5.cache-holdfast-pods" in run("sh", "-c", GUIDE_COMMAND)
     resources = render(f"mode={MODE},config=cluster-failover-time 5000," + (CLUSTER_VALUES if MODE == "cluster" else ""))
     assert ("PodDisruptionBudget" in resources) == (MODE == "cluster")
+    assert "\nmaxmemory 644245094\n" in resources["ConfigMap"]["data"]["holdfast.conf"]
+    own_pods, *others = resources["NetworkPolicy"]["spec"]["ingress"]
+    assert own_pods == {"from": [{"podSelector": resources["StatefulSet"]["spec"]["selector"]}]}
+    assert [rule["ports"] for rule in others] == [[{"port": "admin"}], [{"port": "redis"}]]
     root = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
     write_volumes(resources, root)
     run("docker", "network", "create", NETWORK)

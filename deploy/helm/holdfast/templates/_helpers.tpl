@@ -24,9 +24,21 @@ labels:
 {{ mul .Values.cluster.primaries (add1 .Values.cluster.replicasPerPrimary) }}
 {{- end }}
 
+{{/* Takes the memory limit. The other 40 % are for snapshots, buffers, scripts and queries. */}}
+{{- define "holdfast.maxmemory" -}}
+{{- if not (regexMatch "^[0-9]+[MG]i?$" (toString .)) }}
+{{- fail "Write resources.limits.memory as a whole number with Mi, Gi, M or G, for example 1536Mi." }}
+{{- end }}
+{{- $unit := get (dict "M" 1000000 "G" 1000000000 "Mi" 1048576 "Gi" 1073741824) (regexFind "[MG]i?" .) }}
+{{- div (mul (regexFind "[0-9]+" . | atoi) $unit 6) 10 }}
+{{- end }}
+
 {{- define "holdfast.config" -}}
 dir /data
 appendonly yes
+{{- with dig "limits" "memory" "" (.Values.resources | default dict) }}
+maxmemory {{ include "holdfast.maxmemory" . }}
+{{- end }}
 admin-port 9121
 admin-bind * -::*
 {{- $pods := printf "*.%s-pods" (include "holdfast.name" .) }}

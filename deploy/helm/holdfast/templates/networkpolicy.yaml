@@ -1,0 +1,25 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "holdfast.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    # Only the pods of this release reach the cluster bus.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "holdfast.selector" . | nindent 14 }}
+    {{- range $port, $peers := dict "redis" .Values.networkPolicy.clients "admin" .Values.networkPolicy.monitoring }}
+    {{- /* A rule with an empty `from` would admit everything. */}}
+    {{- if $peers }}
+    - ports: [{ port: {{ $port }} }]
+      from: {{ toJson $peers }}
+    {{- end }}
+    {{- end }}
+{{- end }}
