@@ -181,15 +181,16 @@ table! {
     BackupInterval => Directive::new("backup-interval", NON_NEGATIVE_INT, "0",
         "Seconds between automatic backups. 0 turns them off.");
     BackupKeep => Directive::new("backup-keep", NON_NEGATIVE_INT, "0",
-        "Number of backups to keep. Older ones are deleted after each successful backup. 0 keeps all.").protected();
+        "Number of recent backups to keep, and of days whose first backup is kept. The others are deleted after each \
+         successful backup. 0 keeps all.").protected();
     BackupS3AccessKey => Directive::new("backup-s3-access-key", Secret, "",
-        "S3 access key ID. If empty, credentials come from the AWS_* environment variables.");
+        "S3 access key ID. If empty, credentials come from the AWS_* environment variables.").write_only();
     BackupS3CaCertFile => Directive::new("backup-s3-ca-cert-file", Text, "",
         "CA certificates for the S3 endpoint. If empty, the system's certificates are used.").protected();
     BackupS3Endpoint => Directive::new("backup-s3-endpoint", Text, "",
         "URL of an S3-compatible store. If empty, Amazon S3 is used.").protected();
     BackupS3Region => Directive::new("backup-s3-region", Text, "us-east-1", "Region of the S3 bucket.").protected();
-    BackupS3SecretKey => Directive::new("backup-s3-secret-key", Secret, "", "S3 secret access key.");
+    BackupS3SecretKey => Directive::new("backup-s3-secret-key", Secret, "", "S3 secret access key.").write_only();
     BgsaveCpulist => Directive::new("bgsave_cpulist", Text, "",
         "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD)
         .alias("bgsave-cpulist");
@@ -240,7 +241,8 @@ table! {
     ClusterBlacklistTtl => Directive::new("cluster-blacklist-ttl", int(0, LONG_MAX), "60",
         "Seconds for which gossip cannot add a forgotten node again.").ignored(NO_GOSSIP);
     ClusterBusSecret => Directive::new("cluster-bus-secret", Secret, "",
-        "Shared secret that authenticates nodes on the cluster bus.").fixed();
+        "Shared secret that authenticates nodes on the cluster bus. If it is empty, the passwords do that.")
+        .fixed().write_only();
     ClusterCompatibilitySampleRatio => Directive::new("cluster-compatibility-sample-ratio", int(0, 100), "0",
         "Percentage of commands to check for cross-slot access.").ignored("commands are not sampled");
     ClusterConfigFile => Directive::new("cluster-config-file", Text, "nodes.conf",
@@ -361,8 +363,8 @@ table! {
     IgnoreWarnings => Directive::new("ignore-warnings", Text, "",
         "Names of start-up warnings that do not stop the start.").ignored("warnings never prevent startup");
     ImportMode => Directive::new("import-mode", Bool, "no",
-        "Suspend expiry and eviction while importing data from another server. Connections that use CLIENT \
-         IMPORT-SOURCE can see expired keys.");
+        "Suspend expiry and eviction while importing data from another server. Writes fail at `maxmemory`. \
+         Connections that use CLIENT IMPORT-SOURCE can see expired keys.");
     Include => Directive::new("include", lines(1, 1), "",
         "Include another configuration file here. The path may contain wildcards.");
     IoThreads => Directive::new("io-threads", int(1, 512), "",
@@ -429,9 +431,9 @@ table! {
         "Give scripts access to getfenv, setfenv and newproxy.")
         .hidden().protected().ignored("the Lua sandbox is not configurable")
         .alias("lua-enable-deprecated-api");
-    LuaMemoryLimit => Directive::new("lua-memory-limit", memory(1 << 20), "1073741824",
-        "Maximum bytes for each thread's Lua state. A script that exceeds it fails, unless it has already \
-         written.");
+    LuaMemoryLimit => Directive::new("lua-memory-limit", memory(0), "0",
+        "Maximum bytes for running scripts. A script that exceeds it fails. 0 selects a quarter of `maxmemory`, between \
+         64mb and 1gb, but at most an eighth of the memory of the machine or container.");
     Masterauth => Directive::new("masterauth", Secret, "", "Password for authenticating to the primary.")
         .alias("primaryauth");
     Masteruser => Directive::new("masteruser", Text, "", "ACL user for authenticating to the primary.")
@@ -489,7 +491,8 @@ table! {
     PropagationErrorBehavior => Directive::new("propagation-error-behavior", Choice(PropagationErrors::CHOICES), "ignore",
         "What to do when the replication stream or the append-only file holds a command that fails.");
     ProtectedMode => Directive::new("protected-mode", Bool, "yes",
-        "Accept only local connections while the default user has no password, regardless of `bind`.");
+        "Accept only local connections while the default user has no password, regardless of `bind`. This \
+         includes the cluster bus.");
     ProtoMaxBulkLen => Directive::new("proto-max-bulk-len", STRING_LEN, "536870912",
         "Maximum bytes of one argument or string value.");
     RdbDelSyncFiles => Directive::new("rdb-del-sync-files", Bool, "no",
