@@ -225,6 +225,29 @@ fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
 }
 
 #[test]
+fn migration_to_a_full_target_fails_before_its_clients_do() -> Result<()> {
+    let nodes = Nodes::start(2, &[])?;
+    let mut source = nodes.nodes[0].connect()?;
+    let mut target = nodes.nodes[1].connect()?;
+    let value = "v".repeat(100_000);
+    for i in 0..300 {
+        source.call(&["SET", &format!("fill:{i}"), &value])?;
+    }
+    let maxmemory = holdfast_tests::ask::number(&mut target, "memory", "used_memory")? + (15 << 20);
+    target.command(&format!("CONFIG SET maxmemory {maxmemory}"))?;
+    let name = nodes.migrate(0, 1, 0, 16383)?;
+    assert_eq!(nodes.wait_for_end(0, &name)?, "failed");
+    let status = source.command("CLUSTER GETSLOTMIGRATIONS")?.lines().join(" ");
+    assert!(
+        status.contains("95 % of 'maxmemory'. Raise maxmemory"),
+        "{status}"
+    );
+    wait_until("nothing is left behind", || Ok(raw_size(&mut target)? == 0))?;
+    assert_eq!(size(&mut source)?, 300);
+    Ok(())
+}
+
+#[test]
 fn cancelled_migration_leaves_nothing_behind() -> Result<()> {
     let nodes = Nodes::start(2, &[SLOW])?;
     fill(&nodes, 3000)?;

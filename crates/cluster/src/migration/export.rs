@@ -1,5 +1,5 @@
 //! The source side of slot migration: a thread that sends migrations one at a time. It retries a failed migration as
-//! long as the cluster state lists it as running.
+//! long as the cluster state lists it as running. It cancels a migration whose keys do not fit into the target.
 //!
 //! ```text
 //!  connect, target clears the slots -> snapshot -> send the log until little is left -> pause writes, send the rest -> Commit
@@ -124,6 +124,7 @@ fn run(cluster: &Arc<Cluster>) {
         });
         let result = ExportAttempt::new(cluster, migration).and_then(ExportAttempt::run);
         cluster.migrations.set_position(None);
+        let result = result.or_else(|error| cancel_if_target_is_full(cluster, id, error));
         let failures = due.get(&id).map_or(0, |(_, failures)| *failures);
         match result {
             Ok(()) => {}
@@ -150,6 +151,28 @@ fn run(cluster: &Arc<Cluster>) {
         }
         memory::publish();
     }
+}
+
+/// Cancels the migration if `error` says that the target is out of memory, because a retry would only fill the target
+/// again. Returns an error if the migration should be retried.
+fn cancel_if_target_is_full(
+    cluster: &Cluster,
+    id: MigrationId,
+    error: ExportError,
+) -> Result<(), ExportError> {
+    if !matches!(&error, ExportError::Broken(SendError::Refused(reply)) if reply.starts_with("OOM ")) {
+        return Err(error);
+    }
+    let reason = format!("{error} Raise maxmemory on the target, or migrate fewer slots.");
+    tracing::warn!("Migration {id} failed: {reason}");
+    propose(cluster, ClusterEntry::MigrationCancel { id, reason }).map_err(|_| error)
+}
+
+/// Proposes `entry` and blocks until the control plane answers.
+fn propose(cluster: &Cluster, entry: ClusterEntry) -> Result<(), PlaneError> {
+    let runtime = holdfast_threads::runtime().enable_time().build();
+    let runtime = runtime.map_err(|error| PlaneError::Failed(error.to_string()))?;
+    runtime.block_on(cluster.plane().propose(entry)).map(drop)
 }
 
 /// One attempt to send a migration.
@@ -455,15 +478,9 @@ impl<'a> ExportAttempt<'a> {
     fn commit(&self) -> Result<(), ExportError> {
         let id = self.migration.id;
         let failed = |error: &dyn std::fmt::Display| ExportError::Plane(error.to_string());
-        let runtime = holdfast_threads::runtime()
-            .enable_time()
-            .build()
-            .map_err(|e| failed(&e))?;
         loop {
-            let answer = runtime.block_on(self.cluster.plane().propose(ClusterEntry::MigrationCommit { id }));
-            let error = match answer {
-                Ok(_) => return Ok(()),
-                Err(error) => error,
+            let Err(error) = propose(self.cluster, ClusterEntry::MigrationCommit { id }) else {
+                return Ok(());
             };
             // An earlier proposal may have been committed even though its response was lost.
             let view = self.cluster.view();

@@ -74,7 +74,13 @@ pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHe
 /// Returns an error reply with the reason if the import has failed or was interrupted.
 pub fn confirm(importing: &Importing, migrations: &Migrations, now_ms: i64) -> Result<(), String> {
     if let Some(failed) = importing.failure() {
-        return Err(format!("ERR a command of the migration failed: {failed}"));
+        // Keep the error code OOM, because it tells the source not to retry.
+        return Err(
+            match failed.strip_prefix('-').filter(|error| error.starts_with("OOM ")) {
+                Some(error) => error.to_owned(),
+                None => format!("ERR a command of the migration failed: {failed}"),
+            },
+        );
     }
     if importing.over().load(Ordering::Acquire) {
         return Err("ERR the migration has finished or was restarted".to_owned());

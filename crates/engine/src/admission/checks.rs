@@ -5,6 +5,7 @@
 use holdfast_commands::spec::Flags;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
+use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{HashedKey, Locked};
 
 use super::{Denial, ScriptState};
@@ -21,6 +22,10 @@ use crate::{READONLY, STALE, observe};
 type Checked = Result<(), Denial>;
 
 const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// A slot import leaves `maxmemory / IMPORT_RESERVE_DIVISOR` free, so that the import fails before the clients do.
+const IMPORT_RESERVE_DIVISOR: u64 = 20;
+const IMPORT_OOM: &str = "OOM the imported keys would fill more than 95 % of 'maxmemory'.";
 
 /// How long a client is exempt from throttling after it has been delayed, in ms. This lets the rest of its pipeline run
 /// without another delay.
@@ -180,6 +185,10 @@ fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked
         Some(_) => !entry.is(Flags::NOT_QUEUED),
         None => entry.is(Flags::DENYOOM),
     };
+    if w.imports_slots && w.policy == EvictionPolicy::NoEviction && needs_memory() {
+        let limit = w.maxmemory - w.maxmemory / IMPORT_RESERVE_DIVISOR;
+        deny_if(session.engine.is_over(limit), IMPORT_OOM)?;
+    }
     match session.engine.run_eviction(w) {
         EvictionOutcome::Proceed => Ok(()),
         EvictionOutcome::OutOfMemory => deny_if(needs_memory(), OOM),
