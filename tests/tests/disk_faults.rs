@@ -218,3 +218,19 @@ fn a_folder_that_is_gone() -> Result<()> {
         },
     )
 }
+
+/// An strace fault that blocks a system call until the fault is ended.
+const HANG: &str = "delay_enter=600s";
+
+#[test]
+fn writers_do_not_wait_for_a_slow_fsync_with_everysec() -> Result<()> {
+    let server = Server::start(Role::Subject, &Options::new().directive("appendonly", "yes"))?;
+    let mut client = server.connect()?;
+    let hanging = Failing::begin(&server, "fdatasync", None, HANG)?;
+    wait_until("the fsync is late", || {
+        client.command("INCR n")?;
+        Ok(persistence(&mut client, "aof_delayed_fsync")? != "0")
+    })?;
+    assert_eq!(client.command("SET k v")?, Reply::ok());
+    hanging.end()
+}

@@ -113,8 +113,6 @@ pub struct Aof {
     finished: AtomicU64,
     len: AtomicU64,
     syncing: AtomicBool,
-    /// True if the current sync is taking too long.
-    late: AtomicBool,
     /// Number of syncs that took too long.
     pub delayed_fsync: AtomicU64,
     /// State that lets workers write and sync the AOF directly, without the writer thread.
@@ -142,7 +140,6 @@ impl Default for Aof {
             finished: AtomicU64::new(0),
             len: AtomicU64::new(0),
             syncing: AtomicBool::new(false),
-            late: AtomicBool::new(false),
             delayed_fsync: AtomicU64::new(0),
             commits: commit::Commits::default(),
             rewriting: rewrite::Rewriting::default(),
@@ -294,7 +291,6 @@ impl Aof {
         } else {
             self.set_write_error(persistence, None);
         }
-        self.late.store(false, Ordering::Relaxed);
         self.balance(persistence);
         persistence.engine.acks.on_aof_disabled(&persistence.engine);
         self.finished.store(0, Ordering::Relaxed);
@@ -556,14 +552,6 @@ impl Aof {
         self.syncing.store(on, Ordering::Relaxed);
     }
 
-    fn note_late(&self, persistence: &Persistence, on: bool) {
-        self.late.store(on, Ordering::Relaxed);
-        if on {
-            self.delayed_fsync.fetch_add(1, Ordering::Relaxed);
-        }
-        self.balance(persistence);
-    }
-
     /// Handles a failure to write the base file, without which a restart cannot load the data. If a full sync has made
     /// the previous files outdated, clients still expect durability. The server then refuses writes until a new base
     /// file exists.
@@ -587,8 +575,7 @@ impl Aof {
     /// Throttles client writes while too much data is waiting for the disk.
     pub fn balance(&self, persistence: &Persistence) {
         let behind = self.behind(persistence);
-        let on = self.late.load(Ordering::Relaxed)
-            || behind > MAX_UNSYNCED_BYTES
+        let on = behind > MAX_UNSYNCED_BYTES
             || (behind > MAX_UNSYNCED_BYTES / 2 && persistence.engine.throttle.is_on());
         persistence.engine.throttle.set(
             &persistence.engine.clients,

@@ -3,6 +3,7 @@
 //! Must not know: what is written.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_config::Appendfsync;
@@ -15,7 +16,7 @@ use crate::aof::sync::Done;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Amount of unsynced data that triggers an early sync under `everysec`, in bytes.
 const EARLY_SYNC_BYTES: u64 = 16 << 20;
-/// If a sync takes longer than this, the server delays clients that write, as Redis does.
+/// A sync that takes longer than this is logged and counted in `aof_delayed_fsync`.
 const LATE_SYNC_THRESHOLD: Duration = Duration::from_secs(2);
 
 impl Writer {
@@ -58,10 +59,10 @@ impl Writer {
             let left = LATE_SYNC_THRESHOLD.saturating_sub(since.elapsed());
             if left.is_zero() && !*counted {
                 *counted = true;
-                self.persistence.aof.note_late(&self.persistence, true);
+                self.persistence.aof.delayed_fsync.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(
-                    "Asynchronous AOF fsync is taking too long (disk is busy?). Writers wait until it is done, this may \
-                     slow down the server."
+                    "Asynchronous AOF fsync is taking too long (disk is busy?). Until it is done, a power failure can \
+                     lose more than two seconds of writes."
                 );
             }
             return Ok(if left.is_zero() { MAX_IDLE_SLEEP } else { left });
@@ -89,11 +90,8 @@ impl Writer {
 
     /// Handles the result of a background sync.
     pub(super) fn synced(&mut self, done: Done) {
-        if let Some((_, counted)) = self.syncing.take() {
+        if self.syncing.take().is_some() {
             self.persistence.aof.note_syncing(false);
-            if counted {
-                self.persistence.aof.note_late(&self.persistence, false);
-            }
         }
         match self.syncer.take_result(done) {
             Some((place, Ok(()))) => {
