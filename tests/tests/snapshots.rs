@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use holdfast_tests::ask::{number, text};
 use holdfast_tests::client::Client;
+use holdfast_tests::faults::Failing;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -82,21 +83,53 @@ fn stalled_snapshot_is_aborted() -> Result<()> {
     wait_until("the save ends", || {
         Ok(field(&mut reader, "rdb_bgsave_in_progress")? == 0)
     })?;
-    let refused = |reply: &Reply| reply.lines().join(" ").starts_with("-MISCONF");
-    assert!(
-        replies
-            .iter()
-            .all(|r| matches!(r, Reply::Integer(_)) || refused(r))
-    );
-    assert!(matches!(replies[0], Reply::Integer(_)));
+    assert!(replies.iter().all(|r| matches!(r, Reply::Integer(_))));
     assert!(server.log().contains("Snapshot aborted"));
     assert_eq!(field(&mut client, "current_cow_size")?, 0);
-    // An aborted snapshot counts as a failed save, so writes are rejected until a later save succeeds.
-    assert!(text(&mut client, "SET k v")?.starts_with("-MISCONF"));
-    client.command("CONFIG SET rdb-key-save-delay 0")?;
+    assert_eq!(text(&mut client, "SET k v")?, "+OK");
+    Ok(())
+}
+
+/// Starts a server with the given number of 4 KB values, which are not compressed in a snapshot.
+fn with_long_values(options: Options, count: usize) -> Result<(Server, Client)> {
+    let server = Server::start(Role::Subject, &options.directive("rdbcompression", "no"))?;
+    let mut client = server.connect()?;
+    client.command(&format!("DEBUG POPULATE {count} key 4096"))?;
+    Ok((server, client))
+}
+
+#[test]
+fn long_values_count_toward_the_limit() -> Result<()> {
+    let options = Options::new()
+        .directive("snapshot-buffer-limit", "1mb")
+        .directive("snapshot-hold-timeout", "50")
+        .directive("rdb-key-save-delay", "1000000000");
+    let (_server, mut client) = with_long_values(options, 1000)?;
     client.command("BGSAVE")?;
-    wait_until("writes are taken again", || {
-        Ok(text(&mut client, "SET k v")? == "+OK")
-    })?;
+    overwrite(&mut client, 1000)?;
+    assert_eq!(field(&mut client, "snapshots_given_up")?, 1);
+    Ok(())
+}
+
+#[test]
+fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
+    // The old values of these keys exceed the default limit.
+    const KEYS: usize = 15_000;
+    for call in ["fdatasync", "write"] {
+        let (server, mut client) = with_long_values(Options::new(), KEYS)?;
+        client.command("CONFIG SET snapshot-hold-timeout 0")?;
+        let file = server.dir().join(format!("temp-{}.rdb", server.pid()));
+        let hanging = Failing::begin(&server, call, Some(&file), "delay_enter=600s")?;
+        client.command("BGSAVE")?;
+        if call == "fdatasync" {
+            wait_until("the scan has ended", || {
+                Ok(field(&mut client, "current_save_keys_processed")? == KEYS as u64)
+            })?;
+        }
+        overwrite(&mut client, KEYS)?;
+        assert_eq!(field(&mut client, "rdb_bgsave_in_progress")?, 1, "{call}");
+        hanging.end()?;
+        wait_until("the save ends", || Ok(server.log().contains("DB saved on disk")))?;
+    }
     Ok(())
 }

@@ -634,7 +634,7 @@ table! {
         .alias("commandlog-slow-execution-max-len");
     SnapshotBufferLimit => Directive::new("snapshot-buffer-limit", memory(0), "0",
         "Maximum bytes of old values kept for a running snapshot. Writers are throttled above half of this \
-         limit; 0 means 40 MB plus 4 % of used memory.");
+         limit; 0 means 40 MB plus 4 % of used memory, or the free memory while the disk is stalled.");
     SnapshotHoldTimeout => Directive::new("snapshot-hold-timeout", NON_NEGATIVE_INT, "2000",
         "Milliseconds a stalled snapshot may block writers before it is aborted; 0 means no limit.");
     SocketMarkId => Directive::new("socket-mark-id", int(0, u32::MAX as i64), "0",

@@ -6,10 +6,13 @@
 //! - At the limit, writers wait until there is space. If that takes longer than `snapshot-hold-timeout`, the snapshot
 //!   fails and the writers resume.
 //!
+//! Throttling cannot help a scan that is blocked by a stalled disk. During such a stall, the default limit grows into
+//! the free memory. A limit that the operator has set never grows.
+//!
 //! Must not know: sessions, what the snapshot is for.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
@@ -25,6 +28,8 @@ use crate::snapshots::Purpose;
 /// USED_MEMORY_DIVISOR`, measured when the snapshot starts.
 const DEFAULT_BASE_BYTES: u64 = 40 << 20;
 const USED_MEMORY_DIVISOR: u64 = 25;
+/// The disk counts as stalled if the scan has not come back from it for this long, in ms.
+const STALL_MS: i64 = 100;
 
 /// Tracks the memory used by old values that are kept for the running snapshot.
 #[derive(Debug, Default)]
@@ -32,6 +37,12 @@ pub struct Images {
     current: Mutex<Option<Arc<SnapshotCut>>>,
     full_since: Arc<Mutex<Option<Instant>>>,
     given_up: AtomicU64,
+    /// The limit at the start of the running snapshot, in bytes.
+    base_limit: AtomicU64,
+    /// The limit now, in bytes. It is above `base_limit` during and after a stall.
+    current_limit: AtomicU64,
+    /// When the scan last ran, in monotonic ms.
+    scanned_at_ms: AtomicI64,
 }
 
 /// Throttles writers as the snapshot buffer fills up.
@@ -55,8 +66,43 @@ impl Images {
             throttle: Arc::clone(&persistence.engine.throttle),
             full_since: Arc::clone(&self.full_since),
         };
-        cut.watch(limit(persistence) as usize, Arc::new(brake));
+        let limit = limit(persistence);
+        self.base_limit.store(limit, Ordering::Relaxed);
+        self.current_limit.store(limit, Ordering::Relaxed);
+        self.note_scan(persistence);
+        cut.watch(limit as usize, Arc::new(brake));
         *self.current.lock() = Some(Arc::clone(cut));
+    }
+
+    /// Records that the scan is running, so the disk is not stalled.
+    pub(crate) fn note_scan(&self, persistence: &Persistence) {
+        self.scanned_at_ms
+            .store(persistence.engine.steady_ms(), Ordering::Relaxed);
+    }
+
+    /// Raises the default limit while the disk is stalled, and lowers it again as the scan writes the old values.
+    fn follow_disk(&self, persistence: &Persistence) {
+        let to_disk = [Purpose::Save, Purpose::BackgroundSave, Purpose::Rewrite];
+        let engine = &persistence.engine;
+        if persistence.snapshots.running_for(&to_disk).is_none()
+            || engine.config.int(Param::SnapshotBufferLimit) != 0
+        {
+            return;
+        }
+        let Some(cut) = &*self.current.lock() else {
+            return;
+        };
+        let (base, waiting) = (
+            self.base_limit.load(Ordering::Relaxed),
+            cut.waiting_bytes() as u64,
+        );
+        let limit = if engine.steady_ms() - self.scanned_at_ms.load(Ordering::Relaxed) >= STALL_MS {
+            base.max((waiting + persistence.memory_for_copies()).saturating_sub(memory::used()))
+        } else {
+            self.current_limit.load(Ordering::Relaxed).min(base + 2 * waiting)
+        };
+        self.current_limit.store(limit, Ordering::Relaxed);
+        cut.set_limit(limit as usize);
     }
 
     /// Stops monitoring when the snapshot ends. Returns the peak size of the old values kept for it, in bytes.
@@ -87,9 +133,10 @@ pub fn limit(persistence: &Persistence) -> u64 {
     }
 }
 
-/// Abandons a snapshot that has blocked writers for too long. Runs on every tick.
+/// Adapts the limit, and abandons a snapshot that has blocked writers for too long. Runs on every tick.
 pub fn cron(persistence: &Persistence) {
     let images = &persistence.snapshots.images;
+    images.follow_disk(persistence);
     let timeout_ms = persistence.engine.config.int(Param::SnapshotHoldTimeout) as u64;
     let since = *images.full_since.lock();
     let (Some(since), true) = (since, timeout_ms > 0) else {
@@ -107,7 +154,10 @@ pub fn cron(persistence: &Persistence) {
     let Some(cut) = images.current.lock().clone() else {
         return;
     };
-    let (held, limit) = (since.elapsed().as_millis(), limit(persistence));
+    let (held, limit) = (
+        since.elapsed().as_millis(),
+        images.current_limit.load(Ordering::Relaxed),
+    );
     *images.full_since.lock() = None;
     images.given_up.fetch_add(1, Ordering::Relaxed);
     cut.give_up();

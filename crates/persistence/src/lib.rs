@@ -115,6 +115,16 @@ impl Persistence {
         persistence
     }
 
+    /// Returns the value in bytes up to which temporary copies of the data may raise `used_memory`. It is at most
+    /// `maxmemory`, and leaves a quarter of the process's limit for memory that `used_memory` does not count.
+    pub fn memory_for_copies(&self) -> u64 {
+        let of_process = holdfast_engine::memory::process_limit() / 4 * 3;
+        match self.engine.config.int(Param::Maxmemory) as u64 {
+            0 => of_process,
+            maxmemory => maxmemory.min(of_process),
+        }
+    }
+
     /// Returns `true` while new data is loading and the old data is still being served.
     pub fn is_async_loading(&self) -> bool {
         !self.engine.is_loading() && self.loading.current().is_some()

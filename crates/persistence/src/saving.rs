@@ -14,6 +14,7 @@ use holdfast_files::encryption::EncryptedFs;
 use holdfast_files::fs::Fs;
 use holdfast_files::rdb::{self, SaveError};
 use holdfast_storage::keyspace::Locked;
+use holdfast_storage::snapshot::SnapshotError;
 
 use crate::Persistence;
 use crate::directory_lock::Neighbours;
@@ -103,9 +104,12 @@ impl Saving {
 /// Why a save did not produce a file.
 #[derive(Debug, thiserror::Error)]
 pub enum NotSaved {
-    /// A disk error occurred or the snapshot was aborted. Holds a message for the server log.
+    /// The file could not be written. Holds a message for the server log.
     #[error("{0}")]
     Failed(String),
+    /// The snapshot was aborted, for example because it blocked writers for too long.
+    #[error(transparent)]
+    Aborted(#[from] SnapshotError),
     /// The save was cancelled by BGSAVE CANCEL or a shutdown.
     #[error("the save was cancelled")]
     Stopped,
@@ -154,16 +158,20 @@ pub fn begin_in_background(persistence: &Arc<Persistence>, claim: Claim) -> Resu
                 .store(began.elapsed().as_secs() as i64, Ordering::Relaxed);
             match &saved {
                 Ok(()) => tracing::info!("Background saving terminated with success"),
-                Err(NotSaved::Failed(error)) => tracing::warn!(error, "Background saving error"),
+                Err(error @ (NotSaved::Failed(_) | NotSaved::Aborted(_))) => {
+                    tracing::warn!(error = error.to_string(), "Background saving error");
+                }
                 Err(NotSaved::Stopped) => tracing::warn!("Background saving was cancelled"),
             }
+            // Only a disk failure makes the server refuse writes.
             match saved {
-                Ok(()) => saving.last_failed.store(false, Ordering::Relaxed),
-                Err(NotSaved::Failed(_)) => saving.last_failed.store(true, Ordering::Relaxed),
-                // Cancellation is not a disk failure, so it must not make the server refuse writes.
-                Err(NotSaved::Stopped) => {}
+                Ok(()) | Err(NotSaved::Stopped) => {}
+                Err(NotSaved::Aborted(_)) => saving.last_failed.store(true, Ordering::Relaxed),
+                Err(NotSaved::Failed(_)) => {
+                    saving.last_failed.store(true, Ordering::Relaxed);
+                    persistence.engine.set_save_failed(true);
+                }
             }
-            persistence.engine.set_save_failed(saving.last_failed());
         },
     )?;
     // If another snapshot is still in progress, the save thread exits without sending a message, and `recv` fails.
@@ -203,7 +211,7 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
             Err(NotSaved::Failed(error.to_string()))
         }
         Err(SaveError::Cancelled) => Err(NotSaved::Stopped),
-        Err(error @ SaveError::Snapshot(_)) => Err(NotSaved::Failed(error.to_string())),
+        Err(SaveError::Snapshot(error)) => Err(error.into()),
     }
 }
 

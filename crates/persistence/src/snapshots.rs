@@ -371,6 +371,7 @@ impl Watcher for Progress<'_> {
         let snapshots = &self.0.snapshots;
         snapshots.keys_done.store(done, Ordering::Relaxed);
         snapshots.log_progress(done);
+        snapshots.images.note_scan(self.0);
         !snapshots.cancelled.load(Ordering::Relaxed)
     }
 

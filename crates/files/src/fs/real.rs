@@ -4,6 +4,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
 use super::{Fs, SyncFile, WriteFile};
 
@@ -16,6 +18,65 @@ struct RealFile {
     file: File,
     /// True if the file is in append mode, where the OS directs all writes to the end.
     appends: bool,
+    /// The thread for [`WriteFile::write_behind`], started by the first call.
+    background: Option<BackgroundSync>,
+}
+
+/// Longest wait for a sync by [`WriteFile::write_behind`]. After that, writing continues into the page cache, so that a
+/// stalled disk does not stop a snapshot's scan.
+const WRITE_BEHIND_WAIT: Duration = Duration::from_millis(50);
+
+/// A thread that syncs one file on request. It exits when this value is dropped.
+#[derive(Debug)]
+struct BackgroundSync {
+    requests: Sender<()>,
+    results: Receiver<io::Result<()>>,
+    is_running: bool,
+}
+
+impl BackgroundSync {
+    fn start(file: File) -> io::Result<Self> {
+        let ((requests, todo), (done, results)) = (channel(), channel());
+        holdfast_threads::spawn("write-behind", move || {
+            while todo.recv().is_ok() && done.send(file.sync_data()).is_ok() {}
+        })?;
+        Ok(Self {
+            requests,
+            results,
+            is_running: false,
+        })
+    }
+
+    /// Starts a sync and waits briefly for it, unless the previous one is still running.
+    fn sync(&mut self) -> io::Result<()> {
+        self.wait(Duration::ZERO)?;
+        if self.is_running {
+            return Ok(());
+        }
+        self.is_running = self.requests.send(()).is_ok();
+        self.wait(WRITE_BEHIND_WAIT)
+    }
+
+    /// Returns the result of the running sync if it ends within `timeout`, and otherwise `Ok`.
+    fn wait(&mut self, timeout: Duration) -> io::Result<()> {
+        if self.is_running
+            && let Ok(result) = self.results.recv_timeout(timeout)
+        {
+            self.is_running = false;
+            return result;
+        }
+        Ok(())
+    }
+}
+
+impl RealFile {
+    fn new(file: File, appends: bool) -> Self {
+        Self {
+            file,
+            appends,
+            background: None,
+        }
+    }
 }
 
 impl Write for RealFile {
@@ -30,11 +91,21 @@ impl Write for RealFile {
 
 impl WriteFile for RealFile {
     fn sync(&mut self) -> io::Result<()> {
+        // The kernel reports a failed write only once, so the error may go to the background sync.
+        if let Some(background) = &mut self.background {
+            background.wait(Duration::MAX)?;
+        }
         self.file.sync_data()
     }
 
     fn write_behind(&mut self) -> io::Result<()> {
-        self.file.sync_data()
+        let background = match &mut self.background {
+            Some(background) => background,
+            None => self
+                .background
+                .insert(BackgroundSync::start(self.file.try_clone()?)?),
+        };
+        background.sync()
     }
 
     fn write_at(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
@@ -50,10 +121,7 @@ impl WriteFile for RealFile {
     }
 
     fn handle(&self) -> io::Result<Box<dyn SyncFile>> {
-        Ok(Box::new(Self {
-            file: self.file.try_clone()?,
-            appends: self.appends,
-        }))
+        Ok(Box::new(Self::new(self.file.try_clone()?, self.appends)))
     }
 }
 
@@ -65,15 +133,12 @@ impl SyncFile for RealFile {
 
 impl Fs for RealFs {
     fn create(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
-        Ok(Box::new(RealFile {
-            file: File::create(path)?,
-            appends: false,
-        }))
+        Ok(Box::new(RealFile::new(File::create(path)?, false)))
     }
 
     fn append(&self, path: &Path) -> io::Result<Box<dyn WriteFile>> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
-        Ok(Box::new(RealFile { file, appends: true }))
+        Ok(Box::new(RealFile::new(file, true)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {

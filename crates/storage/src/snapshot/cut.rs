@@ -30,15 +30,22 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// Returns the extra memory that this saved value uses, in bytes. Memory that is shared with the key's current
-    /// value is not counted.
-    fn cost(&self) -> usize {
+    /// Returns the extra memory that this saved value uses, in bytes.
+    ///
+    /// Strings, lists and streams share memory with the key's current value. If a command `is_changing` the key, it may
+    /// replace that value, so the shared memory counts too.
+    fn cost(&self, is_changing: bool) -> usize {
         /// Estimated bytes lost to rounding per allocation.
         const ALLOC_OVERHEAD_BYTES: usize = 16;
+        /// Most shared bytes counted for a list or stream, because a change usually leaves most of a long one shared.
+        const MAX_SHARED_BYTES: usize = 1 << 20;
+        let handles = || self.value.free_effort() * size_of::<Value>();
         let value = match &self.value {
-            Value::Heap(_) | Value::List(_) | Value::Stream(_) => {
-                self.value.free_effort() * size_of::<Value>()
+            Value::Heap(_) if is_changing => self.value.as_ref().memory_usage(1),
+            Value::List(_) | Value::Stream(_) if is_changing => {
+                handles() + self.value.as_ref().memory_usage(1).min(MAX_SHARED_BYTES)
             }
+            Value::Heap(_) | Value::List(_) | Value::Stream(_) => handles(),
             Value::Str(text) | Value::RawStr(text) => text.len() + ALLOC_OVERHEAD_BYTES,
             Value::Int(_) => 0,
             Value::Extension(value) => value.duplicate_bytes(),
@@ -153,6 +160,11 @@ impl SnapshotCut {
         self.pressure.watch(limit, watcher);
     }
 
+    /// Changes the memory budget that [`Self::watch`] has set, in bytes.
+    pub fn set_limit(&self, limit: usize) {
+        self.pressure.set_limit(limit);
+    }
+
     /// Aborts the snapshot and frees the old values saved for it. The next `Walker::step` fails.
     pub fn give_up(&self) {
         self.fail(SnapshotError::GivenUp);
@@ -178,8 +190,8 @@ impl SnapshotCut {
         drop(spent);
     }
 
-    fn push(&self, mut image: Image) {
-        image.bytes = image.cost();
+    fn push(&self, mut image: Image, is_changing: bool) {
+        image.bytes = image.cost(is_changing);
         self.add_bytes(image.bytes);
         self.images.push(image);
         if self.is_over() {
@@ -203,7 +215,7 @@ impl SnapshotCut {
             value,
             bytes: 0,
         };
-        image.bytes = image.cost();
+        image.bytes = image.cost(true);
         self.add_bytes(image.bytes);
         self.removed.lock().insert(origin.id, image);
         // The order matters: add to `removed` first, then remove from `bigs`. The snapshot thread then always finds the
@@ -242,19 +254,33 @@ impl SnapshotCut {
 /// started. The two differ after a SWAPDB.
 #[cold]
 pub(crate) fn keep(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
+    if let Some(image) = set_aside(cut, entry, epoch, db, cut_db) {
+        cut.push(image, true);
+    }
+}
+
+/// Queues a large value that the scan has reached, so that the scan can write it after unlocking the shard.
+pub(super) fn defer(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) {
+    if let Some(image) = set_aside(cut, entry, epoch, db, cut_db) {
+        cut.push(image, false);
+    }
+}
+
+/// Marks `entry` as saved. Returns its pre-image, unless it is a big collection or the snapshot is over.
+fn set_aside(cut: &Arc<SnapshotCut>, entry: &mut Entry, epoch: u8, db: u32, cut_db: u32) -> Option<Image> {
     entry.set_epoch(epoch);
     if cut.is_over() || open_big(cut, entry, db, cut_db) {
-        return;
+        return None;
     }
     let (expire_at_ms, access, key) = (entry.expire_at_ms(), entry.access(), entry.key().into());
-    cut.push(Image {
+    Some(Image {
         db: cut_db,
         key,
         expire_at_ms,
         access,
         value: image_of(entry),
         bytes: 0,
-    });
+    })
 }
 
 /// Prepares a big collection for incremental scanning. Returns `false` if the value is not a big collection.

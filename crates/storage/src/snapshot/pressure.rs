@@ -51,7 +51,7 @@ pub(super) struct Gauge {
 
 #[derive(Debug)]
 struct PressureWatch {
-    limit: usize,
+    limit: AtomicUsize,
     watcher: Arc<dyn PressureWatcher>,
 }
 
@@ -65,9 +65,17 @@ impl Gauge {
     }
 
     pub(super) fn watch(&self, limit: usize, watcher: Arc<dyn PressureWatcher>) {
+        let limit = AtomicUsize::new(limit);
         let first = self.watched.set(PressureWatch { limit, watcher });
         debug_assert!(first.is_ok(), "a cut has one watcher");
         *self.last_reported.lock() = Some(Pressure::None);
+    }
+
+    pub(super) fn set_limit(&self, limit: usize) {
+        if let Some(watched) = self.watched.get() {
+            watched.limit.store(limit, Ordering::Relaxed);
+            self.tell();
+        }
     }
 
     pub(super) fn add(&self, bytes: usize) {
@@ -76,8 +84,11 @@ impl Gauge {
         if now > self.peak.load(Ordering::Relaxed) {
             self.peak.fetch_max(now, Ordering::Relaxed);
         }
-        if let Some(PressureWatch { limit, .. }) = self.watched.get()
-            && [limit / 2, *limit]
+        if let Some(limit) = self
+            .watched
+            .get()
+            .map(|watched| watched.limit.load(Ordering::Relaxed))
+            && [limit / 2, limit]
                 .iter()
                 .any(|&mark| before < mark && now >= mark)
         {
@@ -105,7 +116,7 @@ impl Gauge {
         // level after another thread has reported the current one.
         let mut last_reported = self.last_reported.lock();
         let Some(before) = *last_reported else { return };
-        let bytes = self.bytes();
+        let (bytes, limit) = (self.bytes(), limit.load(Ordering::Relaxed));
         let over = |mark: usize, was: bool| {
             bytes
                 >= if was {
@@ -114,7 +125,7 @@ impl Gauge {
                     mark
                 }
         };
-        let now = if over(*limit, before == Pressure::Full) {
+        let now = if over(limit, before == Pressure::Full) {
             Pressure::Full
         } else if over(limit / 2, before >= Pressure::Some) {
             Pressure::Some

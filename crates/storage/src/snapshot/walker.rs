@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::cut::{Image, SnapshotCut, keep};
+use super::cut::{Image, SnapshotCut, defer};
 use super::{KeyMeta, SnapshotError, SnapshotSink, WalkProgress, meta_of};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
@@ -265,7 +265,7 @@ fn take(
         | ValueRef::Zset(_) => false,
     };
     if large || entry.value_mut().into_undoable().is_some() {
-        return keep(cut, entry, epoch, db, cut_db);
+        return defer(cut, entry, epoch, db, cut_db);
     }
     entry.set_epoch(epoch);
     sink.value(&meta_of(entry, cut_db), entry.value());
