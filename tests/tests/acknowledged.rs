@@ -327,3 +327,116 @@ fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
     );
     Ok(())
 }
+
+/// Starts an endless read of `key` on a replica, which keeps the replica from applying writes to that key.
+fn start_endless_read(cluster: &Cluster, replica: usize, key: &str) -> Result<Client> {
+    let mut reader = connect_with_long_timeout(cluster, replica)?;
+    reader.command("READONLY")?;
+    reader.send(&["EVAL_RO", "while true do end", "1", key])?;
+    wait_until("the script is running", || {
+        Ok(connect_with_long_timeout(cluster, replica)?
+            .command("PING")?
+            .is_error())
+    })?;
+    Ok(reader)
+}
+
+#[test]
+fn a_slow_read_on_a_replica_delays_no_writer_and_loses_no_write() -> Result<()> {
+    let _one = run_exclusively();
+    let setup = setup()
+        .directive("busy-reply-threshold", "10")
+        .directive("appendonly", "yes");
+    let mut cluster = Cluster::start(setup)?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let replica = replicas[0];
+    let mut writer = connect_with_long_timeout(&cluster, primary)?;
+    let mut other = connect_with_long_timeout(&cluster, replica)?;
+    other.command("READONLY")?;
+    ensure!(writer.command("CONFIG SET replica-lag-max 600000")? == Reply::ok());
+    let add_ten = |writer: &mut Client| -> Result<()> {
+        for _ in 0..5 {
+            ensure!(!writer.call(&["INCR", &key])?.is_error());
+        }
+        let script = "for i = 1, 5 do redis.call('INCR', KEYS[1]) end";
+        ensure!(!writer.call(&["EVAL", script, "1", &key])?.is_error());
+        Ok(())
+    };
+
+    let mut reader = start_endless_read(&cluster, replica, &key)?;
+    add_ten(&mut writer)?;
+    writer.send(&["WAIT", "1", "0"])?;
+    ensure_silent(&mut writer, "WAIT")?;
+    ensure!(other.command("SCRIPT KILL")? == Reply::ok() && reader.receive()?.is_error());
+    ensure!(writer.receive()? == Reply::Integer(1));
+    assert_eq!(other.call(&["GET", &key])?.text(), Some("10"));
+
+    let mut reader = start_endless_read(&cluster, replica, &key)?;
+    add_ten(&mut writer)?;
+    cluster.kill(primary);
+    let witness = (0..cluster.count()).find(|node| ![primary, replica].contains(node));
+    let mut witness = cluster.connect(witness.context("a third node")?)?;
+    wait_until("the replica is promoted", || {
+        let nodes = witness.text(&["CLUSTER", "NODES"])?;
+        Ok(nodes
+            .lines()
+            .any(|line| line.starts_with(cluster.id(replica)) && line.contains("master")))
+    })?;
+    ensure!(other.command("SCRIPT KILL")? == Reply::ok() && reader.receive()?.is_error());
+    let mut client = connect_with_long_timeout(&cluster, replica)?;
+    wait_until("the new primary serves", || {
+        let reply = client.call(&["GET", &key])?;
+        ensure!(reply.is_error() || reply.text() == Some("20"), "{reply:?}");
+        Ok(!reply.is_error())
+    })?;
+    ensure!(client.command("DEBUG LOADAOF")? == Reply::ok());
+    wait_until("the reloaded primary serves", || {
+        Ok(client.call(&["GET", &key])?.text() == Some("20"))
+    })
+}
+
+#[test]
+fn a_replica_that_cannot_apply_a_write_synchronizes_again_even_after_a_restart() -> Result<()> {
+    let _one = run_exclusively();
+    let mut cluster = Cluster::start(setup())?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let replica = replicas[0];
+    let mut writer = connect_with_long_timeout(&cluster, primary)?;
+    let mut client = connect_with_long_timeout(&cluster, replica)?;
+    ensure!(writer.command("CONFIG SET repl-diskless-sync-delay 600")? == Reply::ok());
+    ensure!(writer.command("DEBUG REPLICATE NOSUCH write")? == Reply::ok());
+    ensure!(writer.call(&["SET", &key, "1"])? == Reply::ok());
+    wait_until("the replica has left the set", || {
+        Ok(cluster.cluster_info(primary, "cluster_in_sync_replicas")? == "0")
+    })?;
+    wait_until("the failure is counted", || {
+        Ok(info(&mut client, "stats", "unexpected_error_replies")? == "1")
+    })?;
+    wait_until("the failure is logged", || {
+        Ok(cluster.server(replica)?.log().contains("== CRITICAL =="))
+    })?;
+    ensure!(client.command("SAVE")? == Reply::ok());
+    cluster.kill(replica);
+    cluster.restart_node(replica)?;
+    let mut client = connect_with_long_timeout(&cluster, replica)?;
+    assert_eq!(info(&mut client, "replication", "slave_repl_offset")?, "0");
+    ensure!(
+        cluster
+            .server(replica)?
+            .log()
+            .contains("failed to apply a write before it restarted")
+    );
+    ensure!(writer.command("CONFIG SET repl-diskless-sync-delay 0")? == Reply::ok());
+    wait_until("the replica is back in the set", || {
+        Ok(cluster.cluster_info(primary, "cluster_in_sync_replicas")? == "1")
+    })?;
+    for file in std::fs::read_dir(cluster.server(replica)?.dir())? {
+        ensure!(
+            file?
+                .path()
+                .extension()
+                .is_none_or(|extension| extension != "diverged")
+        );
+    }
+    Ok(())
+}

@@ -417,6 +417,10 @@ fn failed_commands_are_logged_and_counted_without_offset_drift() -> Result<()> {
     assert_eq!(asked[1], [ID, "72"]);
     assert_eq!(server.connect()?.command("GET a")?, Reply::Bulk(b"b".to_vec()));
     assert!(server.log().contains("== CRITICAL =="), "{}", server.log());
+    assert_eq!(
+        info(&mut server.connect()?, "stats", "unexpected_error_replies")?,
+        "2"
+    );
     Ok(())
 }
 
@@ -477,5 +481,74 @@ fn replica_awaiting_full_sync_has_no_offset() -> Result<()> {
     // might choose this replica for promotion.
     wait_until("the offset says nothing", || Ok(offset()? == "0"))?;
     assert_eq!(keys(&server)?, 5, "the old data serve");
+    Ok(())
+}
+
+#[test]
+fn the_old_data_is_dropped_only_for_an_intact_snapshot() -> Result<()> {
+    let primary = FakePrimary::start(|n, link, note| {
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked);
+        let mut rdb = small_rdb(3);
+        match n {
+            0 => return link.send(format!("+FULLRESYNC {ID} 100\r\n$1000\r\nREDIS0009").as_bytes()),
+            1 => rdb[5] = b'9', // an unknown version
+            2 => *rdb.last_mut().expect("it has a checksum") = 1,
+            _ => return link.wait_for_close(),
+        }
+        link.full_sync(ID, 100, &rdb);
+        link.wait_for_close();
+    })?;
+    let server = replica()?;
+    server
+        .connect()?
+        .command("CONFIG SET repl-diskless-load disabled")?;
+    follow(&server, primary.address())?;
+    primary.wait_for_psyncs(4)?;
+    assert!(has_old(&server)?);
+    assert!(server.log().contains("RDB CRC error"), "{}", server.log());
+    assert!(
+        !server
+            .dir()
+            .join(format!("temp-sync-{}.rdb", server.pid()))
+            .exists()
+    );
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_has_dropped_its_data_has_no_offset_and_keeps_its_file() -> Result<()> {
+    let primary = FakePrimary::start(|n, link, note| {
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked);
+        match n {
+            0 => link.full_sync(ID, 5_000, &small_rdb(5)),
+            1 => return link.send(format!("+FULLRESYNC {OTHER} 10\r\n$1000\r\nREDIS0009").as_bytes()),
+            _ => {}
+        }
+        link.wait_for_close();
+    })?;
+    let dir = tempfile::tempdir()?;
+    let options = Options::new()
+        .dir(dir.path())
+        .directive("save", "3600 1")
+        .directive("repl-diskless-load", "flushdb");
+    let server = Server::start(Role::Subject, &options)?;
+    follow(&server, primary.address())?;
+    wait_for_link(&server)?;
+    assert_eq!(server.connect()?.command("SAVE")?, Reply::ok());
+    ensure!(cut_link(&server)?);
+    assert_eq!(primary.wait_for_psyncs(3)?[2], ["?", "-1"]);
+    assert_eq!(keys(&server)?, 0);
+    assert_eq!(
+        info(&mut server.connect()?, "replication", "master_repl_offset")?,
+        "0"
+    );
+    server.terminate()?;
+    assert_eq!(keys(&Server::start(Role::Subject, &options)?)?, 5);
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use holdfast_tests::ask::{info, number};
 use holdfast_tests::client::Client;
-use holdfast_tests::replication::{follow, wait_for_link, wait_for_sync};
+use holdfast_tests::replication::{assert_same, cut_link, follow, wait_for_link, wait_for_sync};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use holdfast_tests::wait::wait_until;
@@ -138,5 +138,73 @@ fn debug_replicate_runs_on_replicas_alone() -> Result<()> {
         assert_eq!(client.command("EXISTS there nowhere")?, Reply::Integer(0));
         assert!(client.command("DEBUG REPLICATE")?.is_error());
     }
+    Ok(())
+}
+
+/// Returns the highest resident size that the server's process has had, in bytes.
+fn peak_resident_bytes(server: &Server) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid()))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    Ok(line
+        .unwrap_or_default()
+        .trim_end_matches("kB")
+        .trim()
+        .parse::<u64>()?
+        << 10)
+}
+
+#[test]
+fn a_full_sync_fits_into_maxmemory() -> Result<()> {
+    let primary = Server::start(
+        Role::Subject,
+        &Options::new().directive("repl-diskless-sync-delay", "0"),
+    )?;
+    let mut source = primary.connect()?;
+    source.command("DEBUG POPULATE 20000 key 4000")?;
+    let replica = Server::start(Role::Subject, &Options::new().directive("maxmemory", "120mb"))?;
+    follow(&replica, primary.address())?;
+    wait_for_sync(&primary, &replica)?;
+    let before = peak_resident_bytes(&replica)?;
+    for (load, diskless_sync) in [("auto", "yes"), ("disabled", "no"), ("flushdb", "yes")] {
+        replica
+            .connect()?
+            .command(&format!("CONFIG SET repl-diskless-load {load}"))?;
+        source.command(&format!("CONFIG SET repl-diskless-sync {diskless_sync}"))?;
+        source.command("DEBUG CHANGE-REPL-ID")?;
+        cut_link(&replica)?;
+        let id = info(&mut source, "replication", "master_replid")?;
+        wait_until("the replica has synchronized again", || {
+            Ok(info(&mut replica.connect()?, "replication", "master_replid")? == id)
+        })?;
+        wait_for_sync(&primary, &replica)?;
+        let growth = peak_resident_bytes(&replica)?.saturating_sub(before);
+        assert!(growth < 40 * MB, "{load}: {growth}");
+    }
+    assert_same(&primary, &replica)
+}
+
+#[test]
+fn new_data_that_does_not_fit_beside_the_old_goes_through_a_file() -> Result<()> {
+    let primary = Server::start(
+        Role::Subject,
+        &Options::new().directive("repl-diskless-sync-delay", "0"),
+    )?;
+    primary.connect()?.command("DEBUG POPULATE 10000 key 4000")?;
+    let keys = tempfile::NamedTempFile::new()?;
+    std::fs::write(&keys, format!("one {}\n", "5a".repeat(32)))?;
+    let options = Options::new().directive("encryption-key-file", &keys.path().to_string_lossy());
+    let replica = Server::start(Role::Subject, &options)?;
+    let mut client = replica.connect()?;
+    client.command("SET old data")?;
+    primary.connect()?.command("CONFIG SET rdbcompression no")?;
+    let maxmemory = 2 * number(&mut client, "memory", "used_memory")? + 10 * MB;
+    client.command(&format!("CONFIG SET maxmemory {maxmemory}"))?;
+    follow(&replica, primary.address())?;
+    assert_same(&primary, &replica)?;
+    assert!(
+        replica.log().contains("do not both fit in memory"),
+        "{}",
+        replica.log()
+    );
     Ok(())
 }

@@ -112,7 +112,7 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
             }
             cluster
                 .plane()
-                .manual_failover(fence.epoch, cluster.replication.offset_to_acknowledge());
+                .manual_failover(fence.epoch, cluster.replication.offset_to_take_over());
             tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     })

@@ -34,6 +34,9 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
     if engine.is_loading() {
         return (DataSource::Loading, DataPosition::default());
     }
+    if cluster.persistence.loading.is_discarded() {
+        return (DataSource::Empty, DataPosition::default());
+    }
     if cluster.plane().is_lease_valid() || cluster.replication.follower.is_whole() {
         origin.is_in_memory.store(true, Ordering::Relaxed);
     }

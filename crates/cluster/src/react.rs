@@ -122,7 +122,8 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     if cluster.replication.role() == wanted {
         return;
     }
-    let mut all = cluster.engine.keyspace.lock(&ShardSet::All);
+    // A replica first applies all that it has acknowledged.
+    let (mut all, _applied) = cluster.engine.lock_all_applied();
     let functions = cluster.engine.scripts.libraries.change();
     match wanted {
         ConfiguredRole::Primary => {
@@ -281,7 +282,8 @@ pub fn priority(cluster: &Cluster) -> u32 {
     // Do not promote a node whose AOF is outdated. As primary, it would acknowledge writes and then lose them on
     // restart.
     let lacks_files = cluster.replication.acks_after_aof_write() && cluster.persistence.aof.is_outdated();
-    match lacks_files || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
+    let lacks_data = lacks_files || cluster.replication.lacks_valid_data();
+    match lacks_data || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
         true => 0,
         false => u32::try_from(cluster.engine.config.int(Param::ReplicaPriority)).unwrap_or(0),
     }

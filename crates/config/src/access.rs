@@ -59,6 +59,7 @@ choices! {
     enable_protected_configs => EnableProtectedConfigs: Guard,
     propagation_error_behavior => PropagationErrorBehavior: PropagationErrors,
     rdb_dialect => RdbDialect: RdbDialect,
+    repl_diskless_load => ReplDisklessLoad: DisklessLoad,
     replication_acks => ReplicationAcks: ReplicationAcks,
     search_on_timeout => SearchOnTimeout: SearchOnTimeout,
     tls_user_field => TlsAuthClientsUser: TlsUserField,

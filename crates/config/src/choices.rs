@@ -64,7 +64,7 @@ choices! {
     /// How a replica loads a full synchronization.
     DisklessLoad {
         Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb",
-        FlushBeforeLoad = "flush-before-load",
+        FlushBeforeLoad = "flush-before-load", Auto = "auto",
     }
     /// Whether RESTORE payloads and RDB files get deep validation.
     Sanitize { No = "no", Yes = "yes", Clients = "clients" }

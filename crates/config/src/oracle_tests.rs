@@ -16,6 +16,7 @@ const DIFFERENT_DEFAULTS: &[(&str, &str)] = &[
         "Redis lowers it where the limit of open files is low",
     ),
     ("port", "the oracle listens on a Unix socket only"),
+    ("repl-diskless-load", "the old data is served if memory allows"),
     ("unixsocket", "the oracle listens there"),
 ];
 

@@ -489,7 +489,8 @@ table! {
     ProcTitleTemplate => Directive::new("proc-title-template", Text, "{title} {listen-addr} {server-mode}",
         "Title of the process.").check(title_template);
     PropagationErrorBehavior => Directive::new("propagation-error-behavior", Choice(PropagationErrors::CHOICES), "ignore",
-        "What to do when the replication stream or the append-only file holds a command that fails.");
+        "What to do when the replication stream or the append-only file holds a command that fails. A cluster \
+         replica always requests a full synchronization.");
     ProtectedMode => Directive::new("protected-mode", Bool, "yes",
         "Accept only local connections while the default user has no password, regardless of `bind`. This \
          includes the cluster bus.");
@@ -526,9 +527,11 @@ table! {
         "Seconds without a replica after which the backlog is freed; 0 keeps it.");
     ReplDisableTcpNodelay => Directive::new("repl-disable-tcp-nodelay", Bool, "no",
         "Send fewer packets to replicas, at the cost of higher latency.");
-    ReplDisklessLoad => Directive::new("repl-diskless-load", Choice(DisklessLoad::CHOICES), "disabled",
-        "Load a full synchronization straight from the socket.")
-        .ignored("a full synchronization is always loaded from the socket into a second keyspace");
+    ReplDisklessLoad => Directive::new("repl-diskless-load", Choice(DisklessLoad::CHOICES), "auto",
+        "How a replica loads a full synchronization. `swapdb` serves the old data meanwhile, and needs memory for \
+         both. `disabled` stores the snapshot on disk, drops the old data, and then loads. `auto` is `swapdb` if \
+         both fit in `maxmemory` and the container's limit, and `on-empty-db` if there is no old data; otherwise \
+         they are `disabled`. `flushdb` and `flush-before-load` drop the old data first, and need no disk.");
     ReplDisklessSync => Directive::new("repl-diskless-sync", Bool, "yes",
         "Send a full synchronization without a file.");
     ReplDisklessSyncDelay => Directive::new("repl-diskless-sync-delay", NON_NEGATIVE_INT, "5",

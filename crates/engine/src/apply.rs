@@ -27,9 +27,10 @@ use crate::execute::{self, Caller, add_shards_of_queue};
 use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_shards};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
-use crate::{Engine, blocking};
+use crate::{Engine, blocking, memory};
 
 pub use crate::worker::Source;
+pub use ahead::StreamCommand;
 
 /// Why a logged command could not be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -208,7 +209,7 @@ impl Applier {
             if self.is_stopped() {
                 return;
             }
-            self.w.written_to = engine.log.append_control(raw);
+            self.w.written_to = engine.log.append_applied(None, raw);
             self.w.logged = true;
             self.w.notify_log();
         }
@@ -231,6 +232,19 @@ impl Applier {
         drop(locked);
         self.react();
         self.w.end_batch();
+    }
+
+    /// Removes all keys and releases their memory before it returns. All shards must be locked.
+    pub fn discard(&mut self, mut locked: Locked<'_>) {
+        self.w.begin_batch();
+        locked.exchange(locked.keyspace().twin(), &mut self.w.effects);
+        execute::report_changes(&mut self.w, &locked);
+        drop(locked);
+        self.w.effects.garbage.clear();
+        self.react();
+        self.w.end_batch();
+        memory::publish();
+        memory::purge();
     }
 
     fn dispatch(
@@ -530,7 +544,7 @@ impl Applier {
     /// Appends a command to the replica's own log. The caller must hold a shard lock.
     fn log(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
-            self.w.written_to = self.w.engine.log.append_mirrored(self.session.db, raw);
+            self.w.written_to = self.w.engine.log.append_applied(Some(self.session.db), raw);
             self.w.logged = true;
         }
     }
@@ -582,4 +596,5 @@ fn failed(command: &str, text: &str) -> ApplyError {
     }
 }
 
+mod ahead;
 mod held;

@@ -6,7 +6,7 @@ pub mod aof;
 pub mod encryption;
 pub mod fs;
 pub mod rdb;
-mod writeback;
+pub mod writeback;
 
 /// The `appendfsync` policy: when the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,9 @@ pub mod replica;
 mod sync_throttle;
 
 pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, to_psync_offset};
-pub use log::{Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog};
+pub use log::{
+    Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog, UnappliedPause, UnappliedWriter,
+};
 pub use peer::{Introduction, ReplconfError, ReplconfOutcome, SnapshotContent};
 pub use position::{LogPosition, MAX_OFFSET};
 pub use sync_throttle::{FullSyncThrottle, ThrottleSample};

@@ -46,8 +46,10 @@ pub struct Introduction {
 pub enum ReplconfOutcome {
     /// The option was recorded.
     Noted,
-    /// `ack`: the replica has received the log up to this offset.
+    /// `ack`: the replica has received and applied the log up to this offset.
     Received(u64),
+    /// `stored`: the replica has stored the log up to this offset, but has not applied all of it.
+    Stored(u64),
     /// `fack`: the replica's append-only file is synced up to this log offset.
     Synced(u64),
     /// `getack`: a request for a replica to send an acknowledgement.
@@ -132,6 +134,11 @@ impl Introduction {
             b"ack" => {
                 return offset(value)
                     .map(ReplconfOutcome::Received)
+                    .ok_or(ReplconfError::NotInteger);
+            }
+            b"stored" => {
+                return offset(value)
+                    .map(ReplconfOutcome::Stored)
                     .ok_or(ReplconfError::NotInteger);
             }
             b"fack" => {

@@ -12,7 +12,10 @@ use crate::Persistence;
 /// Extracts the pid from the file name of a temporary Holdfast or Redis snapshot.
 fn writer_of(name: &str) -> Option<i32> {
     let number = name.strip_prefix("temp-")?.strip_suffix(".rdb")?;
-    number.strip_prefix("repl-").unwrap_or(number).parse().ok()
+    let purpose = number
+        .strip_prefix("repl-")
+        .or_else(|| number.strip_prefix("sync-"));
+    purpose.unwrap_or(number).parse().ok()
 }
 
 /// Removes temporary snapshot files from the working directory. Does nothing if another server may share that
@@ -57,6 +60,7 @@ mod tests {
     fn only_temporary_snapshots_have_a_writer() {
         assert_eq!(writer_of("temp-17.rdb"), Some(17));
         assert_eq!(writer_of("temp-repl-17.rdb"), Some(17));
+        assert_eq!(writer_of("temp-sync-17.rdb"), Some(17));
         for other in [
             "dump.rdb",
             "temp-.rdb",

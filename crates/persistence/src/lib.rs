@@ -125,6 +125,11 @@ impl Persistence {
         }
     }
 
+    /// Returns `true` if the keyspace is incomplete, so that it must not replace the files.
+    pub fn lacks_data(&self) -> bool {
+        self.engine.is_loading() || self.loading.is_discarded()
+    }
+
     /// Returns `true` while new data is loading and the old data is still being served.
     pub fn is_async_loading(&self) -> bool {
         !self.engine.is_loading() && self.loading.current().is_some()

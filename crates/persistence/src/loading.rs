@@ -2,7 +2,7 @@
 //! keyspace.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use holdfast_engine::definitions::DefinitionLoad;
 use holdfast_engine::scripting::run::read_library;
@@ -15,11 +15,14 @@ use parking_lot::Mutex;
 
 use crate::{Persistence, saving};
 
+mod guard;
 mod insert;
 mod progress;
 mod queue;
 mod stream;
 
+pub(crate) use guard::MemoryGuard;
+pub use guard::TooLarge;
 pub use progress::LoadProgress;
 pub(crate) use progress::{LoadDelay, ProgressLogger};
 pub use stream::{LoadOptions, Loaded, load_locked, load_stream};
@@ -45,6 +48,9 @@ pub enum LoadError {
     /// The definitions of search indexes are invalid.
     #[error("search indexes: {0}")]
     Definitions(String),
+    /// The data does not fit into memory.
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
     /// The load was cancelled.
     #[error("the load was cancelled")]
     Cancelled,
@@ -91,9 +97,21 @@ pub struct Loading {
     /// The files from which the server started.
     pub at_start: Mutex<LoadedFiles>,
     key_delay: Arc<AtomicI64>,
+    is_discarded: AtomicBool,
 }
 
 impl Loading {
+    /// Returns `true` if the data was dropped to make room for other data, which has not been loaded. The files may
+    /// hold the last copy, so no automatic save or rewrite may replace them.
+    pub fn is_discarded(&self) -> bool {
+        self.is_discarded.load(Ordering::Acquire)
+    }
+
+    /// Sets the result of [`Self::is_discarded`].
+    pub fn set_discarded(&self, on: bool) {
+        self.is_discarded.store(on, Ordering::Release);
+    }
+
     /// Returns the progress of the current load, if any.
     pub fn current(&self) -> Option<Arc<LoadProgress>> {
         self.current.lock().clone()

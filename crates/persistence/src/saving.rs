@@ -287,7 +287,7 @@ fn note_saved(persistence: &Persistence, dirty: u64) {
 /// Starts a save if one is due. Runs once a second.
 pub fn cron(persistence: &Arc<Persistence>) {
     let saving = &persistence.saving;
-    if persistence.engine.is_loading() || persistence.snapshots.running().is_some() {
+    if persistence.lacks_data() || persistence.snapshots.running().is_some() {
         return;
     }
     let scheduled = saving.scheduled.load(Ordering::Relaxed);

@@ -18,7 +18,7 @@ use holdfast_log::SnapshotContent;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_storage::evict::EvictionPolicy;
-use holdfast_storage::keyspace::{Locked, ShardSet};
+use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::Walker;
 use parking_lot::{Condvar, Mutex};
 
@@ -257,7 +257,7 @@ pub fn cut_then<'k>(
     notes: HeaderOptions,
     at_cut: impl FnOnce(u64, Option<u32>),
 ) -> Result<SnapshotPoint<'k>, SnapshotInProgress> {
-    let mut locked = persistence.engine.keyspace.lock(&ShardSet::All);
+    let (mut locked, _applied) = persistence.engine.lock_all_applied();
     let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
     let dirty = persistence.engine.totals().dirty;
@@ -425,6 +425,25 @@ mod tests {
         drop(claim);
         waiting.join().expect("its assertion holds");
         assert!(snapshots.running().is_none());
+    }
+
+    #[test]
+    fn a_snapshot_starts_only_when_the_log_is_applied() {
+        let persistence = crate::testing::persistence(Arc::new(holdfast_files::fs::MemoryFs::new()), &[]);
+        let log = &persistence.engine.log;
+        log.unapplied_writer().unwrap().append(Some(0), b"write");
+        std::thread::scope(|scope| {
+            let cutting = scope.spawn(|| {
+                let claim = persistence.snapshots.claim(Purpose::Save).unwrap();
+                let at_cut = |offset, _| assert_eq!((offset, log.applied_offset()), (5, 5));
+                cut_then(&persistence, &claim, HeaderOptions::default(), at_cut).unwrap();
+            });
+            while log.unapplied_writer().is_some() && !cutting.is_finished() {
+                std::thread::yield_now();
+            }
+            let _shard = persistence.engine.keyspace.lock_one(0);
+            log.append_applied(Some(0), b"write");
+        });
     }
 
     #[test]

@@ -27,6 +27,7 @@ use parking_lot::Mutex;
 
 use failover::Failover;
 use primary::Primary;
+use replica::divergence::Divergence;
 
 /// This server's replication role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,7 @@ pub struct Replication {
     pub primary: Primary,
     /// The replica-side state.
     pub follower: replica::Follower,
+    divergence: Divergence,
     /// The state of FAILOVER.
     pub failover: Failover,
 }
@@ -118,6 +120,7 @@ impl Replication {
             }),
             primary: Primary::default(),
             follower: replica::Follower::default(),
+            divergence: Divergence::load(persistence),
             failover: Failover::default(),
         });
         replication
@@ -142,6 +145,42 @@ impl Replication {
         stored
             .filter(|stored| self.acks_after_aof_write() && *stored < self.engine.log.last_change_offset())
             .unwrap_or(end)
+    }
+
+    /// Returns the offset that this replica names when it asks for a planned failover. It counts only what is applied,
+    /// because clients would otherwise wait for the rest.
+    pub fn offset_to_take_over(&self) -> u64 {
+        let valid = self.offset_to_report().min(self.offset_to_acknowledge());
+        valid.min(self.engine.log.applied_offset())
+    }
+
+    /// Returns `true` on a replica whose data must not be used for a failover: the replica has failed to apply a write,
+    /// or has dropped its data for a full sync.
+    pub fn lacks_valid_data(&self) -> bool {
+        self.engine.role.is_replica() && (self.divergence.is_set() || self.persistence.loading.is_discarded())
+    }
+
+    /// Returns the offset by which a failover judges this replica: the end of the log, or 0 if the
+    /// server [lacks valid data](Self::lacks_valid_data).
+    pub fn offset_to_report(&self) -> u64 {
+        match self.lacks_valid_data() {
+            true => 0,
+            false => self.engine.log.end_offset(),
+        }
+    }
+
+    /// Records that this replica has failed to apply its primary's stream. See [`Divergence`].
+    fn note_diverged(&self) {
+        {
+            let mut state = self.state.lock();
+            if state.role == ConfiguredRole::Primary || self.divergence.is_set() {
+                return;
+            }
+            state.history.replaced(new_id());
+            self.divergence.set();
+            self.follower.set_whole(false);
+        }
+        self.divergence.save();
     }
 
     fn hooks(&self) -> Option<Arc<dyn ClusterHooks>> {
@@ -250,6 +289,8 @@ impl Replication {
             // offset.
             self.disconnect_replicas();
         }
+        self.divergence.clear();
+        self.persistence.loading.set_discarded(false);
         self.engine.note_role(false);
         // Update the replica count for `min-replicas-to-write` now, so that the check is correct for the very first
         // write. No replica is connected yet.

@@ -114,6 +114,10 @@ impl Server {
         self.engine.observe.slot_stats.reset_all();
         self.engine.client_memory.reset_stats();
         self.replication.primary.reset_counts();
+        self.replication
+            .follower
+            .failed_commands
+            .store(0, Ordering::Relaxed);
         self.engine
             .stats
             .peak_memory

@@ -287,7 +287,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Err("the append only file could not be created".into());
     }
     server.persistence.snapshots.cancel();
-    if server.engine.is_loading() {
+    if server.persistence.lacks_data() {
         return Ok(());
     }
     if wanted || server.persistence.aof.state() == AofState::On {
@@ -304,7 +304,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
     // Stop applying the primary's stream, which the client pause does not affect. Otherwise the data could change
     // during the save, and the file would lack those changes.
     let follower = &server.replication.follower;
-    follower.halt(&mut server.engine.keyspace.lock(&ShardSet::All));
+    follower.halt(&mut server.engine.lock_all_applied().0);
     let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, true);
     let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
     if saved.is_err() {

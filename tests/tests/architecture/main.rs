@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("scripting", &["resp"]),
     ("topology", &[]),
     ("consensus", &["threads", "topology"]),
-    ("files", &["resp", "rdb"]),
+    ("files", &["resp", "rdb", "threads"]),
     ("commands", &["resp", "rdb"]),
     ("acl", &["commands"]),
     ("arrays", &["commands"]),

@@ -46,6 +46,7 @@ enum SeededBug {
     AcknowledgesBeforeDisk,
     RemovesLastMember,
     KeepsDecliningReplica,
+    PromotesBeforeApplying,
 }
 
 #[derive(Default)]
@@ -55,6 +56,8 @@ struct ModelNode {
     log: Vec<u64>,
     /// How much of the log has been stored on disk.
     stored: usize,
+    /// Number of entries at the end of the log that a replica has received but not applied (ADR 0055).
+    unapplied: usize,
     /// Index of the last entry that this node has applied.
     applied: usize,
     is_link_down: bool,
@@ -230,6 +233,9 @@ impl NodeGroupSimulation {
         if self.rng.random_ratio(2, 3) {
             node.stored = node.log.len();
         }
+        if self.rng.random_ratio(1, 2) {
+            node.unapplied = 0;
+        }
     }
 
     /// Applies the next committed entry and updates the node's role to match.
@@ -240,7 +246,13 @@ impl NodeGroupSimulation {
         }
         let (node_group, accepted) = &self.agreed[node.applied];
         let deposed = node.primary.take_if(|primary| primary.epoch != node_group.epoch);
-        if node_group.primary == id(me) {
+        if node_group.primary == id(me) && self.bug == Some(PromotesBeforeApplying) {
+            // Stopping the link drops the writes that have not been applied.
+            node.log
+                .truncate(node.log.len().saturating_sub(std::mem::take(&mut node.unapplied)));
+            node.stored = node.stored.min(node.log.len());
+        }
+        if node_group.primary == id(me) && node.unapplied == 0 {
             let primary = node.primary.get_or_insert_with(|| ModelPrimary {
                 epoch: node_group.epoch,
                 inherited: node.log.len(),
@@ -285,6 +297,7 @@ impl NodeGroupSimulation {
             replica.log.pop();
         }
         replica.stored = replica.stored.min(replica.log.len());
+        replica.unapplied += source.log.len() - replica.log.len();
         replica.log.clone_from(&source.log);
         if self.rng.random_ratio(2, 3) {
             primary.acked[me] = if self.bug == Some(AcknowledgesBeforeDisk) {
@@ -478,6 +491,7 @@ fn a_bug_in_any_rule_is_found() {
         AcknowledgesBeforeDisk,
         RemovesLastMember,
         KeepsDecliningReplica,
+        PromotesBeforeApplying,
     ] {
         let seed = (0..10_000).find(|seed| NodeGroupSimulation::new(*seed, Some(bug)).run().is_err());
         println!("{bug:?}: found by seed {seed:?}");

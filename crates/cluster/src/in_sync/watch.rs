@@ -95,6 +95,7 @@ struct Awaited {
     /// The replica's connection. If the replica disconnects, `received` and `synced` keep their last values.
     replica: Option<Arc<AttachedReplica>>,
     received: u64,
+    applied: u64,
     synced: u64,
     is_member: bool,
 }
@@ -103,6 +104,7 @@ impl Awaited {
     fn note_acks(&mut self) {
         if let Some(replica) = &self.replica {
             (self.received, self.synced) = (replica.acked(), replica.synced());
+            self.applied = replica.applied();
         }
     }
 }
@@ -288,6 +290,7 @@ impl Inner {
                 node,
                 replica: replica.map(|at| connected.swap_remove(at).1),
                 received: known.as_ref().map_or(0, |known| known.received),
+                applied: known.as_ref().map_or(0, |known| known.applied),
                 synced: known.as_ref().map_or(0, |known| known.synced),
                 is_member,
             };
@@ -384,7 +387,17 @@ impl Inner {
                 gate.advance(GateSource::InSyncReplicas, in_sync.received);
             }
         }
-        cluster.engine.acks.set_in_sync(&cluster.engine, in_sync);
+        // A read on a replica must see the writes that WAIT has confirmed, so WAIT counts only what is applied.
+        let received = self
+            .awaited
+            .iter()
+            .map(|awaited| awaited.applied)
+            .min()
+            .unwrap_or(0);
+        cluster
+            .engine
+            .acks
+            .set_in_sync(&cluster.engine, InSync { received, ..in_sync });
         self.release_messages(cluster);
     }
 

@@ -337,11 +337,16 @@ fn decide<'f>(
         }
         return Err(redirect);
     }
-    // Delay writes during a role change. This applies to the old primary during a manual failover's write pause. It
-    // also applies to the new primary from the time its promotion is committed until it stops running as a replica.
-    let is_changing =
-        || (locked.is_some() && cluster.is_sealed()) || (view.is_primary() && engine.role.is_replica());
-    if writes && is_changing() {
+    // Delay writes on the old primary during a manual failover's write pause.
+    if writes && locked.is_some() && cluster.is_sealed() {
+        return Err(Redirect::Wait);
+    }
+    // Delay commands on the new primary from the time its promotion is committed until it stops running as a replica.
+    // Reads wait too, because it may still be applying acknowledged writes.
+    if engine.role.is_replica()
+        && view.is_primary()
+        && (writes || (routing.slot().is_some() && !ignores_changes))
+    {
         return Err(Redirect::Wait);
     }
     match routing.slot() {

@@ -23,6 +23,7 @@ mod reader;
 mod skipping;
 #[cfg(test)]
 mod tests;
+mod unapplied;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -34,6 +35,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 pub use reader::{LogChunk, LogReader, OffsetGone};
+pub use unapplied::{UnappliedPause, UnappliedWriter};
 
 /// A group of commands for one database, appended together.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +89,7 @@ pub struct ReplicationLog {
     /// True if a reader is waiting to be woken.
     asleep: AtomicBool,
     sleepers: Mutex<Vec<Waker>>,
+    unapplied: unapplied::Unapplied,
 }
 
 #[derive(Debug)]
@@ -141,6 +144,7 @@ impl ReplicationLog {
             holding: AtomicBool::new(false),
             asleep: AtomicBool::new(false),
             sleepers: Mutex::new(Vec::new()),
+            unapplied: unapplied::Unapplied::default(),
         }
     }
 

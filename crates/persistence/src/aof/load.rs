@@ -20,8 +20,8 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::{Aof, AofState, OpenError, last_line, position, rewrite};
 use crate::loading::{
-    self, Existing, LoadDelay, LoadOptions, LoadProgress, LoadedFiles, ProgressLogger, load_locked,
-    load_stream,
+    self, Existing, LoadDelay, LoadOptions, LoadProgress, LoadedFiles, MemoryGuard, ProgressLogger,
+    load_locked, load_stream,
 };
 use crate::{HistoryKeeper, Persistence, saving};
 
@@ -381,6 +381,7 @@ impl Loader<'_, '_> {
     }
 
     fn load_commands(&mut self, path: &Path, file: impl Read, at: u64) -> Result<(), StartError> {
+        let file = MemoryGuard::new(file, memory::process_limit());
         let mut reader = AofReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file), at);
         loop {
             let mut fatal = None;

@@ -400,7 +400,7 @@ fn write_base(
 pub fn cron(persistence: &Arc<Persistence>) {
     persistence.aof.balance(persistence);
     let rewriting = &persistence.aof.rewriting;
-    if persistence.engine.is_loading()
+    if persistence.lacks_data()
         || persistence.snapshots.running().is_some()
         || !rewriting.may_begin(persistence.engine.steady_ms())
     {

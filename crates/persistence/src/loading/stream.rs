@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use super::insert::{Inserter, Key, LoadCounts, LoadFailure, LockMode};
 use super::progress::{LoadDelay, LoadProgress, ProgressLogger};
 use super::queue::{BatchQueue, CloseOnPanic};
-use super::{Existing, LoadError};
+use super::{Existing, LoadError, MemoryGuard};
 
 /// A batch is sent to the decoders once it holds this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
@@ -59,6 +59,8 @@ pub struct LoadOptions {
     pub now_ms: i64,
     /// Number of decoder threads, at least 1.
     pub threads: usize,
+    /// The memory that the process may use, in bytes. [`load_stream`] fails shortly before it is used up.
+    pub memory_limit: u64,
 }
 
 impl LoadOptions {
@@ -74,6 +76,7 @@ impl LoadOptions {
             log: None,
             now_ms: engine.now_ms(),
             threads: cores.min(MAX_THREADS),
+            memory_limit: memory::process_limit(),
         }
     }
 }
@@ -122,15 +125,16 @@ impl Loaded {
 /// returned in [`Loaded::rest`]. The loaded keys trigger no notifications and are not logged.
 ///
 /// # Errors
-/// Returns an error if the RDB is incomplete or contains unsupported data, or if the load is cancelled. Keys read
-/// before the error stay in `target`.
+/// Returns an error if the RDB is incomplete or contains unsupported data, if memory runs out, or if the load is
+/// cancelled. Keys read before the error stay in `target`.
 pub fn load_stream(
     reader: impl Read,
     target: &Keyspace,
     options: &LoadOptions,
     progress: &LoadProgress,
 ) -> Result<Loaded, LoadError> {
-    let file = FileReader::new(reader, &options.limits, options.check)?;
+    let mut reader = MemoryGuard::new(reader, options.memory_limit);
+    let file = FileReader::new(&mut reader, &options.limits, options.check)?;
     let shared = Shared {
         target,
         options,
@@ -155,6 +159,9 @@ pub fn load_stream(
         }
         read
     });
+    if let Some(too_large) = reader.exceeded {
+        return Err(too_large.into());
+    }
     // Report the error with the lowest file offset, regardless of which was found first.
     match shared.failure.into_inner() {
         Some(failure) => Err(failure.error),

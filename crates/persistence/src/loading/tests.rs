@@ -28,6 +28,7 @@ fn options(threads: usize) -> LoadOptions {
         log: None,
         now_ms: NOW_MS,
         threads,
+        memory_limit: u64::MAX,
     }
 }
 
@@ -251,6 +252,19 @@ fn damage_is_found_and_nothing_hangs() {
         ..options(2)
     };
     assert!(load_into(&Keyspace::new(4, 8), &bad[..], &lax).is_ok());
+}
+
+#[test]
+fn data_that_exceeds_the_memory_limit_is_refused() {
+    let small = LoadOptions {
+        memory_limit: 1 << 20,
+        ..options(2)
+    };
+    let error = load_into(&Keyspace::new(4, 8), &file(&filled(3_000))[..], &small).unwrap_err();
+    assert!(
+        error.starts_with("the data does not fit into the 1 MB"),
+        "{error}"
+    );
 }
 
 /// A reader that succeeds `good` times, and then either returns an error or cancels loading.

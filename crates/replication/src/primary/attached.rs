@@ -51,6 +51,8 @@ pub struct AttachedReplica {
     stage: AtomicU8,
     /// The offset that the replica has acknowledged.
     acked: AtomicU64,
+    /// The part of `acked` that the replica has applied.
+    applied: AtomicU64,
     /// The offset that the replica has synced to its AOF.
     synced: AtomicU64,
     /// True once the replica has sent an acknowledgement after its snapshot.
@@ -82,6 +84,7 @@ impl AttachedReplica {
             peer,
             stage: AtomicU8::new(ReplicaStage::Waiting as u8),
             acked: AtomicU64::new(0),
+            applied: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             has_acked: AtomicBool::new(false),
             last_contact_ms: AtomicI64::new(steady_ms),
@@ -124,6 +127,16 @@ impl AttachedReplica {
         self.acked.load(Ordering::Acquire)
     }
 
+    /// Returns the log offset up to which a read on the replica sees the writes. WAIT uses this offset.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// Records that the replica has stored the log up to `offset`, without having applied it.
+    pub(super) fn note_stored(&self, offset: u64) {
+        self.acked.fetch_max(offset, Ordering::AcqRel);
+    }
+
     /// Returns the log offset that the replica has synced to its AOF.
     pub fn synced(&self) -> u64 {
         self.synced.load(Ordering::Acquire)
@@ -132,7 +145,8 @@ impl AttachedReplica {
     /// Records an acknowledgement. Offsets lower than earlier ones are ignored.
     pub(super) fn note_ack(&self, received: Option<u64>, synced: Option<u64>) {
         if let Some(offset) = received {
-            self.acked.fetch_max(offset, Ordering::AcqRel);
+            self.note_stored(offset);
+            self.applied.fetch_max(offset, Ordering::AcqRel);
             self.has_acked.store(true, Ordering::Release);
         }
         if let Some(offset) = synced {

@@ -269,7 +269,9 @@ impl Primary {
         replica: &Arc<AttachedReplica>,
         replconf_outcome: ReplconfOutcome,
     ) {
-        if let ReplconfOutcome::Received(offset) | ReplconfOutcome::Synced(offset) = replconf_outcome
+        if let ReplconfOutcome::Received(offset)
+        | ReplconfOutcome::Stored(offset)
+        | ReplconfOutcome::Synced(offset) = replconf_outcome
             && offset > replication.engine.log.end_offset()
         {
             // The replica has acknowledged an offset beyond the end of this server's log. It must have data from
@@ -283,6 +285,7 @@ impl Primary {
         }
         match replconf_outcome {
             ReplconfOutcome::Received(offset) => replica.note_ack(Some(offset), None),
+            ReplconfOutcome::Stored(offset) => replica.note_stored(offset),
             ReplconfOutcome::Synced(offset) => replica.note_ack(None, Some(offset)),
             ReplconfOutcome::Noted | ReplconfOutcome::AckWanted => return,
         }
@@ -293,7 +296,7 @@ impl Primary {
                 return;
             }
             let acked = Acked {
-                received: replica.acked(),
+                received: replica.applied(),
                 synced: replica.synced(),
             };
             replication

@@ -6,12 +6,18 @@
 //! ```
 //!
 //! Stopping a link requires all shard locks, and applying a replicated command requires at least one, so the two cannot
-//! overlap. Once REPLICAOF takes effect, nothing more from the old primary is applied.
+//! overlap. Once REPLICAOF takes effect, nothing more from the old primary is applied. In a cluster, the log can be ahead
+//! of the data, so the locks must come from [`holdfast_engine::Engine::lock_all_applied`].
 
+pub(crate) mod divergence;
+mod intake;
+mod mirror;
 mod primary_link;
 mod scan;
 mod socket;
+mod spool;
 mod sync;
+mod transfer;
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
@@ -89,10 +95,12 @@ pub struct PrimaryLink {
     /// Total size of the incoming snapshot (0 if unknown), and the amount received so far, in bytes.
     sync_total: AtomicU64,
     sync_read: AtomicU64,
-    /// Bytes of the stream that were received and not applied yet.
-    waiting: AtomicU64,
+    /// The offset up to which the stream has been received.
+    received_to: AtomicU64,
     /// True from the moment that the primary refuses a partial resync until the full sync finishes.
     needs_full_sync: AtomicBool,
+    /// True if the last full sync failed because the new data did not fit beside the old data.
+    lacks_room: AtomicBool,
     /// True if a sentinel has contacted this server while the link was up.
     has_sentinel: AtomicBool,
 }
@@ -112,8 +120,9 @@ impl PrimaryLink {
             down_since_ms: AtomicI64::new(down_since_ms),
             sync_total: AtomicU64::new(0),
             sync_read: AtomicU64::new(0),
-            waiting: AtomicU64::new(0),
+            received_to: AtomicU64::new(0),
             needs_full_sync: AtomicBool::new(false),
+            lacks_room: AtomicBool::new(false),
             has_sentinel: AtomicBool::new(false),
         }
     }
@@ -153,9 +162,9 @@ impl PrimaryLink {
         )
     }
 
-    /// Returns the number of stream bytes received but not yet applied.
-    pub fn waiting_bytes(&self) -> u64 {
-        self.waiting.load(Ordering::Relaxed)
+    /// Returns the offset up to which the stream has been received.
+    pub fn received_offset(&self) -> u64 {
+        self.received_to.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if the primary has refused a partial resync and the full sync has not finished yet.
@@ -236,20 +245,20 @@ impl Follower {
     /// Returns `true` if this server has synced since startup. Its data is then a complete, though possibly outdated,
     /// copy of a primary's data.
     ///
-    /// The result stays `true` if the link goes down. It also stays `true` during a later full sync, because the new
-    /// snapshot is loaded into a separate keyspace.
+    /// The result stays `true` if the link goes down. It becomes `false` if the replica fails to apply the stream, or
+    /// drops its data for a full sync.
     pub fn is_whole(&self) -> bool {
         self.is_whole.load(Ordering::Acquire)
     }
 
-    fn mark_data_complete(&self) {
-        self.is_whole.store(true, Ordering::Release);
+    pub(crate) fn set_whole(&self, is_whole: bool) {
+        self.is_whole.store(is_whole, Ordering::Release);
     }
 
     /// Marks the data as incomplete, because this server is about to replicate a different dataset. The caller must
     /// lock all shards and pass the guard as `_all`.
     pub fn mark_data_incomplete(&self, _all: &mut Locked<'_>) {
-        self.is_whole.store(false, Ordering::Release);
+        self.set_whole(false);
     }
 
     /// Returns `true` if the link to the primary is streaming.

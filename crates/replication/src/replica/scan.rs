@@ -5,7 +5,7 @@
 //! but it does not preserve the raw bytes of a command that spans several reads. A replica needs those bytes in one
 //! piece to append them to its log.
 
-use holdfast_resp::parse_i64;
+use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, parse_i64};
 
 /// A protocol error in the replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,9 +28,75 @@ const MAX_LINE_BYTES: usize = 32;
 /// Maximum number of arguments, as in Redis.
 const MAX_ARGUMENTS: i64 = i32::MAX as i64;
 
+/// Maximum number of commands that are decoded in one step.
+const BATCH_COMMANDS: usize = 64;
+
+/// Splits the stream into commands and decodes them.
+#[derive(Default)]
+pub struct StreamParser {
+    scan: Scan,
+    decoder: CommandDecoder,
+    scratch: DecodeScratch,
+}
+
+impl StreamParser {
+    /// Calls `each` with every complete command in `input` and its bytes. Bytes that are not a command, such as
+    /// keepalives, come with `None`. Returns the number of bytes consumed. The next `input` must start with the rest.
+    ///
+    /// # Errors
+    /// Returns the first error of `each`, or a [`BadStream`]. The parser must not be used afterwards.
+    pub fn parse<E: From<BadStream>>(
+        &mut self,
+        input: &[u8],
+        mut each: impl FnMut(Option<Frame<'_>>, &[u8]) -> Result<(), E>,
+    ) -> Result<usize, E> {
+        const LIMITS: DecodeLimits = DecodeLimits {
+            max_bulk_len: usize::MAX,
+            max_inline_len: 64 << 10,
+            max_query_buffer: usize::MAX,
+            authenticated: true,
+        };
+        let mut at = 0;
+        while at < input.len() {
+            let rest = &input[at..];
+            let ahead = match self.scan.is_mid_command() {
+                true => 0,
+                false => self
+                    .decoder
+                    .batch(rest, &mut self.scratch, &LIMITS, BATCH_COMMANDS),
+            };
+            let mut begin = 0;
+            for (frame, end) in self.scratch.frames(rest).take(ahead) {
+                each(Some(frame), &rest[begin..end])?;
+                begin = end;
+            }
+            at += begin;
+            if ahead > 0 {
+                continue;
+            }
+            match self.scan.next(rest)? {
+                None => break,
+                Some(StreamItem::Nothing(len)) => {
+                    each(None, &rest[..len])?;
+                    at += len;
+                }
+                Some(StreamItem::Command(len)) => {
+                    let raw = &rest[..len];
+                    let mut decoder = std::mem::take(&mut self.decoder);
+                    // An empty command is decoded as `None`.
+                    let frame = decoder.next(&mut &*raw, &mut self.scratch, &LIMITS);
+                    each(frame.map_err(|_| BadStream::Length)?, raw)?;
+                    at += len;
+                }
+            }
+        }
+        Ok(at)
+    }
+}
+
 /// A piece of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StreamItem {
+enum StreamItem {
     /// A command, with its length in bytes.
     Command(usize),
     /// The stream has this many bytes that are not a command, such as a newline sent as a keepalive.
@@ -39,7 +105,7 @@ pub enum StreamItem {
 
 /// The scanner's position within an incomplete command. It is kept from one socket read to the next.
 #[derive(Debug, Default)]
-pub struct Scan {
+struct Scan {
     at: usize,
     /// Number of arguments of the current command that are still to be scanned. `None` until its `*` line has been
     /// read.
@@ -48,7 +114,7 @@ pub struct Scan {
 
 impl Scan {
     /// Returns `true` if a command has been partly scanned.
-    pub fn is_mid_command(&self) -> bool {
+    fn is_mid_command(&self) -> bool {
         self.at > 0
     }
 
@@ -57,7 +123,7 @@ impl Scan {
     ///
     /// # Errors
     /// See [`BadStream`].
-    pub fn next(&mut self, input: &[u8]) -> Result<Option<StreamItem>, BadStream> {
+    fn next(&mut self, input: &[u8]) -> Result<Option<StreamItem>, BadStream> {
         if self.at == 0 {
             match input {
                 [] => return Ok(None),

@@ -51,13 +51,22 @@ pub enum LinkError {
     /// The snapshot could not be loaded.
     #[error("Failed trying to load the MASTER synchronization DB: {0}")]
     Load(#[from] LoadError),
+    /// The snapshot could not be stored on disk.
+    #[error(
+        "Failed to store the MASTER synchronization DB on disk: {0}. Free disk space, or set repl-diskless-load to \
+         swapdb (needs memory for both data sets) or flushdb (drops the old data first)"
+    )]
+    Spool(io::Error),
+    /// The new data does not fit beside the old data.
+    #[error("The old and the new data do not both fit in memory: repeating the full resync through a file")]
+    NoRoomForBoth,
     /// The snapshot is not followed by its EOF marker.
     #[error("Replication stream EOF marker is broken")]
     Mark,
     /// The replication stream is malformed.
     #[error("Protocol error from master: {0}")]
     Stream(#[from] BadStream),
-    /// A replicated command failed, and `propagation-error-behavior` does not allow ignoring it.
+    /// A replicated command failed in a cluster, or `propagation-error-behavior` does not allow ignoring it.
     #[error("a command from the master failed: requesting a full resync")]
     Failed,
     /// The log's end offset does not match the number of bytes that were applied.
@@ -69,6 +78,14 @@ impl LinkError {
     /// Returns `true` if this error means that the replica's data may have diverged from the primary's.
     pub fn invalidates_history(&self) -> bool {
         matches!(self, Self::Stream(_) | Self::Offsets | Self::Failed)
+    }
+
+    /// Returns `true` if another full sync will probably lead to the same error.
+    pub fn is_likely_to_repeat(&self) -> bool {
+        matches!(
+            self,
+            Self::Failed | Self::Spool(_) | Self::Load(LoadError::TooLarge(_))
+        )
     }
 }
 
@@ -199,6 +216,15 @@ impl<'l> Socket<'l> {
         self.has_backlog = count == self.read.len();
         self.inbox.extend_from_slice(&self.read[..count]);
         Ok(count > 0)
+    }
+
+    /// Sets how long [`Self::fill`] waits for data. `None` restores the default.
+    pub fn set_wait(&self, wait: Option<Duration>) {
+        // If this fails, the socket is broken, and the next read reports that.
+        let _ = self
+            .stream
+            .tcp()
+            .set_read_timeout(Some(wait.unwrap_or(READ_POLL_INTERVAL)));
     }
 
     /// Returns `true` if the socket probably has more data, because the last [`Self::fill`] used the whole read buffer.

@@ -1,209 +1,270 @@
-//! The replica's side of a full sync. Loads the primary's snapshot into a separate keyspace, and swaps the keyspaces
-//! once loading is complete.
+//! The replica's side of a full sync. The snapshot is loaded into a separate keyspace, which replaces the server's
+//! keyspace once it is complete. `repl-diskless-load` decides how long the old data is kept
+//! ([ADR 0056](../../../../docs/adr/0056-full-sync-memory.md)).
 //!
-//! Until the swap, clients are served from the old data. A failed sync leaves the old data untouched.
+//! ```text
+//! Swap    socket -> new keyspace -> swap                               serves the old data meanwhile
+//! Spool   socket -> file -> drop the old data -> new keyspace -> swap  answers LOADING after the drop
+//! Flush   drop the old data -> socket -> new keyspace -> swap          answers LOADING after the drop
+//! ```
 
 use std::io::{self, Read};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
+use holdfast_config::DisklessLoad;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::definitions::DefinitionLoad;
+use holdfast_engine::role::new_id;
 use holdfast_engine::scripting::run::read_library;
+use holdfast_engine::{Engine, memory};
 use holdfast_log::ReplId;
-use holdfast_log::replica::{MARK, PayloadHeader};
-use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, load_stream};
+use holdfast_log::replica::PayloadHeader;
+use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, Loaded, load_stream};
 use holdfast_persistence::snapshots::Purpose;
-use holdfast_storage::keyspace::ShardSet;
+use holdfast_storage::keyspace::{Keyspace, ShardSet};
 
 use super::socket::{LinkError, Socket};
+use super::spool::Spool;
+use super::transfer::Transfer;
 use super::{LinkState, PrimaryLink};
 use crate::Replication;
 
-/// Interval between keepalives sent to the primary during the transfer.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How the snapshot is loaded. See the module's documentation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LoadMethod {
+    /// The sync is repeated with [`Self::Spool`] if `used_memory` exceeds `ceiling` bytes.
+    Swap {
+        ceiling: u64,
+    },
+    Spool,
+    Flush,
+}
 
 /// Receives the snapshot and replaces the old data with it. Afterwards the link is up and streaming.
 ///
 /// # Errors
-/// Returns an error if the link breaks or the payload is not a valid RDB. The old data is unchanged in that case.
+/// Returns an error if the link breaks, the payload is not a valid RDB, or there is no room for it. The replica then has
+/// its old data or, if it has already dropped that, no data.
 pub fn full_sync(
-    replication: &Arc<Replication>,
+    replication: &Replication,
     link: &PrimaryLink,
     socket: &mut Socket<'_>,
     applier: &mut Applier,
-    (id, offset): (ReplId, u64),
+    place: (ReplId, u64),
 ) -> Result<(), LinkError> {
     link.sync_total.store(0, Ordering::Relaxed);
     link.sync_read.store(0, Ordering::Relaxed);
+    link.received_to.store(0, Ordering::Relaxed);
     link.set_state(LinkState::Transfer, replication.engine.steady_ms());
-    let payload = loop {
-        // Skip the empty lines that the primary sends while it prepares the snapshot.
-        if let Some(payload) = PayloadHeader::parse(&socket.line()?)? {
-            break payload;
-        }
+    let mut transfer = Transfer::begin(link, socket)?;
+    let method = choose(replication, link);
+    let to = if method == LoadMethod::Spool {
+        "disk"
+    } else {
+        "memory"
     };
-    let total = match payload {
+    match transfer.payload {
         PayloadHeader::Length(total) => {
-            tracing::info!("MASTER <-> REPLICA sync: receiving {total} bytes from master to memory");
-            total
+            tracing::info!("MASTER <-> REPLICA sync: receiving {total} bytes from master to {to}");
         }
         PayloadHeader::Marked(_) => {
-            tracing::info!("MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to parser");
-            0
+            let to = if method == LoadMethod::Spool {
+                "disk"
+            } else {
+                "parser"
+            };
+            tracing::info!("MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {to}");
         }
-    };
-    link.sync_total.store(total, Ordering::Relaxed);
-    let twin = replication.engine.keyspace.twin();
-    let mut transfer = Transfer {
+    }
+    let mut sync = FullSync {
+        replication,
         link,
-        socket,
-        left: matches!(payload, PayloadHeader::Length(_)).then_some(total),
-        last_keepalive: Instant::now(),
-        broken: None,
+        applier,
+        options: LoadOptions {
+            keep_expired: true,
+            ..LoadOptions::new(&replication.engine)
+        },
+        loading: None,
     };
-    let shown = replication
-        .persistence
-        .loading
-        .show(LoadProgress::new(replication.engine.now_ms(), total));
-    tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory");
-    let options = LoadOptions {
-        keep_expired: true,
-        ..LoadOptions::new(&replication.engine)
-    };
-    let loaded = load_stream(&mut transfer, &twin, &options, &shown.progress);
-    let loaded = match loaded {
-        Ok(loaded) => loaded,
+    let result = sync
+        .receive(method, &mut transfer)
+        .and_then(|data| sync.install(data, place));
+    match &result {
+        Ok(()) => link.lacks_room.store(false, Ordering::Relaxed),
+        Err(LinkError::NoRoomForBoth | LinkError::Load(LoadError::TooLarge(_))) => {
+            link.lacks_room.store(true, Ordering::Relaxed);
+            memory::purge();
+        }
+        Err(_) => {}
+    }
+    result
+}
+
+fn choose(replication: &Replication, link: &PrimaryLink) -> LoadMethod {
+    let engine = &replication.engine;
+    let unlimited = LoadMethod::Swap { ceiling: u64::MAX };
+    match engine.config.repl_diskless_load() {
+        DisklessLoad::Swapdb => unlimited,
+        DisklessLoad::Auto | DisklessLoad::OnEmptyDb if engine.keyspace.is_empty() => unlimited,
+        DisklessLoad::Auto => {
+            // The size of the new data is not known yet. It is usually close to that of the old data.
+            let ceiling = replication.persistence.memory_for_copies();
+            match memory::used() <= ceiling / 2 && !link.lacks_room.load(Ordering::Relaxed) {
+                true => LoadMethod::Swap { ceiling },
+                false => LoadMethod::Spool,
+            }
+        }
+        DisklessLoad::Disabled | DisklessLoad::OnEmptyDb => LoadMethod::Spool,
+        DisklessLoad::Flushdb | DisklessLoad::FlushBeforeLoad => LoadMethod::Flush,
+    }
+}
+
+/// The state of one full sync.
+struct FullSync<'s> {
+    replication: &'s Replication,
+    link: &'s PrimaryLink,
+    applier: &'s mut Applier,
+    options: LoadOptions,
+    /// `Some` once the old data has been dropped.
+    loading: Option<AnswersLoading<'s>>,
+}
+
+/// Ends the LOADING errors when it is dropped.
+struct AnswersLoading<'e>(&'e Engine);
+
+impl Drop for AnswersLoading<'_> {
+    fn drop(&mut self) {
+        self.0.set_loading(false);
+    }
+}
+
+impl FullSync<'_> {
+    fn receive(
+        &mut self,
+        method: LoadMethod,
+        transfer: &mut Transfer<'_, '_>,
+    ) -> Result<(Keyspace, Loaded), LinkError> {
+        match method {
+            LoadMethod::Swap { ceiling } => transfer.memory_ceiling = ceiling,
+            LoadMethod::Flush => self.discard()?,
+            LoadMethod::Spool => {
+                let spool =
+                    Spool::receive(&*self.replication.persistence.saving.fs, transfer, &self.options)?;
+                let file = spool.open()?;
+                self.discard()?;
+                return Ok(self.load(KeepingAlive { file, transfer }, spool.len)?);
+            }
+        }
+        let loaded = self.load(&mut *transfer, self.link.transfer().0);
         // If the link broke, report that instead of the resulting load error.
-        Err(error) => return Err(transfer.broken.take().unwrap_or(LinkError::Load(error))),
-    };
-    transfer.end(payload, loaded.rest)?;
-    let read = |code: &Vec<u8>| read_library(&replication.engine, code).map_err(|e| LoadError::Library(e.0));
-    let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-
-    // Cancel any running snapshot, because the keyspace is about to be replaced. The exception is when replication has
-    // been stopped. The running snapshot may then be the final save of a shutdown.
-    let claim = replication
-        .persistence
-        .snapshots
-        .claim_unless(Purpose::FullSync, || link.is_stopped())
-        .ok_or(LinkError::Stopped)?;
-    let locked = replication.engine.keyspace.lock(&ShardSet::All);
-    if link.is_stopped() {
-        return Err(LinkError::Stopped);
+        let (twin, mut loaded) = loaded.map_err(|error| transfer.broken.take().unwrap_or(error.into()))?;
+        transfer.end(std::mem::take(&mut loaded.rest))?;
+        Ok((twin, loaded))
     }
-    let mut change = replication.engine.scripts.libraries.change();
-    change.set.clear();
-    for library in libraries {
-        change
-            .set
-            .add(library, false)
-            .map_err(|e| LoadError::Library(e.to_string()))?;
-    }
-    let indexes = &replication.engine.definitions;
-    indexes
-        .load(&loaded.definitions, DefinitionLoad::Replace)
-        .map_err(LoadError::Definitions)?;
-    change.commit(&replication.engine, || {});
-    replication.persistence.aof.mark_outdated();
-    replication.full_sync_done(id, offset);
-    let db = loaded
-        .repl_stream_db
-        .and_then(|db| u32::try_from(db).ok())
-        .unwrap_or(0);
-    replication.select_in_stream(db);
-    link.set_state(LinkState::Connected, replication.engine.steady_ms());
-    replication.follower.mark_data_complete();
-    applier.exchange(locked, twin);
-    drop(claim);
-    replication
-        .persistence
-        .loading
-        .note(&loaded_counts(loaded.keys, loaded.expired));
-    tracing::info!(
-        "Done loading RDB, keys loaded: {}, keys expired: {}.",
-        loaded.keys,
-        loaded.expired
-    );
-    tracing::info!("MASTER <-> REPLICA sync: Finished with success");
-    Ok(())
-}
 
-fn loaded_counts(keys: u64, expired: u64) -> holdfast_persistence::loading::Loaded {
-    holdfast_persistence::loading::Loaded {
-        keys,
-        expired,
-        ..Default::default()
-    }
-}
-
-/// A reader for the incoming snapshot.
-struct Transfer<'t, 'l> {
-    link: &'t PrimaryLink,
-    socket: &'t mut Socket<'l>,
-    /// Number of bytes remaining, if known.
-    left: Option<u64>,
-    last_keepalive: Instant,
-    /// The error that ended the transfer, if any.
-    broken: Option<LinkError>,
-}
-
-impl Transfer<'_, '_> {
-    fn read_more(&mut self, buf: &mut [u8]) -> Result<usize, LinkError> {
-        let most = match self.left {
-            None => buf.len(),
-            Some(left) => buf.len().min(usize::try_from(left).unwrap_or(usize::MAX)),
-        };
-        if most == 0 {
-            return Ok(0);
+    /// Drops the old data. Until new data is installed, the replica reports that it has none.
+    fn discard(&mut self) -> Result<(), LinkError> {
+        let (replication, link) = (self.replication, self.link);
+        let persistence = &replication.persistence;
+        let claim = persistence
+            .snapshots
+            .claim_unless(Purpose::FullSync, || link.is_stopped());
+        let locked = replication.engine.keyspace.lock(&ShardSet::All);
+        if claim.is_none() || link.is_stopped() {
+            return Err(LinkError::Stopped);
         }
-        let last_keepalive = &mut self.last_keepalive;
-        let mut send_keepalive = |socket: &mut Socket<'_>| {
-            if last_keepalive.elapsed() >= KEEPALIVE_INTERVAL {
-                *last_keepalive = Instant::now();
-                socket.send(b"\n");
-            }
-        };
-        let n = self.socket.read(&mut buf[..most], &mut send_keepalive)?;
-        if let Some(left) = &mut self.left {
-            *left -= n as u64;
-        }
-        self.link.sync_read.fetch_add(n as u64, Ordering::Relaxed);
-        Ok(n)
-    }
-
-    /// Reads the part of the transfer that follows the RDB. If the transfer ends with an EOF marker, this is the
-    /// marker. If the primary announced a length, it is any bytes left up to that length. `rest` holds the bytes that
-    /// the loader has already read past the RDB.
-    fn end(&mut self, payload: PayloadHeader, mut rest: Vec<u8>) -> Result<(), LinkError> {
-        let mut buf = [0; 4096];
-        match payload {
-            PayloadHeader::Marked(mark) => {
-                while rest.len() < MARK {
-                    let n = self.read_more(&mut buf[..MARK - rest.len()])?;
-                    rest.extend_from_slice(&buf[..n]);
-                }
-                if rest[..MARK] != mark {
-                    return Err(LinkError::Mark);
-                }
-                rest.drain(..MARK);
-                // Any remaining bytes are the start of the replication stream.
-                rest.append(&mut self.socket.inbox);
-                self.socket.inbox = rest;
-            }
-            PayloadHeader::Length(_) => while self.read_more(&mut buf)? > 0 {},
-        }
+        tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
+        replication.engine.set_loading(true);
+        self.loading = Some(AnswersLoading(&replication.engine));
+        persistence.loading.set_discarded(true);
+        persistence.aof.mark_outdated();
+        replication.follower.set_whole(false);
+        replication.full_sync_done(new_id(), 0);
+        self.applier.discard(locked);
         Ok(())
     }
+
+    /// Loads an RDB into a new keyspace. `total` is its size in bytes, or 0 if that is not known.
+    fn load(&self, reader: impl Read, total: u64) -> Result<(Keyspace, Loaded), LoadError> {
+        let (engine, loading) = (&self.replication.engine, &self.replication.persistence.loading);
+        let twin = engine.keyspace.twin();
+        let shown = loading.show(LoadProgress::new(engine.now_ms(), total));
+        tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory");
+        let loaded = load_stream(reader, &twin, &self.options, &shown.progress)?;
+        Ok((twin, loaded))
+    }
+
+    /// Makes `twin` the server's data. If the old data is gone, this happens even if the link has been stopped, because
+    /// the server may have been promoted and has no other data.
+    fn install(
+        &mut self,
+        (twin, loaded): (Keyspace, Loaded),
+        (id, offset): (ReplId, u64),
+    ) -> Result<(), LinkError> {
+        let (replication, link) = (self.replication, self.link);
+        let (engine, persistence) = (&replication.engine, &replication.persistence);
+        let read = |code: &Vec<u8>| read_library(engine, code).map_err(|e| LoadError::Library(e.0));
+        let libraries = loaded.functions.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+
+        // Cancel any running snapshot, because the keyspace is about to be replaced. The exception is when replication
+        // has been stopped. The running snapshot may then be the final save of a shutdown.
+        let is_obsolete = || self.loading.is_none() && link.is_stopped();
+        let claim = persistence.snapshots.claim_unless(Purpose::FullSync, is_obsolete);
+        let locked = engine.keyspace.lock(&ShardSet::All);
+        if claim.is_none() || is_obsolete() {
+            return Err(LinkError::Stopped);
+        }
+        let mut change = engine.scripts.libraries.change();
+        change.set.clear();
+        for library in libraries {
+            change
+                .set
+                .add(library, false)
+                .map_err(|e| LoadError::Library(e.to_string()))?;
+        }
+        engine
+            .definitions
+            .load(&loaded.definitions, DefinitionLoad::Replace)
+            .map_err(LoadError::Definitions)?;
+        change.commit(engine, || {});
+        persistence.aof.mark_outdated();
+        replication.full_sync_done(if engine.role.is_replica() { id } else { new_id() }, offset);
+        let db = loaded.repl_stream_db.and_then(|db| u32::try_from(db).ok());
+        replication.select_in_stream(db.unwrap_or(0));
+        replication.divergence.clear();
+        persistence.loading.set_discarded(false);
+        self.loading = None;
+        let is_stopped = link.is_stopped();
+        if !is_stopped {
+            link.set_state(LinkState::Connected, engine.steady_ms());
+            replication.follower.set_whole(true);
+        }
+        self.applier.exchange(locked, twin);
+        drop(claim);
+        persistence.loading.note(&loaded);
+        tracing::info!(
+            "Done loading RDB, keys loaded: {}, keys expired: {}.",
+            loaded.keys,
+            loaded.expired
+        );
+        tracing::info!("MASTER <-> REPLICA sync: Finished with success");
+        if is_stopped {
+            Err(LinkError::Stopped)
+        } else {
+            Ok(())
+        }
+    }
 }
 
-impl Read for Transfer<'_, '_> {
+/// Reads the stored snapshot, and keeps the primary from timing out meanwhile.
+struct KeepingAlive<'k, 't, 'l> {
+    file: Box<dyn Read + Send>,
+    transfer: &'k mut Transfer<'t, 'l>,
+}
+
+impl Read for KeepingAlive<'_, '_, '_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.read_more(buf).map_err(|broken| {
-            let text = broken.to_string();
-            self.broken = Some(broken);
-            io::Error::new(io::ErrorKind::ConnectionAborted, text)
-        })
+        self.transfer.keep_alive();
+        self.file.read(buf)
     }
 }

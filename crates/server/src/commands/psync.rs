@@ -198,7 +198,11 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let who = call.session.introduction.get_or_insert_default();
         match who.handle_replconf(option, value, parse_i64) {
             Ok(ReplconfOutcome::Noted) => {}
-            Ok(replconf_outcome @ (ReplconfOutcome::Received(_) | ReplconfOutcome::Synced(_))) => {
+            Ok(
+                replconf_outcome @ (ReplconfOutcome::Received(_)
+                | ReplconfOutcome::Stored(_)
+                | ReplconfOutcome::Synced(_)),
+            ) => {
                 let Some(replica) = &server
                     .replication
                     .primary
@@ -210,7 +214,7 @@ fn replconf(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                     .replication
                     .primary
                     .handle_replconf(&server.replication, replica, replconf_outcome);
-                // One message can hold two option pairs: `ack <offset> fack <offset>`.
+                // One message can hold several option pairs: `ack <offset> [stored <offset>] [fack <offset>]`.
                 if args.from(3).len() == 0 || matches!(replconf_outcome, ReplconfOutcome::Synced(_)) {
                     return Ok(Flow::Continue);
                 }

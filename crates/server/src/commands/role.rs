@@ -55,7 +55,7 @@ fn role_of_replica(call: &mut Call<'_, '_>, host: &str, port: u16) -> ServerResu
     let link = server.replication.follower.link();
     let state = link.map_or(LinkState::Connect, |link| link.state());
     let offset = match state {
-        LinkState::Connected => server.engine.log.end_offset() as i64,
+        LinkState::Connected => server.engine.log.applied_offset() as i64,
         LinkState::Connect | LinkState::Connecting | LinkState::Handshake | LinkState::Transfer => -1,
     };
     let reply = &mut call.w.reply;

@@ -23,9 +23,17 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     // replica with the highest offset.
     let offset = match link.as_ref().is_some_and(|link| link.needs_full_sync()) {
         true => 0,
-        false => s.server.engine.log.end_offset(),
+        false => s
+            .server
+            .engine
+            .log
+            .applied_offset()
+            .min(replication.offset_to_report()),
     };
-    let waiting = link.as_ref().map_or(0, |link| link.waiting_bytes());
+    let received = link
+        .as_ref()
+        .filter(|_| up)
+        .map_or(0, |link| link.received_offset());
     let config = &s.server.engine.config;
     out.extend([
         text("master_host", host).help("Host of the primary."),
@@ -40,7 +48,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("Time since the primary last sent data, or -1."),
         gauge("master_sync_in_progress", Flag, state == LinkState::Transfer)
             .help("Whether a snapshot is being received."),
-        gauge("slave_read_repl_offset", Bytes, offset + waiting)
+        gauge("slave_read_repl_offset", Bytes, offset.max(received))
             .help("Replication offset received from the primary."),
         gauge("slave_repl_offset", Bytes, offset).help("Replication offset applied."),
     ]);

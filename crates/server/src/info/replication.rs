@@ -32,7 +32,7 @@ fn history(s: &Snapshot<'_>, out: &mut InfoLines) {
             second.map_or_else(|| "0".repeat(40), |second| second.id.to_string())
         })
         .help("Previous replication ID."),
-        gauge("master_repl_offset", Bytes, s.server.engine.log.end_offset())
+        gauge("master_repl_offset", Bytes, s.server.engine.log.applied_offset())
             .help("Current replication offset."),
         gauge("second_repl_offset", Bytes, {
             let second = s.server.replication.history().second();

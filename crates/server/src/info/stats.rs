@@ -182,7 +182,16 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             s.server.engine.tracking.figures().prefixes,
         )
         .help("Prefixes tracked in broadcast mode."),
-        counter("unexpected_error_replies", Number, 0).help("Always 0: not measured."),
+        counter(
+            "unexpected_error_replies",
+            Number,
+            s.server
+                .replication
+                .follower
+                .failed_commands
+                .load(Ordering::Relaxed),
+        )
+        .help("Commands from the primary that this replica failed to apply."),
         counter("total_error_replies", Number, s.totals.errors).help("Error replies."),
         counter("dump_payload_sanitizations", Number, 0).help("Always 0: not measured."),
         counter("total_reads_processed", Number, s.totals.reads).help("Reads from client sockets."),

@@ -77,6 +77,9 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         .snapshots
         .claim(Purpose::Rewrite)
         .ok_or_else(|| ServerError::new("ERR Background save already in progress"))?;
+    // A replica's AOF may have commands that are not applied yet. They must not run twice.
+    let applied = server.engine.log.pause_unapplied();
+    applied.wait_until_applied();
     server.engine.set_loading(true);
     let loaded = call.with_all(|locked, w| {
         server.engine.stats.add(w.id, &mut w.counters);

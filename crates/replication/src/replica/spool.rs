@@ -1,0 +1,101 @@
+//! Stores the snapshot of a full sync in a temporary file, so that the old data is dropped only after the new data has
+//! arrived intact. The file is encrypted like every data file.
+//!
+//! Must not know: the keyspace.
+
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use holdfast_files::fs::Fs;
+use holdfast_files::writeback::Writeback;
+use holdfast_log::replica::{MARK, PayloadHeader};
+use holdfast_persistence::loading::{LoadError, LoadOptions};
+use holdfast_rdb::crc64::Crc64;
+use holdfast_rdb::file::{FileError, FileReader};
+
+use super::socket::LinkError;
+use super::transfer::Transfer;
+
+/// Size of one read from the primary, in bytes.
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// Size of the checksum at the end of an RDB, in bytes.
+const CHECKSUM_BYTES: usize = 8;
+
+/// A complete snapshot on disk. Dropping this value removes the file.
+pub struct Spool<'f> {
+    fs: &'f dyn Fs,
+    path: PathBuf,
+    /// Size of the snapshot, in bytes.
+    pub len: u64,
+}
+
+impl<'f> Spool<'f> {
+    /// Receives the whole snapshot, and verifies its version and checksum.
+    pub fn receive(
+        fs: &'f dyn Fs,
+        transfer: &mut Transfer<'_, '_>,
+        options: &LoadOptions,
+    ) -> Result<Self, LinkError> {
+        let dir = fs.working_dir().map_err(LinkError::Spool)?;
+        let path = dir.join(format!("temp-sync-{}.rdb", std::process::id()));
+        let mut spool = Self { fs, path, len: 0 };
+        let mut file = fs.create(&spool.path).map_err(LinkError::Spool)?;
+        let (mut out, mut crc) = (Writeback::new(&mut *file, true), Crc64::new());
+        let checksum = copy(transfer, |bytes| {
+            crc.update(bytes);
+            out.write(bytes)
+        })?;
+        out.write(&checksum).map_err(LinkError::Spool)?;
+        spool.len = out.written();
+        // Sync the file, because some disks report a failed write only then.
+        file.finish()
+            .and_then(|()| file.sync())
+            .map_err(LinkError::Spool)?;
+        FileReader::new(spool.open()?, &options.limits, false).map_err(LoadError::File)?;
+        let (expected, got) = (u64::from_le_bytes(checksum), crc.get());
+        if options.check && expected != 0 && expected != got {
+            return Err(LoadError::File(FileError::Checksum { expected, got }).into());
+        }
+        Ok(spool)
+    }
+
+    /// Opens the snapshot for reading.
+    pub fn open(&self) -> Result<Box<dyn Read + Send>, LinkError> {
+        self.fs.open_whole(&self.path).map_err(LinkError::Spool)
+    }
+}
+
+impl Drop for Spool<'_> {
+    fn drop(&mut self) {
+        let _removed_at_next_start = self.fs.remove(&self.path);
+    }
+}
+
+/// Passes the snapshot to `write`, except for its checksum, which is returned.
+fn copy(
+    transfer: &mut Transfer<'_, '_>,
+    mut write: impl FnMut(&[u8]) -> io::Result<()>,
+) -> Result<[u8; CHECKSUM_BYTES], LinkError> {
+    let (mut buf, mut unwritten) = (vec![0; READ_BUFFER_BYTES], Vec::new());
+    let end = loop {
+        let count = transfer.read_more(&mut buf)?;
+        unwritten.extend_from_slice(&buf[..count]);
+        let end = match transfer.payload {
+            PayloadHeader::Marked(mark) => memchr::memmem::find(&unwritten, &mark),
+            PayloadHeader::Length(_) => (count == 0).then_some(unwritten.len()),
+        };
+        if let Some(end) = end {
+            break end;
+        }
+        // Keep the last bytes, because they may be the checksum and the start of the EOF marker.
+        let ready = unwritten.len().saturating_sub(CHECKSUM_BYTES + MARK);
+        write(&unwritten[..ready]).map_err(LinkError::Spool)?;
+        unwritten.drain(..ready);
+    };
+    transfer.end(unwritten.split_off(end))?;
+    let (body, checksum) = unwritten
+        .split_last_chunk()
+        .ok_or(LoadError::File(FileError::Magic))?;
+    write(body).map_err(LinkError::Spool)?;
+    Ok(*checksum)
+}
