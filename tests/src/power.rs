@@ -8,8 +8,10 @@
 //!
 //! Data reaches the image when the server syncs it or when the kernel writes it back.
 
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
@@ -27,6 +29,13 @@ const MAX_COPY_ATTEMPTS: usize = 20;
 pub struct Disk {
     /// Holds the image and the mount point.
     home: TempDir,
+}
+
+/// While this guard exists, every write to a [`Disk`] blocks.
+pub struct HungDisk {
+    /// A shell that thaws the file system when its input closes. It does so even if this process is killed, because a
+    /// process that waits for a frozen file system cannot be killed.
+    thawer: Child,
 }
 
 impl Disk {
@@ -96,6 +105,27 @@ impl Disk {
         mount(&self.image(), &self.path())
     }
 
+    /// Freezes the file system.
+    ///
+    /// # Errors
+    /// Fails if `fsfreeze` fails.
+    pub fn hang(&self) -> Result<HungDisk> {
+        const SCRIPT: &str = r#"trap '' PIPE; PATH=$PATH:/usr/sbin
+            fsfreeze --freeze "$0" || exit; echo frozen; read -r _; fsfreeze --unfreeze "$0""#;
+        let mut thawer = as_root("sh")
+            .args(["-c", SCRIPT])
+            .arg(self.path())
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let pipe = thawer.stdout.take().context("it was asked for")?;
+        let (hung, mut line) = (HungDisk { thawer }, String::new());
+        BufReader::new(pipe).read_line(&mut line)?;
+        ensure!(line == "frozen\n", "fsfreeze failed");
+        Ok(hung)
+    }
+
     fn copy_of_image(&self) -> Result<PathBuf> {
         let copy = self.home.path().join("copy");
         for _ in 0..MAX_COPY_ATTEMPTS {
@@ -116,6 +146,13 @@ impl Drop for Disk {
         if let Err(error) = unmount(&self.path()) {
             eprintln!("{error:#}");
         }
+    }
+}
+
+impl Drop for HungDisk {
+    fn drop(&mut self) {
+        // `wait` closes the shell's input first.
+        let _ended_already = self.thawer.wait();
     }
 }
 

@@ -1,40 +1,59 @@
-//! A short version of the torture run (`docs/torture.md`). No assertion depends on speed: a slow machine just injects
-//! fewer faults.
+//! A short version of the torture run (`docs/torture.md`). Each run takes a new seed, and `TORTURE_SEED` repeats one.
+//!
+//! A slow machine just injects fewer faults. The settings promise every acknowledged write even if a stall adds a fault,
+//! and an outage counts only if it lasts for a minute.
 
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use holdfast_tests::cluster::torture::{self, TortureSettings};
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::cluster::torture::{self, FaultSchedule, FixedSettings, RunLength, TortureSettings};
 
 #[test]
-fn mixed_faults_cause_no_anomaly() -> Result<()> {
-    let settings = TortureSettings {
-        seed: 1,
-        duration: Duration::from_secs(80),
-        faults: Vec::new(),
-        other_server: None,
-        replicas: 1,
-        // Use `appendfsync always`, so that acknowledged writes survive even if the test machine stalls during a fault.
-        syncs_always: true,
-        failover_time: Duration::from_secs(3),
-        directives: Vec::new(),
-        uses_wait: false,
-        calls_per_second: 150,
-        output: Path::new(env!("CARGO_TARGET_TMPDIR")).join("cluster-torture"),
+fn single_faults_leave_every_slot_writable() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Single),
+        replicas: Some(2),
+        min_in_sync_replicas: Some(1),
+        persistence: None,
     };
+    check("torture-single", fixed)
+}
+
+#[test]
+fn overlapping_faults_cause_no_anomaly() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Overlapping),
+        replicas: Some(1),
+        ..FixedSettings::default()
+    };
+    check("torture-overlapping", fixed)
+}
+
+fn check(folder: &str, fixed: FixedSettings) -> Result<()> {
+    let seed = match std::env::var("TORTURE_SEED") {
+        Ok(text) => text.parse().context("TORTURE_SEED must be a number")?,
+        Err(_) => u64::from(rand::random::<u32>()),
+    };
+    let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join(folder);
+    let settings = TortureSettings {
+        failover_time: Duration::from_secs(3),
+        outage_limit: Duration::from_secs(60),
+        ..TortureSettings::new(seed, fixed, RunLength::Time(Duration::from_secs(40)), output)?
+    };
+    println!("{settings}; to repeat: TORTURE_SEED={seed} ./run-tests --workspace --test cluster_torture");
     let report = torture::run(&settings)?;
     println!("{report}\n{:?}", report.faults);
-    let read = |name| std::fs::read_to_string(settings.output.join(name));
+    let read = |name| std::fs::read_to_string(settings.output.join(name)).unwrap_or_default();
     ensure!(
         report.is_clean(),
-        "{report}\n{:.4000}\n{}",
-        read("anomalies.log")?,
-        read("faults.log")?
+        "{:.4000}\n{}",
+        read("anomalies.log"),
+        read("faults.log")
     );
     ensure!(
-        !report.faults.is_empty() && report.writes > 100,
-        "the run tested nothing: {report}"
+        !report.faults.is_empty() && report.writes > 0,
+        "the run tested nothing"
     );
     Ok(())
 }

@@ -129,6 +129,9 @@ impl Cluster {
             for (name, value) in &cluster.setup.directives {
                 options = options.directive(name, value);
             }
+            if let Some(zone) = cluster.setup.zones.get(number) {
+                options = options.directive("availability-zone", zone);
+            }
             let server = cluster.launch(place, &options)?;
             cluster.nodes.push(Node {
                 options,

@@ -24,6 +24,8 @@ pub struct Setup {
     pub small_disk: Option<u32>,
     /// The data folder of each node. If empty, the nodes get temporary folders.
     pub dirs: Vec<PathBuf>,
+    /// The `availability-zone` of each node. If empty, the nodes have none.
+    pub zones: Vec<&'static str>,
     /// A server binary to run instead of the default binary for `role`.
     pub program: Option<PathBuf>,
 }
@@ -40,6 +42,7 @@ impl Setup {
             clocks: Vec::new(),
             small_disk: None,
             dirs: Vec::new(),
+            zones: Vec::new(),
             program: None,
         }
     }

@@ -1,17 +1,13 @@
 //! Operator actions during a torture run: failovers, slot migrations and node replacement. Each action returns `false`
 //! if the cluster refuses to start it.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 
 use super::machines::{Machines, POLL_INTERVAL};
 use crate::cluster::tags;
 use crate::reply::Reply;
-use crate::wait::{poll_until, wait_for};
+use crate::wait::wait_for;
 
-/// How long to wait for a replica to take over from a node that is being replaced.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Before the test migrates a slot that the clients use, it migrates this many slots with numbers just below that slot.
 const PRECEDING_SLOTS: u16 = 4;
 
@@ -87,19 +83,17 @@ impl Machines {
         Ok(())
     }
 
-    /// Kills a node and replaces it with an empty node. After the kill, waits up to `TAKEOVER_TIMEOUT` for the node
-    /// group to have a live primary. On timeout, returns `false` without replacing the killed node or deleting its
-    /// files.
-    pub fn replace_node(&mut self, node: usize) -> Result<bool> {
+    /// Makes a running node that has lost all its files a replica in its old node group. The other nodes forget its old
+    /// ID once the group has a primary.
+    pub fn join_as_new(&mut self, node: usize) -> Result<()> {
         let shard = self
             .shards
             .iter()
             .position(|nodes| nodes.contains(&node))
             .context("no shard")?;
-        self.kill(&[node])?;
-        if poll_until(TAKEOVER_TIMEOUT, || Ok(self.primary(shard)))?.is_none() {
-            return Ok(false);
-        }
+        retry("a replica takes over", || {
+            self.primary(shard).context("no primary")
+        })?;
         let id = self.cluster.id(node).to_owned();
         retry("all nodes forget the old node", || {
             self.on_all(&format!("CLUSTER FORGET {id}"));
@@ -111,8 +105,6 @@ impl Machines {
             }
             Ok(())
         })?;
-        self.wipe_disk(node)?;
-        self.heal(node)?;
         self.cluster.nodes[node].id =
             retry("the new node answers", || self.cluster.ask(node, "CLUSTER MYID"))?;
         retry("the new node joins", || {
@@ -121,7 +113,7 @@ impl Machines {
             self.command(node, &format!("CLUSTER MEET {} {}", address.ip(), address.port()))?;
             self.command(node, &format!("CLUSTER REPLICATE {id}"))
         })?;
-        Ok(true)
+        Ok(())
     }
 
     /// Sends a command to all nodes and ignores their errors.

@@ -2,37 +2,56 @@
 //!
 //! Must not know: the order of faults, the clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+use tempfile::TempDir;
 
-use super::TortureSettings;
+use super::{FaultSchedule, PersistenceMode, TortureSettings};
+use crate::ask::persistence;
 use crate::cluster::{Cluster, Setup};
 use crate::faults::{self, Failing};
-use crate::power::Disk;
-use crate::server::Role;
-use crate::wait::wait_until;
+use crate::power::{Disk, HungDisk};
+use crate::server::{Role, copy_folder};
+use crate::wait::{wait_for, wait_until};
 
 const DISK_MEGABYTES: u64 = 32;
+const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Interval between two polls of all nodes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A cluster in which each node has its own disk. Field order matters: the processes must be dropped before their disks
-/// are unmounted.
+/// A cluster in which each node has its own disk. Field order matters: a process cannot end while its disk hangs, and
+/// must end before its disk is unmounted.
 pub(super) struct Machines {
     slow_disks: BTreeMap<usize, Failing>,
+    hung_disks: BTreeMap<usize, HungDisk>,
     pub cluster: Cluster,
     disks: Vec<Disk>,
+    /// An earlier copy of each node's directory. Empty if a node was replaced since then.
+    old_copies: Vec<TempDir>,
     /// Each node's log file, and the last line written to that file.
     logs: Vec<(File, String)>,
     /// The nodes of each node group. No fault moves a node to another group.
     pub shards: Vec<Vec<usize>>,
     /// Number of processes that ended without being killed.
     pub crashes: usize,
+    /// The zone of each node. The nodes of a node group are in different zones.
+    pub zones: Vec<&'static str>,
+    /// A node that has lost all its files and has not joined the cluster again.
+    pub new_node: Option<usize>,
+}
+
+/// The files with which a node returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RemainingFiles {
+    ClusterFile,
+    OldCopy,
+    Nothing,
 }
 
 impl Machines {
@@ -44,7 +63,9 @@ impl Machines {
             .map(|_| Disk::new(DISK_MEGABYTES))
             .collect::<Result<Vec<_>>>()?;
         setup.dirs = disks.iter().map(Disk::path).collect();
+        let zones: Vec<_> = nodes.clone().map(|node| zone(node, &setup)).collect();
         if setup.role == Role::Subject {
+            setup.zones.clone_from(&zones);
             setup.clocks = vec![0; nodes.len()];
         }
         let cluster = Cluster::start(setup)?;
@@ -67,6 +88,13 @@ impl Machines {
         })?;
         let mut shards: Vec<_> = shards.into_values().collect();
         shards.sort();
+        for nodes in &shards {
+            let used: BTreeSet<_> = nodes.iter().map(|node| zones[*node]).collect();
+            ensure!(
+                used.len() == nodes.len(),
+                "the node groups {shards:?} do not span the zones {zones:?}"
+            );
+        }
         let log = |node| {
             Ok((
                 File::create(settings.output.join(format!("node{node}.log")))?,
@@ -76,8 +104,12 @@ impl Machines {
         Ok(Self {
             logs: nodes.map(log).collect::<Result<_>>()?,
             slow_disks: BTreeMap::new(),
+            hung_disks: BTreeMap::new(),
             cluster,
             disks,
+            old_copies: Vec::new(),
+            zones,
+            new_node: None,
             shards,
             crashes: 0,
         })
@@ -104,25 +136,41 @@ impl Machines {
             .filter(|node| self.cluster.runs(*node))
             .collect();
         for &node in &running {
-            self.cluster.signal(node, nix::sys::signal::SIGKILL)?;
+            self.cluster.signal(node, Signal::SIGKILL)?;
         }
         running.iter().for_each(|node| self.remove_process(*node));
         Ok(!running.is_empty())
     }
 
-    /// Freezes a node with SIGSTOP. Returns `false` if the node is already killed or frozen. Also returns `false` while
-    /// `strace` is attached to the node to simulate a slow disk.
+    /// Shuts a node down with SIGTERM.
+    pub fn shut_down(&mut self, node: usize) -> Result<()> {
+        self.cluster.signal(node, Signal::SIGTERM)?;
+        let server = self.cluster.nodes[node]
+            .server
+            .as_mut()
+            .context("the node was killed")?;
+        wait_until("the node has shut down", || Ok(!server.is_running()?))?;
+        self.remove_process(node);
+        Ok(())
+    }
+
+    /// Returns `true` if the node is active, and its disk is neither slow nor hung. Only then can it be stopped or traced.
+    fn is_unimpaired(&mut self, node: usize) -> bool {
+        self.is_active(node) && !self.slow_disks.contains_key(&node) && !self.hung_disks.contains_key(&node)
+    }
+
+    /// Freezes a node with SIGSTOP. Returns `false` if the node is impaired already.
     pub fn stop(&mut self, node: usize) -> Result<bool> {
-        let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
+        let is_possible = self.is_unimpaired(node);
         if is_possible {
             self.cluster.stop(node)?;
         }
         Ok(is_possible)
     }
 
-    /// Delays each fsync of a node. Returns `false` if the node is not active or its disk is already slow.
+    /// Delays each fsync of a node. Returns `false` if the node is impaired already.
     pub fn slow_disk(&mut self, node: usize, delay: Duration) -> Result<bool> {
-        let is_possible = self.is_active(node) && !self.slow_disks.contains_key(&node);
+        let is_possible = self.is_unimpaired(node);
         if is_possible {
             let fault = format!("delay_enter={}", delay.as_micros());
             let tracer = Failing::begin(self.cluster.server(node)?, "fsync,fdatasync", None, &fault)?;
@@ -131,10 +179,19 @@ impl Machines {
         Ok(is_possible)
     }
 
-    /// Fills a disk. Returns `false` if it is full already.
+    /// Blocks all writes to a node's disk. Returns `false` if the node is impaired already.
+    pub fn hang_disk(&mut self, node: usize) -> Result<bool> {
+        let is_possible = self.is_unimpaired(node);
+        if is_possible {
+            self.hung_disks.insert(node, self.disks[node].hang()?);
+        }
+        Ok(is_possible)
+    }
+
+    /// Fills a disk. Returns `false` if it hangs or is full already.
     pub fn fill_disk(&self, node: usize) -> Result<bool> {
         let dir = self.disks[node].path();
-        let has_space = !dir.join(faults::BALLAST).exists();
+        let has_space = !self.hung_disks.contains_key(&node) && !dir.join(faults::BALLAST).exists();
         if has_space {
             faults::fill(&dir)?;
         }
@@ -159,17 +216,54 @@ impl Machines {
             .try_for_each(|node| self.disks[*node].discard_unsynced())
     }
 
-    /// Removes all files of a killed node.
-    pub fn wipe_disk(&self, node: usize) -> Result<()> {
-        for entry in std::fs::read_dir(self.disks[node].path())? {
-            let path = entry?.path();
-            if path.is_dir() {
-                std::fs::remove_dir_all(path)?
-            } else {
-                std::fs::remove_file(path)?
-            }
+    pub fn has_old_copies(&self) -> bool {
+        !self.old_copies.is_empty()
+    }
+
+    /// Copies the directory of each node. The node is stopped meanwhile, so the copy is like a snapshot of its volume.
+    pub fn copy_disks(&mut self) -> Result<()> {
+        self.old_copies.clear();
+        for node in 0..self.cluster.count() {
+            self.cluster.stop(node)?;
+            // Try again if a file disappears, because the child process of a redis-server is not stopped.
+            self.old_copies.push(wait_for("the directory is copied", || {
+                let copy = tempfile::tempdir()?;
+                Ok(copy_folder(&self.disks[node].path(), copy.path())
+                    .ok()
+                    .map(|()| copy))
+            })?);
+            self.cluster.resume(node)?;
         }
         Ok(())
+    }
+
+    /// Kills a node and replaces its files.
+    pub fn replace_files(&mut self, node: usize, files: RemainingFiles) -> Result<()> {
+        self.kill(&[node])?;
+        let dir = self.disks[node].path();
+        // Try again if the directory changes, because the child process of a killed redis-server may still write.
+        wait_until("the files are removed", || {
+            let mut is_clean = true;
+            for entry in std::fs::read_dir(&dir)? {
+                let path = entry?.path();
+                if files != RemainingFiles::ClusterFile || !path.ends_with("nodes.conf") {
+                    is_clean &= std::fs::remove_dir_all(&path)
+                        .or_else(|_| std::fs::remove_file(&path))
+                        .is_ok();
+                }
+            }
+            Ok(is_clean)
+        })?;
+        match files {
+            RemainingFiles::ClusterFile => {}
+            RemainingFiles::OldCopy => copy_folder(self.old_copies[node].path(), &dir)?,
+            RemainingFiles::Nothing => {
+                self.new_node = Some(node);
+                self.old_copies.clear();
+            }
+        }
+        // Sync the disk, so that a later power loss does not undo a part of this change.
+        Ok(nix::unistd::syncfs(File::open(dir)?)?)
     }
 
     /// Simulates a torn write: kills a node and writes an incomplete transaction after the last command in its AOF.
@@ -207,6 +301,7 @@ impl Machines {
     /// Clears a node's disk faults, and restarts or resumes its process if needed.
     pub fn heal(&mut self, node: usize) -> Result<()> {
         self.slow_disks.remove(&node);
+        self.hung_disks.remove(&node);
         self.free_disk(node)?;
         self.reap();
         self.save_log(node);
@@ -228,12 +323,32 @@ impl Machines {
             std::thread::sleep(POLL_INTERVAL);
             (0..self.cluster.count()).try_for_each(|node| self.heal(node))?;
             problem = self
-                .cluster
                 .health_problem()
                 .unwrap_or_else(|error| Some(format!("{error:#}")));
             Ok(problem.is_none())
         });
         waited.with_context(|| problem.unwrap_or_default())
+    }
+
+    fn health_problem(&self) -> Result<Option<String>> {
+        if let Some(problem) = self.cluster.health_problem()? {
+            return Ok(Some(problem));
+        }
+        for node in 0..self.cluster.count() {
+            if self.cluster.cluster_info(node, "cluster_placement_at_risk")? == "1" {
+                return Ok(Some(
+                    self.cluster.cluster_info(node, "cluster_placement_warning")?,
+                ));
+            }
+            // After a full sync, a replica has no durable copy until it has rewritten its AOF.
+            let mut client = self.cluster.connect(node)?;
+            for field in ["aof_rewrite_scheduled", "aof_rewrite_in_progress"] {
+                if persistence(&mut client, field)? != "0" {
+                    return Ok(Some(format!("node {node}: {field}")));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Counts and removes the processes that have ended on their own.
@@ -250,6 +365,7 @@ impl Machines {
 
     fn remove_process(&mut self, node: usize) {
         self.save_log(node);
+        self.hung_disks.remove(&node);
         self.cluster.kill(node);
         self.slow_disks.remove(&node);
     }
@@ -275,27 +391,50 @@ impl Drop for Machines {
     }
 }
 
+/// Returns a node's zone. `redis-cli --cluster create` makes the first nodes primaries. It assigns the other nodes to
+/// them in order, but moves the first of those to the end.
+fn zone(node: usize, setup: &Setup) -> &'static str {
+    let Some(replica) = node.checked_sub(setup.primaries) else {
+        return ZONES[node];
+    };
+    let position = replica
+        .checked_sub(1)
+        .unwrap_or(setup.primaries * setup.replicas - 1);
+    ZONES[(position / setup.replicas + 1 + position % setup.replicas) % ZONES.len()]
+}
+
 fn setup(settings: &TortureSettings) -> Setup {
     let failover_ms = settings.failover_time.as_millis().to_string();
-    let setup = match settings.other_server {
+    let required_replicas = u8::from(settings.requires_replica).to_string();
+    let mut setup = match settings.other_server {
         None => Setup::new(Role::Subject)
             .directive("cluster-failover-time", &failover_ms)
+            .directive("min-in-sync-replicas", &required_replicas)
             .directive("threads", "2"),
         Some(_) => Setup::new(Role::Oracle)
             .directive("cluster-node-timeout", &failover_ms)
+            .directive("min-replicas-to-write", &required_replicas)
             .directive("cluster-allow-replica-migration", "no"),
+    };
+    if setup.role == Role::Subject
+        && settings.schedule == FaultSchedule::Overlapping
+        && !settings.requires_replica
+    {
+        // By default, a replica that lacks writes is promoted if a second fault keeps its primary away for long.
+        setup = setup.directive("cluster-primary-wait-time", "forever");
+    }
+    let setup = match settings.persistence {
+        PersistenceMode::None => setup,
+        PersistenceMode::SavePoints => setup.directive("save", "2 1"),
+        PersistenceMode::Everysec => setup
+            .directive("appendonly", "yes")
+            .directive("appendfsync", "everysec"),
+        PersistenceMode::Always => setup
+            .directive("appendonly", "yes")
+            .directive("appendfsync", "always"),
     };
     let mut setup = setup
         .on_hosts()
-        .directive("appendonly", "yes")
-        .directive(
-            "appendfsync",
-            if settings.syncs_always {
-                "always"
-            } else {
-                "everysec"
-            },
-        )
         .directive("auto-aof-rewrite-min-size", "128kb")
         .directive("cluster-require-full-coverage", "no");
     setup.directives.extend(settings.directives.iter().cloned());

@@ -1,22 +1,23 @@
-//! Injects and heals the faults of an episode (a group of overlapping faults). Records each step in a journal.
+//! Injects and heals the faults of an episode (one fault, or a group of overlapping faults). Records each step in a journal.
 //!
 //! Must not know: the clients' workload.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use super::TortureSettings;
 use super::caller::GROUP_SLOTS;
-use super::machines::Machines;
-use super::plan::{ClusterFault, Episode};
+use super::machines::{Machines, RemainingFiles};
+use super::plan::{ClusterFault, Episode, FaultPlan, FaultTarget};
+use super::probes::Probes;
+use super::report::Outage;
 use super::workload::TortureClients;
+use super::{FaultSchedule, PersistenceMode, RunLength, TortureReport, TortureSettings};
 
 pub(super) struct Nemesis<'r> {
     machines: &'r mut Machines,
@@ -24,13 +25,14 @@ pub(super) struct Nemesis<'r> {
     settings: &'r TortureSettings,
     started: Instant,
     journal: File,
-    counts: BTreeMap<ClusterFault, usize>,
+    report: &'r mut TortureReport,
 }
 
 /// The roles of the nodes at the start of an episode, which is a group of faults. Most faults target one primary and
 /// its replicas, because data can be lost only if several copies fail together.
 #[derive(Debug)]
 struct EpisodeRoles {
+    shard: usize,
     primary: usize,
     replica: usize,
     leader: usize,
@@ -42,6 +44,7 @@ impl<'r> Nemesis<'r> {
         clients: &'r TortureClients,
         settings: &'r TortureSettings,
         started: Instant,
+        report: &'r mut TortureReport,
     ) -> Result<Self> {
         let journal = File::create(settings.output.join("faults.log"))?;
         Ok(Self {
@@ -50,26 +53,73 @@ impl<'r> Nemesis<'r> {
             settings,
             started,
             journal,
-            counts: BTreeMap::new(),
+            report,
         })
     }
 
-    /// Returns how often each fault was injected. Skipped faults are not counted.
-    pub fn into_counts(self) -> BTreeMap<ClusterFault, usize> {
-        self.counts
+    /// Runs episodes until the run is long enough. With `probes`, each episode must have a single fault.
+    pub fn run(mut self, plan: &mut FaultPlan<'_>, probes: Option<&Probes>) -> Result<()> {
+        while match self.settings.length {
+            RunLength::Time(time) => self.started.elapsed() < time,
+            RunLength::Episodes(count) => self.report.episodes < count,
+        } {
+            let episode = plan.next_episode();
+            let mut rng = SmallRng::seed_from_u64(episode.seed);
+            self.prepare(&episode, &mut rng)?;
+            match probes {
+                Some(probes) => self
+                    .measure(&episode, probes, &mut rng)
+                    .with_context(|| format!("{:?}", episode.faults[0].0))?,
+                None => {
+                    self.inject_all(&episode, &mut rng)?;
+                    self.heal(&mut rng)?;
+                }
+            }
+            self.report.episodes += 1;
+        }
+        Ok(())
     }
 
-    pub fn run_episode(&mut self, episode: &Episode) -> Result<()> {
+    fn prepare(&mut self, episode: &Episode, rng: &mut SmallRng) -> Result<()> {
         if episode.starts_healthy {
             self.machines.recover()?;
             self.note("recovered")?;
         }
-        let mut rng = SmallRng::seed_from_u64(episode.seed);
-        let roles = self.choose_roles(&mut rng);
+        let needs_copy = episode
+            .faults
+            .iter()
+            .any(|((fault, _), _)| *fault == ClusterFault::ReturnOldCopy);
+        if needs_copy && (rng.random() || !self.machines.has_old_copies()) {
+            self.note("copying the disks")?;
+            self.machines.copy_disks()?;
+            self.machines.recover()?;
+        }
+        Ok(())
+    }
+
+    /// Keeps a single fault in place until every slot is writable or the outage has reached its limit.
+    fn measure(&mut self, episode: &Episode, probes: &Probes, rng: &mut SmallRng) -> Result<()> {
+        probes.begin()?;
+        self.inject_all(episode, rng)?;
+        probes.wait_until_writable(self.settings.outage_limit)?;
+        self.heal(rng)?;
+        self.machines.recover()?;
+        let effect = probes.end()?;
+        let outage = Outage {
+            fault: episode.faults[0].0,
+            effect,
+            is_too_long: effect.longest_outage > self.settings.outage_limit,
+        };
+        self.report.outages.push(outage);
+        self.note(&format!("{outage:?}"))
+    }
+
+    fn inject_all(&mut self, episode: &Episode, rng: &mut SmallRng) -> Result<()> {
+        let roles = self.choose_roles(rng);
         self.note(&format!("{roles:?}"))?;
         let mut nodes: Vec<usize> = (0..self.machines.cluster.count()).collect();
-        for &(fault, pause) in &episode.faults {
-            nodes.shuffle(&mut rng);
+        for &((fault, target), pause) in &episode.faults {
+            nodes.shuffle(rng);
             let likely = [
                 roles.primary,
                 roles.primary,
@@ -78,7 +128,11 @@ impl<'r> Nemesis<'r> {
                 roles.leader,
                 nodes[0],
             ];
-            let target = likely[rng.random_range(0..likely.len())];
+            let target = match target {
+                FaultTarget::Primary => roles.primary,
+                FaultTarget::Replica => roles.replica,
+                FaultTarget::Any => likely[rng.random_range(0..likely.len())],
+            };
             nodes.sort_by_key(|node| *node != target);
             let several = rng.random_range(2..nodes.len() - 1);
             self.clients.burst();
@@ -86,15 +140,14 @@ impl<'r> Nemesis<'r> {
                 "{fault:?}: node {target}, sides {:?}",
                 nodes.split_at(several)
             ))?;
-            if self.inject(fault, &roles, &nodes, several, &mut rng)? {
-                *self.counts.entry(fault).or_default() += 1;
+            if self.inject(fault, &roles, &nodes, several, rng)? {
+                *self.report.faults.entry(fault).or_default() += 1;
                 std::thread::sleep(pause);
             } else {
                 self.note("not possible")?;
             }
         }
-        nodes.shuffle(&mut rng);
-        self.heal(&nodes)
+        Ok(())
     }
 
     fn choose_roles(&self, rng: &mut SmallRng) -> EpisodeRoles {
@@ -103,6 +156,7 @@ impl<'r> Nemesis<'r> {
         let primary = self.machines.primary(shard).unwrap_or(nodes[0]);
         nodes.retain(|node| *node != primary);
         EpisodeRoles {
+            shard,
             primary,
             replica: nodes[rng.random_range(0..nodes.len())],
             leader: self.machines.cluster.leader().unwrap_or(0),
@@ -123,6 +177,11 @@ impl<'r> Nemesis<'r> {
         let network = machines.cluster.network()?;
         let (target, others) = (nodes[0], &nodes[1..]);
         let (side, other_side) = nodes.split_at(several);
+        let (zone, other_zones): (Vec<usize>, Vec<usize>) = nodes
+            .iter()
+            .partition(|node| machines.zones[**node] == machines.zones[target]);
+        let may_cut_all_power = self.settings.schedule == FaultSchedule::Overlapping
+            && self.settings.persistence == PersistenceMode::Always;
         let slot = GROUP_SLOTS[rng.random_range(0..GROUP_SLOTS.len())];
         let (coin, fraction): (bool, f64) = rng.random();
         let pairs = (0..nodes.len()).flat_map(|a| (0..nodes.len()).map(move |b| (a, b)));
@@ -135,6 +194,10 @@ impl<'r> Nemesis<'r> {
                 machines.kill(&[target])?;
                 machines.heal(target)?;
             }
+            ClusterFault::Shutdown => machines.shut_down(target)?,
+            ClusterFault::KillZone => return machines.kill(&zone),
+            ClusterFault::IsolateZone => network.part(&zone, &other_zones),
+            ClusterFault::LateReplica => return self.delay_replicas_and_kill(roles),
             ClusterFault::Stop => return machines.stop(target),
             ClusterFault::Isolate => network.part(&[target], others),
             ClusterFault::Split => network.part(side, other_side),
@@ -161,12 +224,15 @@ impl<'r> Nemesis<'r> {
             ClusterFault::SlowDisk => {
                 return machines.slow_disk(target, Duration::from_millis(1500).mul_f64(fraction));
             }
+            ClusterFault::HungDisk => return machines.hang_disk(target),
             ClusterFault::TornFile => return machines.tear_file(target, fraction),
-            ClusterFault::PowerLoss if !self.settings.syncs_always => self.lose_one_copy(target)?,
+            ClusterFault::PowerLoss if !may_cut_all_power => machines.lose_power(&[target])?,
             ClusterFault::PowerLoss => {
                 machines.lose_power(if coin { nodes } else { &side[..several - 1] })?
             }
-            ClusterFault::ReplaceNode => return machines.replace_node(target),
+            ClusterFault::ReturnEmpty => self.replace_files(target, RemainingFiles::ClusterFile, coin)?,
+            ClusterFault::ReturnOldCopy => self.replace_files(target, RemainingFiles::OldCopy, coin)?,
+            ClusterFault::ReplaceNode => self.replace_files(target, RemainingFiles::Nothing, coin)?,
             ClusterFault::MigrateSlot => return Ok(machines.migrate_slot(slot)),
             ClusterFault::MigrateKeys => return machines.migrate_keys(slot),
             ClusterFault::PlannedFailover => return Ok(machines.planned_failover(roles.replica)),
@@ -174,32 +240,45 @@ impl<'r> Nemesis<'r> {
         Ok(true)
     }
 
-    /// Simulates a power loss on a node that has unsynced writes.
-    ///
-    /// These writes survive only if a replica has them too. The function therefore raises `replica-lag-max` first, so
-    /// that the replicas stay in the in-sync set even if the test machine stalls.
-    fn lose_one_copy(&mut self, node: usize) -> Result<()> {
-        let setting = self.machines.command(node, "CONFIG GET replica-lag-max")?;
-        let usual = setting.elements().and_then(|pair| pair.get(1)?.text());
-        self.machines.on_all("CONFIG SET replica-lag-max 10000");
-        self.machines.recover()?;
+    fn delay_replicas_and_kill(&mut self, roles: &EpisodeRoles) -> Result<bool> {
+        let mut stopped = Vec::new();
+        for node in self.machines.shards[roles.shard].clone() {
+            if node != roles.primary && self.machines.stop(node)? {
+                stopped.push(node);
+            }
+        }
+        std::thread::sleep(self.settings.failover_time.mul_f64(0.8));
+        stopped
+            .iter()
+            .try_for_each(|node| self.machines.cluster.resume(*node))?;
+        std::thread::sleep(self.settings.failover_time);
         self.clients.burst();
-        self.machines.lose_power(&[node])?;
-        if let Some(usual) = usual {
-            self.machines
-                .on_all(&format!("CONFIG SET replica-lag-max {usual}"));
+        self.machines.kill(&[roles.primary])
+    }
+
+    /// Kills a node and replaces its files. If the node `returns_at_once`, it is back before its failure is detected.
+    fn replace_files(&mut self, node: usize, files: RemainingFiles, returns_at_once: bool) -> Result<()> {
+        self.machines.replace_files(node, files)?;
+        if returns_at_once {
+            self.note("it returns at once")?;
+            self.machines.heal(node)?;
         }
         Ok(())
     }
 
-    fn heal(&mut self, nodes: &[usize]) -> Result<()> {
+    fn heal(&mut self, rng: &mut SmallRng) -> Result<()> {
+        let mut nodes: Vec<usize> = (0..self.machines.cluster.count()).collect();
+        nodes.shuffle(rng);
         self.note(&format!("healing {nodes:?}"))?;
         self.machines.cluster.network()?.heal_all();
-        for &node in nodes {
+        for node in nodes {
             self.machines.cluster.network()?.slow(node, Duration::ZERO);
             self.machines.heal(node)?;
         }
-        Ok(())
+        match self.machines.new_node.take() {
+            Some(node) => self.machines.join_as_new(node),
+            None => Ok(()),
+        }
     }
 
     /// Writes a journal line with two timestamps. The elapsed time matches the timestamps in the history. The

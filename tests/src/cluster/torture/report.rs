@@ -1,6 +1,6 @@
 //! The result of one or more torture runs.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -10,6 +10,8 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::ClusterFault;
+use super::plan::PlannedFault;
+use super::probes::FaultEffect;
 use crate::failover::median_and_worst;
 use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, RecordedCall};
 
@@ -18,6 +20,12 @@ use crate::history::{self, Anomaly, AnomalyKind, CallOutcome, ClientOperation, R
 pub struct TortureReport {
     /// Time from the first group of faults to the last.
     pub duration: Duration,
+    /// Number of completed episodes.
+    pub episodes: usize,
+    /// The errors that ended runs early. The history of such a run is not checked.
+    pub failures: Vec<String>,
+    /// The effect of each single fault, in order.
+    pub(super) outages: Vec<Outage>,
     /// Number of injected faults of each kind.
     pub faults: BTreeMap<ClusterFault, usize>,
     /// Number of processes that ended without being killed.
@@ -37,14 +45,32 @@ pub struct TortureReport {
     pub loss_windows: Vec<Duration>,
 }
 
+/// The effect of one single fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outage {
+    pub fault: PlannedFault,
+    pub effect: FaultEffect,
+    /// True if a slot could not be written for longer than the limit.
+    pub is_too_long: bool,
+}
+
 impl TortureReport {
-    /// Returns `true` if there was no anomaly and no crash.
+    /// Returns `true` if the runs finished without an anomaly, a crash, or an outage over the limit.
     pub fn is_clean(&self) -> bool {
-        self.anomalies.is_empty() && self.crashes == 0
+        self.failures.is_empty()
+            && self.anomalies.is_empty()
+            && self.crashes == 0
+            && self
+                .outages
+                .iter()
+                .all(|outage| !outage.is_too_long && !outage.effect.has_lost)
     }
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: Self) {
+        self.episodes += other.episodes;
+        self.failures.extend(other.failures);
+        self.outages.extend(other.outages);
         self.duration += other.duration;
         self.crashes += other.crashes;
         self.writes += other.writes;
@@ -61,22 +87,19 @@ impl TortureReport {
     }
 
     /// Checks a history. If it has anomalies, writes them and the history to the folder `output`.
-    pub(super) fn from_history(history: &[RecordedCall], output: &Path) -> Result<Self> {
+    pub(super) fn check_history(&mut self, history: &[RecordedCall], output: &Path) -> Result<()> {
         let anomalies = history::check(history);
-        let mut report = Self {
-            loss_windows: loss_windows(history, &anomalies),
-            ..Self::default()
-        };
+        self.loss_windows = loss_windows(history, &anomalies);
         for call in history {
             match call.outcome {
-                CallOutcome::Answered if call.operation.is_write() => report.writes += 1,
-                CallOutcome::Answered => report.reads += 1,
-                CallOutcome::Failed => report.failed += 1,
-                CallOutcome::Unknown => report.unknown += 1,
+                CallOutcome::Answered if call.operation.is_write() => self.writes += 1,
+                CallOutcome::Answered => self.reads += 1,
+                CallOutcome::Failed => self.failed += 1,
+                CallOutcome::Unknown => self.unknown += 1,
             }
         }
         for anomaly in &anomalies {
-            *report.anomalies.entry(anomaly.kind).or_default() += 1;
+            *self.anomalies.entry(anomaly.kind).or_default() += 1;
         }
         let lines = anomalies
             .iter()
@@ -85,7 +108,7 @@ impl TortureReport {
         if !anomalies.is_empty() {
             write_lines(&output.join("history.log"), history.iter().map(describe))?;
         }
-        Ok(report)
+        Ok(())
     }
 }
 
@@ -117,8 +140,55 @@ impl fmt::Display for TortureReport {
                 self.loss_windows.len()
             )?;
         }
-        Ok(())
+        if !self.outages.is_empty() {
+            write!(f, ", unavailable: {}", summary(self.outages.iter()))?;
+        }
+        self.failures
+            .iter()
+            .try_for_each(|failure| write!(f, "\n  did not finish: {failure}"))
     }
+}
+
+/// Returns a Markdown table with a row for each kind of single fault, and a column for each named report.
+pub fn outage_table(reports: &[(String, TortureReport)]) -> String {
+    let outages = reports.iter().flat_map(|(_, report)| &report.outages);
+    let faults: BTreeSet<PlannedFault> = outages.map(|outage| outage.fault).collect();
+    let mut table = "| unavailable after | target |".to_owned();
+    table.extend(reports.iter().map(|(name, _)| format!(" {name} |")));
+    table += &format!("\n|{}", "---|".repeat(2 + reports.len()));
+    for fault in faults {
+        table += &format!("\n| {:?} | {:?} |", fault.0, fault.1);
+        for (_, report) in reports {
+            let outages = report.outages.iter().filter(|outage| outage.fault == fault);
+            table += &format!(" {} |", summary(outages));
+        }
+    }
+    table
+}
+
+fn summary<'o>(outages: impl Iterator<Item = &'o Outage> + Clone) -> String {
+    let seconds = outages
+        .clone()
+        .map(|outage| outage.effect.unavailable.as_secs_f64());
+    let count = seconds.clone().count();
+    if count == 0 {
+        return "not run".to_owned();
+    }
+    let (mean, worst) = (
+        seconds.clone().sum::<f64>() / count as f64,
+        seconds.fold(0.0, f64::max),
+    );
+    let mut text = format!("{mean:.2} s (worst of {count}: {worst:.2} s)");
+    let mut add = |what: &str, applies: fn(&Outage) -> bool| {
+        let count = outages.clone().filter(|outage| applies(outage)).count();
+        if count > 0 {
+            text += &format!(", {count} {what}");
+        }
+    };
+    add("over the limit", |outage| outage.is_too_long);
+    add("lost writes", |outage| outage.effect.has_lost);
+    add("erased a copy", |outage| outage.effect.has_erased);
+    text
 }
 
 fn loss_windows(history: &[RecordedCall], anomalies: &[Anomaly]) -> Vec<Duration> {

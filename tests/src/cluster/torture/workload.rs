@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use super::TortureSettings;
 use super::caller::{GROUP_SLOTS, RecordingClient};
 use crate::cluster::Cluster;
-use crate::history::{ClientOperation, ListStep, ObjectId, RecordedCall};
+use crate::history::{CallOutcome, ClientOperation, ListStep, ObjectId, RecordedCall};
 use crate::wait::wait_for;
 
 const CLIENTS: usize = 18;
@@ -31,6 +31,8 @@ pub(super) struct TortureClients {
     control: Arc<ClientControl>,
     threads: Vec<JoinHandle<Result<Vec<RecordedCall>>>>,
     final_reader: RecordingClient,
+    /// True if a read may show a write that is never acknowledged.
+    allows_dirty_reads: bool,
 }
 
 struct ClientControl {
@@ -72,6 +74,7 @@ impl TortureClients {
         Self {
             threads: (0..CLIENTS).map(spawn).collect(),
             final_reader: client_on(cluster.clients()),
+            allows_dirty_reads: settings.requires_replica,
             control,
         }
     }
@@ -97,6 +100,9 @@ impl TortureClients {
                     .join()
                     .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?,
             );
+        }
+        if self.allows_dirty_reads {
+            remove_possibly_dirty_reads(&mut history);
         }
         let mut read = |operation: ClientOperation| {
             wait_for("a final read is answered", || {
@@ -188,10 +194,72 @@ impl ClientControl {
     }
 }
 
+/// Removes the reads that may have seen a write with an unknown outcome. With `min-in-sync-replicas`, a primary whose
+/// replica is late can show such a write, and a failover then removes it (ADR 0048). The write's fate is decided once
+/// its slot has acknowledged a later write.
+fn remove_possibly_dirty_reads(history: &mut Vec<RecordedCall>) {
+    let group = |call: &RecordedCall| call.operation.object().group;
+    let is_read = |call: &RecordedCall| {
+        !call.operation.is_write()
+            || (call.is_answered() && matches!(call.operation, ClientOperation::Pop(_, None)))
+    };
+    let writes = || history.iter().filter(|call| !is_read(call));
+    let undecided: Vec<(usize, u64, u64)> = writes()
+        .filter(|write| write.outcome == CallOutcome::Unknown)
+        .map(|write| {
+            let later = writes().filter(|next| {
+                next.is_answered() && group(next) == group(write) && next.start_us > write.end_us
+            });
+            (
+                group(write),
+                write.start_us,
+                later.map(|next| next.end_us).min().unwrap_or(u64::MAX),
+            )
+        })
+        .collect();
+    history.retain(|call| {
+        let overlaps = |&(slot, from_us, to_us): &(usize, u64, u64)| {
+            slot == group(call) && call.end_us >= from_us && call.start_us <= to_us
+        };
+        !(call.is_answered() && is_read(call) && undecided.iter().any(overlaps))
+    });
+}
+
 /// Maps an object ID to a pair of list IDs. Object number `n` corresponds to the lists `2n` and `2n + 1`.
 fn lists(id: ObjectId) -> [ObjectId; 2] {
     [0, 1].map(|nth| ObjectId {
         number: 2 * id.number + nth,
         ..id
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reads_beside_an_undecided_write_are_removed() {
+        let [id, other] = [0, 1].map(|group| ObjectId { group, number: 0 });
+        let calls = [
+            (ClientOperation::Read(id, 0), CallOutcome::Answered),
+            (ClientOperation::Write(id, 1), CallOutcome::Unknown),
+            (ClientOperation::Read(other, 0), CallOutcome::Answered),
+            (ClientOperation::Pop(id, None), CallOutcome::Answered),
+            (ClientOperation::Read(id, 1), CallOutcome::Answered),
+            (ClientOperation::Write(id, 2), CallOutcome::Answered),
+            (ClientOperation::Read(id, 1), CallOutcome::Answered),
+        ];
+        let record = |(at, (operation, outcome)): (u64, _)| RecordedCall {
+            start_us: 10 * at,
+            end_us: 10 * at + 5,
+            operation,
+            outcome,
+        };
+        let mut history: Vec<_> = (0u64..).zip(calls).map(record).collect();
+        remove_possibly_dirty_reads(&mut history);
+        assert_eq!(
+            Vec::from_iter(history.iter().map(|call| call.start_us)),
+            [0, 10, 20, 50, 60]
+        );
+    }
 }
