@@ -94,6 +94,19 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
 }
 
 #[test]
+fn import_mode_refuses_writes_instead_of_evicting() -> Result<()> {
+    let server = start("allkeys-lru")?;
+    let mut client = server.connect()?;
+    client.command("SET kept 1")?;
+    client.command("CONFIG SET import-mode yes")?;
+    client.command("CONFIG SET maxmemory 1")?;
+    let reply = client.command("SET k v")?;
+    ensure!(format!("{reply:?}").contains("OOM"), "{reply:?}");
+    assert_eq!(client.command("DBSIZE")?.integer(), Some(1));
+    Ok(())
+}
+
+#[test]
 fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let server = start("allkeys-lru")?;
     let (reader, mut writer) = connect_to_different_workers(&server)?;

@@ -277,6 +277,7 @@ fn memory_of_a_running_script_evicts_no_keys() -> Result<()> {
     wait_until("the script holds its memory", || {
         Ok(server.log().contains("holding"))
     })?;
+    ensure!(number(&mut client, "memory", "used_memory")? > maxmemory);
     assert_eq!(client.command("SET other 1")?, Reply::ok());
     assert_eq!(client.command("EXISTS kept")?, Reply::Integer(1));
     wait_until("the script is killed", || {

@@ -223,18 +223,6 @@ fn only_the_import_source_sees_expired_keys() {
 }
 
 #[test]
-fn import_mode_refuses_writes_instead_of_evicting() {
-    let mut fixture = ServerFixture::new();
-    let mut client = fixture.session();
-    fixture.run(
-        &mut client,
-        "SET kept 1\nCONFIG SET import-mode yes maxmemory-policy allkeys-lru maxmemory 1",
-    );
-    assert!(fixture.run(&mut client, "SET k v").starts_with("-OOM"));
-    assert_eq!(fixture.run(&mut client, "DBSIZE"), ":1 ");
-}
-
-#[test]
 fn all_of_cluster_is_switched_off() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
