@@ -48,6 +48,11 @@ impl SparseArray {
         self.chunks.values().map(Arc::as_ref)
     }
 
+    /// Copies the chunks that this array shares with a clone.
+    pub(crate) fn unshare(&mut self) {
+        (self.chunks.values_mut()).for_each(|chunk| _ = Arc::make_mut(chunk));
+    }
+
     pub(crate) fn get(&self, index: u64) -> Option<&[u8]> {
         let (_, chunk) = self.chunks.range(..=index).next_back()?;
         chunk.find(index).ok().map(|position| chunk.value(position))

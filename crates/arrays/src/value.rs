@@ -34,6 +34,12 @@ impl ExtensionValue for SparseArray {
         self.count()
     }
 
+    fn deep_copy(&self) -> Extension {
+        let mut copy = self.clone();
+        copy.unshare();
+        Extension::new(copy)
+    }
+
     fn duplicate(&self) -> Extension {
         Extension::new(self.clone())
     }

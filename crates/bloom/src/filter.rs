@@ -254,6 +254,12 @@ impl ExtensionValue for BloomFilter {
         self.layers.len()
     }
 
+    fn deep_copy(&self) -> Extension {
+        let mut copy = self.clone();
+        copy.layers.iter_mut().for_each(|layer| _ = layer.bits_mut());
+        Extension::new(copy)
+    }
+
     fn duplicate(&self) -> Extension {
         Extension::new(self.clone())
     }

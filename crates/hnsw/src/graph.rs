@@ -69,6 +69,11 @@ impl Graph {
         }
     }
 
+    /// Copies the memory that this graph shares with a clone.
+    pub fn unshare(&mut self) {
+        self.nodes.unshare();
+    }
+
     /// Returns the highest non-empty layer, or 0 if the graph is empty.
     pub fn max_level(&self) -> usize {
         self.entry.map_or(0, |entry| self.level(entry))

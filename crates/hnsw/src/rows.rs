@@ -46,6 +46,11 @@ impl<T: Clone> SharedRows<T> {
         &self.chunks[chunk][items]
     }
 
+    /// Copies the chunks that this table shares with a clone.
+    pub fn unshare(&mut self) {
+        self.chunks.iter_mut().for_each(|chunk| _ = Arc::make_mut(chunk));
+    }
+
     /// Appends a row.
     ///
     /// # Panics

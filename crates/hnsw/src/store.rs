@@ -28,6 +28,11 @@ impl VectorStore {
         }
     }
 
+    /// Copies the memory that this store shares with a clone.
+    pub fn unshare(&mut self) {
+        self.rows.unshare();
+    }
+
     /// Returns the format of the vectors.
     pub fn format(&self) -> VectorFormat {
         self.format

@@ -87,6 +87,13 @@ impl ExtensionValue for JsonDocument {
         self.weight / NODE_WEIGHT
     }
 
+    fn deep_copy(&self) -> Extension {
+        Extension::new(Self {
+            root: JsonValue::copy_of(self.root()),
+            weight: self.weight,
+        })
+    }
+
     fn duplicate(&self) -> Extension {
         Extension::new(self.clone())
     }

@@ -264,6 +264,21 @@ impl ValueRef<'_> {
         }
     }
 
+    /// Returns a copy that shares no memory with this value.
+    pub fn deep_copy(&self) -> Value {
+        match self {
+            Self::Heap(h) => Value::Heap(Box::new(HeapStr::Shared(h.as_slice().to_vec().into()))),
+            Self::Extension(v) => Value::Extension(v.deep_copy()),
+            Self::Int(_)
+            | Self::Str { .. }
+            | Self::List(_)
+            | Self::Set(_)
+            | Self::Hash(_)
+            | Self::Zset(_)
+            | Self::Stream(_) => self.duplicate(),
+        }
+    }
+
     /// Returns a copy. Collections are copied element by element, and long strings are shared until modified.
     pub fn duplicate(&self) -> Value {
         match self {

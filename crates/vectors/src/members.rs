@@ -37,6 +37,16 @@ impl VectorMembers {
         self.rows.len()
     }
 
+    /// Copies everything that this table shares with a clone.
+    pub(crate) fn unshare(&mut self) {
+        for id in 0..self.len() {
+            let member = &mut self.rows[id];
+            member.name = (*member.name).into();
+            member.attributes = member.attributes.as_deref().map(Arc::from);
+        }
+        self.leaves.iter_mut().for_each(|leaf| _ = Arc::make_mut(leaf));
+    }
+
     /// Returns the number of elements that have attributes.
     pub(crate) fn with_attributes(&self) -> usize {
         self.with_attributes

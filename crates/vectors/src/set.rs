@@ -130,6 +130,17 @@ impl ExtensionValue for VectorSet {
         self.members.len() as usize
     }
 
+    fn deep_copy(&self) -> Extension {
+        let mut copy = self.clone();
+        copy.members.unshare();
+        copy.vectors.unshare();
+        copy.graph.unshare();
+        if let Some(projection) = &mut copy.projection {
+            projection.matrix = (*projection.matrix).into();
+        }
+        Extension::new(copy)
+    }
+
     fn duplicate(&self) -> Extension {
         Extension::new(self.clone())
     }

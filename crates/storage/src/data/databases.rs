@@ -7,11 +7,11 @@ use crate::effects::{DatabaseChange, Event, Garbage};
 use crate::value::{Kind, Value};
 
 impl Data<'_, '_> {
-    /// Returns a copy of a key's value, and its expiry. Long strings are shared copy-on-write.
+    /// Returns a copy of a key's value that shares no memory with it, and its expiry.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let (s, pos) = self.find(key)?;
         let entry = self.entry(s, pos);
-        Some((entry.value().duplicate(), entry.expire_at_ms()))
+        Some((entry.value().deep_copy(), entry.expire_at_ms()))
     }
 
     /// Records that the command has changed one more key. Unlike [`Data::changed`], this does not increment the dirty

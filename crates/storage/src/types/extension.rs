@@ -16,7 +16,10 @@ pub trait ExtensionValue: Any + Debug + Send + Sync {
     fn encoding(&self) -> &'static str;
     /// Returns the number of elements.
     fn elements(&self) -> usize;
-    /// Returns a copy for COPY or a snapshot. The shard is locked during this call, so a large value must share its
+    /// Returns a copy for COPY, which shares no memory with this value. Shared memory would count only once toward
+    /// `maxmemory`, although each key needs its own on a replica and after a restart.
+    fn deep_copy(&self) -> Extension;
+    /// Returns a copy for a snapshot. The shard is locked during this call, so a large value must share its
     /// memory with the copy (copy-on-write).
     fn duplicate(&self) -> Extension;
     /// Estimates how many bytes of new memory `duplicate` allocates. These bytes count toward `snapshot-buffer-limit`.
