@@ -552,6 +552,11 @@ fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
     for client in &mut waiting {
         client.send_raw(b"INCR {a}slow\r\nECHO second\r\n")?;
     }
+    // These commands visit every shard, so they wait too. They must not occupy all threads.
+    let mut visiting = (0..24).map(|_| server.connect()).collect::<Result<Vec<_>>>()?;
+    for (client, command) in visiting.iter_mut().zip(["INFO", "DBSIZE"].iter().cycle()) {
+        client.send(&[command])?;
+    }
     // The hash tag puts these keys in the same keyspace shard as the script's key.
     for count in 1..=100 {
         assert_eq!(integer(other.command("INCR {a}other")?)?, count);
@@ -573,6 +578,9 @@ fn a_slow_script_delays_only_the_clients_of_its_keys() -> Result<()> {
         assert_eq!(client.receive()?.text(), Some("second"));
     }
     assert_eq!(counts, (1..=30).collect());
+    for client in &mut visiting {
+        assert!(!client.receive()?.is_error());
+    }
     assert!(ask::number(&mut other, "server", "thread_takeovers")? > 0);
     Ok(())
 }

@@ -10,7 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_resp::Frame;
-use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, Keyspace, Locked, ShardSet};
 use smallvec::SmallVec;
 
 use crate::registry::{CommandEntry, KeyPlan};
@@ -81,8 +81,25 @@ pub(crate) fn lock<'k>(
                 Err(shard) => *awaited = awaited.or(keyspace.narrowing(shard).map(|number| (shard, number))),
             }
         }
+    } else if entry.keys == KeyPlan::ShardByShard && must_defer_scan(keyspace, awaited) {
+        return Err(match busy.load(Ordering::Acquire) {
+            true => LockFailure::BusyScript,
+            false => LockFailure::KeyInUse,
+        });
     }
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)
+}
+
+/// Returns `true` if a command that visits the shards in turn should be retried later, because it would be one more
+/// thread waiting for a slow command. It defers to only one slow command, so it cannot starve.
+#[cold]
+fn must_defer_scan(keyspace: &Keyspace, awaited: &mut Option<SlowCommandId>) -> bool {
+    if !keyspace.is_congested() {
+        return false;
+    }
+    let slow_command = |shard| Some((shard, keyspace.narrowing(shard)?));
+    *awaited = awaited.or_else(|| (0..keyspace.shard_count() as u16).find_map(slow_command));
+    awaited.is_some_and(|(shard, number)| keyspace.narrowing(shard) == Some(number))
 }
 
 /// If the command is likely to be slow, replaces the shard locks with locks on just the command's keys. Other clients

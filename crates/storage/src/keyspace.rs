@@ -67,6 +67,8 @@ pub struct Keyspace {
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
     contended: AtomicU64,
+    /// Number of threads that have been waiting for a shard lock for more than a millisecond.
+    stalled_threads: AtomicU64,
     /// Number of hashes with expiring fields, across all shards.
     timed_hashes: AtomicIsize,
     /// The slots that are being imported. Their keys are hidden from keyspace scans.
@@ -125,6 +127,7 @@ impl Keyspace {
             hasher: foldhash::fast::RandomState::default(),
             databases,
             contended: AtomicU64::new(0),
+            stalled_threads: AtomicU64::new(0),
             timed_hashes: AtomicIsize::new(0),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),

@@ -63,6 +63,15 @@ impl<'k> Call<'_, 'k> {
         self.request().reply_later(job)
     }
 
+    /// Returns a `Flow` that runs this command later if several threads are waiting for slow commands. A handler that
+    /// visits every shard calls this first, so that it does not occupy the remaining threads.
+    pub fn defer_while_congested(&mut self, args: Args<'_>) -> Option<Flow> {
+        /// After this time, the command waits for the locks, so that a series of slow commands cannot starve it.
+        const MAX_DEFERRAL: std::time::Duration = std::time::Duration::from_secs(30);
+        let is_congested = self.server.engine.keyspace.is_congested();
+        is_congested.then(|| self.request().retry(args, Some(MAX_DEFERRAL)))?
+    }
+
     /// Converts this call to the engine's request type.
     pub fn request(&mut self) -> ServerRequest<'_, 'k> {
         ServerRequest {

@@ -36,6 +36,9 @@ const INFO: ServerCommand = ServerCommand {
 };
 
 fn info(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    if let Some(flow) = call.defer_while_congested(args) {
+        return Ok(flow);
+    }
     let wanted: Vec<&[u8]> = args.from(1).collect();
     let server = Arc::clone(call.server);
     let snapshot = Snapshot::take(&server, call.w, call.locked.as_deref_mut());

@@ -191,7 +191,10 @@ fn malloc_stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
+fn doctor(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    if let Some(flow) = call.defer_while_congested(args) {
+        return Ok(flow);
+    }
     let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     let state = diagnosis::MemoryState {
@@ -210,7 +213,10 @@ fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 /// Handles MEMORY STATS. Memory for scripts, functions, replicas, cluster links and the AOF buffer is always reported
 /// as 0.
-fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
+fn stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+    if let Some(flow) = call.defer_while_congested(args) {
+        return Ok(flow);
+    }
     let server = Arc::clone(call.server);
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     let f = s.figures;

@@ -8,7 +8,7 @@ mod narrow;
 
 pub(super) use narrow::Remainder;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
@@ -22,6 +22,18 @@ const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Maximum number of times that a thread backs off while locking shards. A thread backs off when it needs a shard that
 /// a slow command has locked: it releases its other shards and retries. Without a limit, the thread could starve.
 const MAX_BACKOFFS: usize = 4;
+
+/// Number of threads that may wait for slow commands before [`Keyspace::is_congested`] returns `true`.
+const MAX_STALLED_THREADS: u64 = 2;
+
+/// Counts the calling thread in `Keyspace::stalled_threads` until it is dropped.
+struct StallGuard<'k>(&'k AtomicU64);
+
+impl Drop for StallGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 /// The reason a lock wait was abandoned.
 enum GaveUp {
@@ -95,6 +107,12 @@ enum Guards<'k> {
 }
 
 impl Keyspace {
+    /// Returns `true` if several threads are waiting for slow commands. A command that visits every shard should then be
+    /// retried later, because it would occupy one more of the threads that serve other clients (ADR 0038).
+    pub fn is_congested(&self) -> bool {
+        self.stalled_threads.load(Ordering::Relaxed) >= MAX_STALLED_THREADS
+    }
+
     /// Locks one shard, or returns `None` if it is already locked.
     #[inline]
     pub fn try_lock_one(&self, shard: u16) -> Option<Locked<'_>> {
@@ -221,11 +239,12 @@ impl Keyspace {
         give_up: Option<&AtomicBool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
         self.contended.fetch_add(1, Ordering::Relaxed);
-        let lock = &self.shards[shard].0;
+        let (lock, mut stall) = (&self.shards[shard].0, None);
         loop {
             if let Some(guard) = lock.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
                 return Ok(guard);
             }
+            stall.get_or_insert_with(|| self.note_stall());
             if give_up.is_some_and(|flag| flag.load(Ordering::Acquire)) {
                 return Err(GaveUp::Asked);
             }
@@ -240,11 +259,23 @@ impl Keyspace {
 
     #[inline]
     fn guard(&self, shard: usize) -> MutexGuard<'_, Shard> {
+        let guard = self.shards[shard].0.try_lock();
+        guard.unwrap_or_else(|| self.wait_without_limit(shard))
+    }
+
+    #[cold]
+    fn wait_without_limit(&self, shard: usize) -> MutexGuard<'_, Shard> {
+        self.contended.fetch_add(1, Ordering::Relaxed);
         let lock = &self.shards[shard].0;
-        lock.try_lock().unwrap_or_else(|| {
-            self.contended.fetch_add(1, Ordering::Relaxed);
+        lock.try_lock_for(GIVE_UP_CHECK_INTERVAL).unwrap_or_else(|| {
+            let _stall = self.note_stall();
             lock.lock()
         })
+    }
+
+    fn note_stall(&self) -> StallGuard<'_> {
+        self.stalled_threads.fetch_add(1, Ordering::Relaxed);
+        StallGuard(&self.stalled_threads)
     }
 }
 
