@@ -19,6 +19,18 @@
 /// Returns `true` if all of `text` matches `pattern`. With `nocase`, ASCII letters match case-insensitively, except for
 /// escaped letters inside a set.
 pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
+    matches_within(pattern, text, nocase, |_| true)
+}
+
+/// Works like [`matches()`], but limits the work. Calls `spend` with the number of pattern bytes that each step has read,
+/// and gives up with `false` as soon as `spend` returns `false`.
+#[inline]
+pub fn matches_within(
+    pattern: &[u8],
+    text: &[u8],
+    nocase: bool,
+    mut spend: impl FnMut(usize) -> bool,
+) -> bool {
     if text.is_empty() {
         return pattern.is_empty();
     }
@@ -34,18 +46,21 @@ pub fn matches(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
                 if after.is_empty() {
                     return true;
                 }
+                if !spend(1) {
+                    return false;
+                }
                 retry = Some((after, rest));
                 pattern = after;
                 continue;
             }
-            (Some(_), Some((&byte, next))) => match match_one(pattern, byte, nocase) {
-                Some(after) => {
-                    pattern = after;
-                    rest = next;
-                    true
+            (Some(_), Some((&byte, next))) => {
+                let (matched, after) = match_one(pattern, byte, nocase);
+                if !spend(pattern.len() - after.len()) {
+                    return false;
                 }
-                None => false,
-            },
+                (pattern, rest) = (after, next);
+                matched
+            }
             // The text ended before the pattern. Backtracking cannot help, because it would leave even less text.
             (Some(_), None) => return false,
             (None, Some(_)) => false,
@@ -82,19 +97,19 @@ fn next_start<'t>(after: &[u8], text: &'t [u8], nocase: bool) -> Option<&'t [u8]
 }
 
 /// Matches `byte` against the first item of `pattern`, which is not empty and does not start with `*`.
-/// Returns the pattern after that item, or `None` if the byte does not match.
-fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
+/// Returns whether the byte matches, and the pattern after that item.
+fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> (bool, &[u8]) {
     match pattern {
-        [b'?', after @ ..] => Some(after),
+        [b'?', after @ ..] => (true, after),
         [b'[', set @ ..] => match_set(set, byte, nocase),
-        [b'\\', literal, after @ ..] | [literal, after @ ..] => same(*literal, byte, nocase).then_some(after),
-        [] => None,
+        [b'\\', literal, after @ ..] | [literal, after @ ..] => (same(*literal, byte, nocase), after),
+        [] => (false, pattern),
     }
 }
 
-/// Matches `byte` against a character class. `set` starts just after the `[`. Returns the pattern after the class, or
-/// `None` if the byte does not match.
-fn match_set(set: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
+/// Matches `byte` against a character class. `set` starts just after the `[`. Returns whether the byte matches, and
+/// the pattern after the class.
+fn match_set(set: &[u8], byte: u8, nocase: bool) -> (bool, &[u8]) {
     let (negated, mut set) = match set {
         [b'^', rest @ ..] => (true, rest),
         rest => (false, rest),
@@ -121,7 +136,7 @@ fn match_set(set: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
             }
         }
     }
-    (found != negated).then_some(set)
+    (found != negated, set)
 }
 
 fn same(a: u8, b: u8, nocase: bool) -> bool {
@@ -154,7 +169,8 @@ mod tests {
             ([b'*', after @ ..], _) => (0..=text.len()).any(|n| naive(after, &text[n..], nocase)),
             (_, []) => false,
             (_, [byte, rest @ ..]) => {
-                match_one(pattern, *byte, nocase).is_some_and(|after| naive(after, rest, nocase))
+                let (matched, after) = match_one(pattern, *byte, nocase);
+                matched && naive(after, rest, nocase)
             }
         }
     }

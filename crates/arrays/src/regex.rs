@@ -33,7 +33,11 @@ pub(crate) enum RegexError {
 }
 
 /// A compiled pattern.
-pub(crate) struct ByteRegex(Regex);
+pub(crate) struct ByteRegex {
+    regex: Regex,
+    /// An upper bound on the size of the compiled pattern, to which the worst-case time per input byte is proportional.
+    pub(crate) compiled_bytes: usize,
+}
 
 impl ByteRegex {
     pub(crate) fn new(pattern: &[u8], nocase: bool) -> Result<Self, RegexError> {
@@ -49,21 +53,31 @@ impl ByteRegex {
             depth: 0,
         }
         .translate()?;
-        let regex = RegexBuilder::new(&translated)
-            .case_insensitive(nocase)
-            .dot_matches_new_line(true)
-            .size_limit(MAX_COMPILED_BYTES)
-            .nest_limit(MAX_NESTING)
-            .build()?;
-        Ok(Self(regex))
+        let compile = |compiled_bytes| {
+            let regex = RegexBuilder::new(&translated)
+                .case_insensitive(nocase)
+                .dot_matches_new_line(true)
+                .size_limit(compiled_bytes)
+                .nest_limit(MAX_NESTING)
+                .build()?;
+            Ok(Self {
+                regex,
+                compiled_bytes,
+            })
+        };
+        // `regex-lite` does not report the size of a compiled pattern, so try increasing limits.
+        let smaller = [2 << 10, 8 << 10, 32 << 10]
+            .into_iter()
+            .find_map(|bytes| compile(bytes).ok());
+        smaller.map_or_else(|| compile(MAX_COMPILED_BYTES), Ok)
     }
 
     /// Returns `true` if the pattern matches any part of `value`.
     pub(crate) fn is_match(&self, value: &[u8]) -> bool {
         match str::from_utf8(value) {
-            Ok(text) if text.is_ascii() => self.0.is_match(text),
+            Ok(text) if text.is_ascii() => self.regex.is_match(text),
             _ => self
-                .0
+                .regex
                 .is_match(&value.iter().copied().map(char::from).collect::<String>()),
         }
     }

@@ -42,7 +42,8 @@ const WRITE: Spec = Spec {
 
 const NOT_FOUND: &str = "ERR not found";
 
-/// Returns the maximum size of a filter, in bytes. Filters have the same size limit as strings, capped at 2 GiB.
+/// Returns the maximum size of a filter, in bytes. Filters have the same size limit as strings, capped at
+/// `command-memory-limit` and at 2 GiB.
 ///
 /// Only the 2 GiB cap applies to a command from the AOF or the primary, because that command has already succeeded,
 /// possibly under a higher configured limit.
@@ -51,6 +52,9 @@ fn max_bytes(ctx: &Ctx<'_, '_>) -> usize {
     if ctx.is_replaying() {
         FIXED_LIMIT_BYTES
     } else {
-        ctx.limits.max_string.min(FIXED_LIMIT_BYTES)
+        ctx.limits
+            .max_string
+            .min(ctx.memory_limit())
+            .min(FIXED_LIMIT_BYTES)
     }
 }

@@ -105,6 +105,15 @@ impl Ctx<'_, '_> {
         self.data.on_expired == OnExpired::Ignore
     }
 
+    /// Returns how many bytes the command may allocate if a short command can ask for much memory (ADR 0054). A command
+    /// that needs more fails with [`CmdError::MemoryLimit`]. A replayed command has no limit.
+    pub fn memory_limit(&self) -> usize {
+        match self.is_replaying() {
+            true => usize::MAX,
+            false => self.limits.command_memory_bytes,
+        }
+    }
+
     /// Replies with an integer and finishes the command.
     #[inline]
     pub fn done_int(&mut self, n: i64) -> CmdResult {

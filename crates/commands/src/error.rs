@@ -14,6 +14,9 @@ pub enum CmdError {
     /// Invalid combination of arguments.
     #[error("ERR syntax error")]
     Syntax,
+    /// The command needs more memory than `Ctx::memory_limit` allows.
+    #[error("ERR the command needs more memory than command-memory-limit allows")]
+    MemoryLimit,
     /// Not a 64-bit signed integer.
     #[error("ERR value is not an integer or out of range")]
     NotInteger,

@@ -27,6 +27,8 @@ pub struct Limits {
     pub hll_sparse_max_bytes: usize,
     /// Maximum length of a string value, in bytes (`proto-max-bulk-len`).
     pub max_string: usize,
+    /// The memory budget of one command, in bytes (`command-memory-limit`). Handlers use `Ctx::memory_limit`.
+    pub command_memory_bytes: usize,
     /// True if `maxmemory-policy` is an LFU policy. Affects OBJECT FREQ and OBJECT IDLETIME.
     pub lfu: bool,
     /// `lfu-decay-time` in minutes.
@@ -63,6 +65,7 @@ impl Default for Limits {
             stream: StreamLimits::default(),
             hll_sparse_max_bytes: 3000,
             max_string: 512 * 1024 * 1024,
+            command_memory_bytes: 512 * 1024 * 1024,
             lfu: false,
             lfu_decay_minutes: 1,
             rdb_compression: true,

@@ -307,6 +307,9 @@ table! {
          the handoff is retried.");
     ClusterSlotStatsEnabled => Directive::new("cluster-slot-stats-enabled", Flags(SLOT_STATS), "no",
         "Track time and bytes per slot for CLUSTER SLOT-STATS. Every value except `no` tracks both.");
+    CommandMemoryLimit => Directive::new("command-memory-limit", memory(0), "0",
+        "Maximum memory that one JSON, array, vector set or Bloom filter command may need, and that one key may \
+         take in search indexes. 0 means a quarter of maxmemory or of the container's memory, from 16 MiB to 512 MiB.");
     CommandlogLargeReplyMaxLen => Directive::new("commandlog-large-reply-max-len", int(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");
     CommandlogLargeRequestMaxLen => Directive::new("commandlog-large-request-max-len", int(0, LONG_MAX), "128",
@@ -598,14 +601,19 @@ table! {
         "Maximum number of terms to which one prefix, suffix, wildcard or fuzzy term of a query expands.");
     SearchMaxSearchResults => Directive::new("search-max-search-results", int(0, LONG_MAX), "1000000",
         "Maximum number of results that FT.SEARCH returns.");
+    SearchMaxTimeout => Directive::new("search-max-timeout", int(0, LONG_MAX), "60000",
+        "Milliseconds up to which the TIMEOUT argument of a query can exceed search-timeout; 0 means no limit.");
     SearchMinPrefix => Directive::new("search-min-prefix", int(1, LONG_MAX), "2",
         "Minimum number of characters in a prefix, suffix or infix term of a query.");
     SearchOnTimeout => Directive::new("search-on-timeout", Choice(SearchOnTimeout::CHOICES), "fail",
         "What a query does when it times out: `fail` replies with an error, `return` with the results so far.");
     SearchQueryMemoryLimit => Directive::new("search-query-memory-limit", memory(0), "1073741824",
-        "Maximum memory for the results of one query or cursor; 0 means no limit.");
+        "Maximum memory of one query; 0 leaves only search-total-memory-limit.");
     SearchTimeout => Directive::new("search-timeout", int(0, LONG_MAX), "5000",
         "Milliseconds that a query may take unless it has a TIMEOUT argument; 0 means no limit.");
+    SearchTotalMemoryLimit => Directive::new("search-total-memory-limit", memory(0), "0",
+        "Maximum memory of all queries and cursors, in addition to maxmemory. One query, or one user's cursors, may \
+         take half of what is left. 0 means half of maxmemory or a quarter of the container's memory, at least 32 MiB.");
     ServerCpulist => Directive::new("server_cpulist", Text, "",
         "CPUs for the workers.").fixed().ignored("the OS schedules the workers")
         .alias("server-cpulist");

@@ -11,7 +11,8 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
 
 pub use budget::{PathTooComplex, WorkBudget};
 pub use parse::PathSyntaxError;
@@ -20,6 +21,12 @@ use crate::document::{JsonDocument, NodeAddress};
 use crate::value::JsonNode;
 use select::PathWalk;
 use syntax::{PathSegment, PathSelector};
+
+/// Memory charged for each node that a read selects, in bytes. It includes the spare capacity of the list.
+const BYTES_PER_READ_NODE: usize = 2 * size_of::<JsonNode<'_>>();
+/// Memory charged for each node that a write selects, in bytes. It covers the match, the planned change and the result,
+/// but not the positions in the node's address.
+const BYTES_PER_WRITTEN_NODE: usize = 192;
 
 /// A parsed path.
 #[derive(Clone, Debug)]
@@ -126,9 +133,9 @@ impl JsonPath {
         budget: &mut WorkBudget,
     ) -> Result<Vec<JsonNode<'a>>, PathTooComplex> {
         let mut nodes = Vec::new();
-        PathWalk::new(document.root(), budget).run(&self.segments, &mut |_, node| {
+        collect(&self.segments, document, budget, |_, node| {
             nodes.push(node);
-            ControlFlow::Continue(())
+            BYTES_PER_READ_NODE
         })?;
         Ok(nodes)
     }
@@ -140,6 +147,30 @@ impl JsonPath {
         budget: &mut WorkBudget,
     ) -> Result<PathMatches<'a>, PathTooComplex> {
         locate(&self.segments, document, budget)
+    }
+
+    /// Returns the selected nodes that are not inside another selected node, in document order and without duplicates.
+    pub(crate) fn locate_outermost<'a>(
+        &self,
+        document: &'a JsonDocument,
+        budget: &mut WorkBudget,
+    ) -> Result<PathMatches<'a>, PathTooComplex> {
+        let mut found = BTreeMap::<NodeAddress, _>::new();
+        // A walk usually reaches a node before its descendants, so most nested nodes are never stored.
+        collect(&self.segments, document, budget, |positions, node| {
+            let mut earlier = found.range::<[u32], _>((Bound::Unbounded, Bound::Included(positions)));
+            if earlier
+                .next_back()
+                .is_some_and(|(outer, _)| positions.starts_with(outer))
+            {
+                return 0;
+            }
+            found.insert(NodeAddress::from_slice(positions), node);
+            BYTES_PER_WRITTEN_NODE + size_of_val(positions)
+        })?;
+        let mut matches: PathMatches<'a> = found.into_iter().collect();
+        matches.dedup_by(|later, kept| later.0.starts_with(&kept.0));
+        Ok(matches)
     }
 
     /// Returns the member name at the end of the path, such as `b` for `$.a.b`. Returns `None` if the last segment is
@@ -170,9 +201,25 @@ fn locate<'a>(
     budget: &mut WorkBudget,
 ) -> Result<PathMatches<'a>, PathTooComplex> {
     let mut matches = Vec::new();
-    PathWalk::new(document.root(), budget).run(segments, &mut |positions, node| {
+    collect(segments, document, budget, |positions, node| {
         matches.push((NodeAddress::from_slice(positions), node));
-        ControlFlow::Continue(())
+        BYTES_PER_WRITTEN_NODE + size_of_val(positions)
     })?;
     Ok(matches)
+}
+
+/// Passes each selected node and its address to `store`, which returns the bytes to charge to `budget`.
+fn collect<'a>(
+    segments: &[PathSegment],
+    document: &'a JsonDocument,
+    budget: &mut WorkBudget,
+    mut store: impl FnMut(&[u32], JsonNode<'a>) -> usize,
+) -> Result<(), PathTooComplex> {
+    let mut bytes_left = Some(budget.memory_bytes);
+    PathWalk::new(document.root(), budget).run(segments, &mut |positions, node| {
+        bytes_left = bytes_left.and_then(|left| left.checked_sub(store(positions, node)));
+        bytes_left.map_or(ControlFlow::Break(()), |_| ControlFlow::Continue(()))
+    })?;
+    budget.memory_bytes = bytes_left.ok_or(PathTooComplex::Memory)?;
+    Ok(())
 }

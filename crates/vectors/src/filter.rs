@@ -9,6 +9,7 @@ mod tests;
 mod value;
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use lexer::FilterToken;
 use value::{FilterOperator, FilterValue};
@@ -17,6 +18,14 @@ use value::{FilterOperator, FilterValue};
 const MAX_SOURCE_BYTES: usize = 1 << 20;
 /// Maximum number of tokens in an expression. A list counts as one token.
 const MAX_TOKENS: usize = 4096;
+
+/// Steps of work that one command may spend on its filter, in addition to the allowance for each element. A step is
+/// roughly the cost of reading one byte of JSON.
+const BASE_STEPS: usize = 1 << 26;
+/// Steps allowed for each tested element.
+const STEPS_PER_ELEMENT: usize = 16 << 10;
+/// Steps allowed for each byte of the attributes of a tested element.
+const STEPS_PER_ATTRIBUTE_BYTE: usize = 32;
 
 /// The reason why an expression does not compile.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,6 +41,8 @@ pub(crate) struct AttributeFilter<'a> {
     steps: Vec<FilterStep<'a>>,
     /// The distinct names of the fields that the expression reads.
     fields: Vec<&'a [u8]>,
+    /// The steps of work that are left, or `None` if the limit has been exceeded.
+    steps_left: Cell<Option<usize>>,
 }
 
 #[derive(Debug)]
@@ -52,7 +63,10 @@ impl<'a> AttributeFilter<'a> {
         if tokens.len() > MAX_TOKENS {
             return Err(FilterError::TooLong);
         }
-        let mut filter = Self::default();
+        let mut filter = Self {
+            steps_left: Cell::new(Some(BASE_STEPS)),
+            ..Self::default()
+        };
         // The operators that wait for their right operand. `None` marks an open parenthesis.
         let mut pending = Vec::new();
         for token in tokens {
@@ -79,16 +93,31 @@ impl<'a> AttributeFilter<'a> {
     }
 
     /// Evaluates the expression on the JSON `attributes`. Returns `false` if the expression uses a missing or invalid
-    /// field.
+    /// field, or if the filter has exceeded its work limit.
     pub(crate) fn matches(&self, attributes: &[u8]) -> bool {
+        let allowance = STEPS_PER_ELEMENT + STEPS_PER_ATTRIBUTE_BYTE * attributes.len();
+        (self.steps_left).set(self.steps_left.get().map(|steps| steps + allowance));
         self.evaluate(attributes).unwrap_or(false)
+    }
+
+    /// Returns `true` if the work limit was exceeded. The results of [`Self::matches`] are then invalid.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.steps_left.get().is_none()
+    }
+
+    fn spend(&self, steps: usize) -> Option<()> {
+        self.steps_left.set(self.steps_left.get()?.checked_sub(steps));
+        self.steps_left.get().map(drop)
     }
 
     fn evaluate(&self, attributes: &[u8]) -> Option<bool> {
         let fields: Vec<_> = self
             .fields
             .iter()
-            .map(|name| json::field(attributes, name))
+            .map(|name| {
+                self.spend(attributes.len())
+                    .and_then(|()| json::field(attributes, name))
+            })
             .collect::<Option<_>>()?;
         let mut stack: Vec<Cow<'_, FilterValue<'_>>> = Vec::new();
         for step in &self.steps {
@@ -97,6 +126,7 @@ impl<'a> AttributeFilter<'a> {
                 FilterStep::Field(index) => Cow::Borrowed(&fields[*index]),
                 FilterStep::Apply(operator) => {
                     let first = stack.len() - operator.arity();
+                    self.spend(stack[first..].iter().map(|operand| operand.steps()).sum())?;
                     let result = operator.apply(&stack[first], stack.last()?);
                     stack.truncate(first);
                     Cow::Owned(FilterValue::Number(result))

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_commands::error::CmdError;
+
 /// Maximum number of entries in a new matrix (64 MiB). Without this limit, one VADD of 256 KiB could allocate 16 GiB.
 const MAX_ENTRIES: usize = 1 << 24;
 
@@ -14,11 +16,19 @@ pub(crate) struct Projection {
 
 impl Projection {
     /// Creates the same projection as Redis 8.8: the upper left corner of a Hadamard matrix, multiplied by a scale
-    /// factor. Returns `None` if the matrix would be too large.
-    pub(crate) fn hadamard(input_dimensions: usize, output_dimensions: usize) -> Option<Self> {
+    /// factor. Fails if the matrix would have too many entries, or more than `max_bytes`.
+    pub(crate) fn hadamard(
+        input_dimensions: usize,
+        output_dimensions: usize,
+        max_bytes: usize,
+    ) -> Result<Self, CmdError> {
         let entries = input_dimensions
             .checked_mul(output_dimensions)
-            .filter(|&n| n <= MAX_ENTRIES)?;
+            .filter(|&n| n <= MAX_ENTRIES)
+            .ok_or(CmdError::msg("ERR projection matrix is too large"))?;
+        if entries * size_of::<f32>() > max_bytes {
+            return Err(CmdError::MemoryLimit);
+        }
         let scale = 1.0 / (input_dimensions as f32).sqrt();
         let entry = |index: usize| {
             let (row, column) = (index / input_dimensions, index % input_dimensions);
@@ -28,7 +38,7 @@ impl Projection {
                 -scale
             }
         };
-        Some(Self {
+        Ok(Self {
             input_dimensions,
             matrix: (0..entries).map(entry).collect(),
         })

@@ -1,10 +1,13 @@
 //! ARGET, ARMGET, ARGETRANGE and ARSCAN. A range is read backward if its start is greater than its end.
 
+use std::cell::LazyCell;
+
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, Spec};
+use holdfast_storage::types::extension::ExtensionValue;
 
 use super::syntax::{KEY, READ, parse_index, parse_limit, write_elements, write_slot};
 use crate::array::SparseArray;
@@ -81,11 +84,17 @@ fn arget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 }
 
 fn armget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
+    let max_end = ctx.reply.len().saturating_add(ctx.memory_limit());
     let array = ctx.data.read::<SparseArray>(args.get(1))?;
+    // The reply may exceed the limit by the size of the array, so only repeated indexes can make the command fail.
+    let array_bytes = LazyCell::new(|| array.map_or(0, |array| array.memory_usage(0)));
     ctx.reply.array(args.len() - 2);
     for index in args.from(2) {
         let index = parse_index(index)?;
         write_slot(ctx.reply, array.and_then(|array| array.get(index)));
+        if ctx.reply.len() > max_end && ctx.reply.len() - max_end > *array_bytes {
+            return Err(CmdError::MemoryLimit);
+        }
     }
     Ok(Outcome::Done)
 }

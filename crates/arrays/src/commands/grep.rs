@@ -1,5 +1,7 @@
 //! ARGREP.
 
+use std::cell::Cell;
+
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
@@ -13,6 +15,15 @@ use crate::array::SparseArray;
 use crate::regex::ByteRegex;
 
 const MAX_PREDICATES: usize = 250;
+/// Steps of work that the GLOB and RE patterns of one command may take, in addition to the allowance for each element.
+/// A step is one comparison of a glob. Without a limit, the time is the product of the sizes of pattern and value.
+const BASE_STEPS: usize = 1 << 26;
+/// Steps allowed for each tested element.
+const STEPS_PER_ELEMENT: usize = 256;
+/// Steps allowed for each byte of a tested element.
+const STEPS_PER_BYTE: usize = 16;
+/// A regular expression is charged one step per input byte for this many bytes of its compiled form.
+const COMPILED_BYTES_PER_STEP: usize = 512;
 
 /// `ARGREP key start end EXACT|MATCH|GLOB|RE pattern [...] [AND|OR] [LIMIT limit] [WITHVALUES] [NOCASE]`
 pub(super) const ARGREP: Command = Command {
@@ -71,15 +82,19 @@ enum GrepKind {
     Regex,
 }
 
+/// The steps of work that are left, or `None` if the limit has been exceeded.
+struct GrepBudget(Cell<Option<usize>>);
+
 type GrepPredicate<'a> = Box<dyn Fn(&[u8]) -> bool + 'a>;
 
 fn argrep(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (start, end) = (parse_bound(args.get(2))?, parse_bound(args.get(3))?);
     let options = GrepOptions::parse(args)?;
+    let budget = GrepBudget(Cell::new(Some(BASE_STEPS)));
     let predicates = options
         .patterns
         .iter()
-        .map(|&(kind, pattern)| compile(kind, pattern, options.nocase))
+        .map(|&(kind, pattern)| compile(kind, pattern, options.nocase, &budget))
         .collect::<Result<Vec<_>, _>>()?;
     let Some(array) = ctx.data.read::<SparseArray>(args.get(1))? else {
         ctx.reply.array(0);
@@ -88,6 +103,7 @@ fn argrep(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let last = array.len() - 1;
     let found = array
         .scan(start.unwrap_or(last), end.unwrap_or(last))
+        .take_while(|(_, value)| budget.allow_for(value))
         .filter(|(_, value)| {
             if options.match_all {
                 predicates.iter().all(|matches| matches(value))
@@ -97,7 +113,27 @@ fn argrep(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         })
         .take(options.limit.unwrap_or(usize::MAX));
     write_elements(ctx.reply, found, options.with_values);
+    if budget.0.get().is_none() {
+        return Err(CmdError::msg(
+            "ERR the patterns exceed the fixed work limit for these values; use shorter patterns or a smaller range",
+        ));
+    }
     Ok(Outcome::Done)
+}
+
+impl GrepBudget {
+    /// Adds the allowance for one element. Returns `false` if the limit has been exceeded.
+    fn allow_for(&self, value: &[u8]) -> bool {
+        let allowance = STEPS_PER_ELEMENT + STEPS_PER_BYTE * value.len();
+        self.0.set(self.0.get().map(|left| left + allowance));
+        self.0.get().is_some()
+    }
+
+    /// Returns `false` if `steps` exceed the limit.
+    fn spend(&self, steps: usize) -> bool {
+        self.0.set(self.0.get().and_then(|left| left.checked_sub(steps)));
+        self.0.get().is_some()
+    }
 }
 
 /// Parses one end of the range. `None` stands for the highest occupied index.
@@ -144,7 +180,12 @@ impl<'a> GrepOptions<'a> {
     }
 }
 
-fn compile(kind: GrepKind, pattern: &[u8], nocase: bool) -> Result<GrepPredicate<'_>, CmdError> {
+fn compile<'a>(
+    kind: GrepKind,
+    pattern: &'a [u8],
+    nocase: bool,
+    budget: &'a GrepBudget,
+) -> Result<GrepPredicate<'a>, CmdError> {
     Ok(match kind {
         GrepKind::Exact if nocase => Box::new(move |value| value.eq_ignore_ascii_case(pattern)),
         GrepKind::Exact => Box::new(move |value| value == pattern),
@@ -156,11 +197,14 @@ fn compile(kind: GrepKind, pattern: &[u8], nocase: bool) -> Result<GrepPredicate
             let finder = Finder::new(pattern);
             Box::new(move |value| finder.find(value).is_some())
         }
-        GrepKind::Glob => Box::new(move |value| glob::matches(pattern, value, nocase)),
+        GrepKind::Glob => {
+            Box::new(move |value| glob::matches_within(pattern, value, nocase, |steps| budget.spend(steps)))
+        }
         GrepKind::Regex => {
             let regex =
                 ByteRegex::new(pattern, nocase).map_err(|error| CmdError::msg(format!("ERR {error}")))?;
-            Box::new(move |value| regex.is_match(value))
+            let steps_per_byte = regex.compiled_bytes / COMPILED_BYTES_PER_STEP;
+            Box::new(move |value| budget.spend(steps_per_byte * value.len()) && regex.is_match(value))
         }
     })
 }

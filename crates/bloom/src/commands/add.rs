@@ -26,7 +26,7 @@ pub(super) const ADD: Command = Command {
         ..WRITE
     },
     run: |ctx, args| {
-        let was_added = add_items(ctx, args, 2, &BloomOptions::default())?[0]?;
+        let was_added = add_items(ctx, args, 2, &BloomOptions::default())?.remove(0)?;
         ctx.reply.bool(was_added);
         Ok(Outcome::Done)
     },
@@ -173,13 +173,22 @@ fn add_items(
     args: Args<'_>,
     first: usize,
     options: &BloomOptions,
-) -> Result<Vec<Result<bool, GrowthError>>, CmdError> {
+) -> Result<Vec<Result<bool, CmdError>>, CmdError> {
     let (key, max_bytes) = (args.get(1), max_bytes(ctx));
+    let is_limited_by_budget = max_bytes == ctx.memory_limit() && max_bytes < ctx.limits.max_string;
+    let refusal = |error: GrowthError| match is_limited_by_budget && error == GrowthError::TooLarge {
+        true => CmdError::MemoryLimit,
+        false => CmdError::msg(error.to_string()),
+    };
     let seed = options.seed.unwrap_or_else(|| ctx.data.rng.random());
     let mut filter = ctx.data.edit_or_create::<BloomFilter>(key)?;
     let is_new = filter.is_new();
     if is_new {
-        match options.create(&seed, max_bytes) {
+        let created = match options.may_create {
+            true => BloomFilter::new(options.growth, options.capacity, &seed, max_bytes).map_err(refusal),
+            false => Err(CmdError::msg(NOT_FOUND)),
+        };
+        match created {
             Ok(created) => *filter = created,
             Err(error) => {
                 filter.unchanged();
@@ -191,7 +200,7 @@ fn add_items(
     let (mut results, mut added) = (Vec::new(), Vec::new());
     for item in args.from(first) {
         let result = filter.add(item, max_bytes);
-        results.push(result);
+        results.push(result.map_err(refusal));
         match result {
             Ok(was_added) => added.extend(was_added.then_some(item)),
             Err(_) => break,
@@ -251,13 +260,6 @@ impl BloomOptions {
         }))
     }
 
-    fn create(&self, seed: &BloomSeed, max_bytes: usize) -> Result<BloomFilter, CmdError> {
-        if !self.may_create {
-            return Err(CmdError::msg(NOT_FOUND));
-        }
-        Ok(BloomFilter::new(self.growth, self.capacity, seed, max_bytes)?)
-    }
-
     /// Logs a BF.INSERT with all options and the seed, so that replicas get exactly the same bits.
     fn log_creation(&self, log: &mut Propagation, key: &[u8], seed: &BloomSeed, items: &[&[u8]]) {
         let BloomGrowth {
@@ -291,12 +293,6 @@ impl Default for BloomOptions {
             seed: None,
             may_create: true,
         }
-    }
-}
-
-impl From<GrowthError> for CmdError {
-    fn from(error: GrowthError) -> Self {
-        Self::msg(error.to_string())
     }
 }
 

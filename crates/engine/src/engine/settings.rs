@@ -55,12 +55,21 @@ impl Engine {
             },
             hll_sparse_max_bytes: size(Param::HllSparseMaxBytes),
             max_string: size(Param::ProtoMaxBulkLen),
+            command_memory_bytes: self.command_memory_limit(),
             lfu: self.policy().is_lfu(),
             lfu_decay_minutes: c.int(Param::LfuDecayTime) as u32,
             rdb_compression: c.flag(Param::Rdbcompression),
             rdb_dialect: c.rdb_dialect().into(),
             skip_checksum: self.skip_checksum.load(Ordering::Relaxed),
             cluster: c.flag(Param::ClusterEnabled),
+        }
+    }
+
+    /// Returns the effective value of `command-memory-limit`, in bytes.
+    pub fn command_memory_limit(&self) -> usize {
+        match self.config.int(Param::CommandMemoryLimit) {
+            0 => (self.memory_limit() / 4).clamp(16 << 20, 512 << 20) as usize,
+            bytes => bytes as usize,
         }
     }
 

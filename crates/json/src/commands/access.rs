@@ -136,7 +136,7 @@ impl<'a> JsonReply<'a> {
 
     /// Returns how many more bytes the reply may take.
     pub(super) fn room(&self) -> Result<usize, CmdError> {
-        Ok(self.limits.reply_room(self.out.len())?)
+        self.limits.reply_room(self.out.len())
     }
 
     pub(super) fn length(&mut self, length: usize) -> Result<(), CmdError> {

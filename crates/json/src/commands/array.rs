@@ -11,9 +11,9 @@ use holdfast_commands::spec::{Arg, Spec};
 use super::access::{JsonTarget, NodeUpdate, change_document};
 use super::error::missing_key;
 use super::inspect::describe;
+use super::limits::ArgumentBudget;
 use super::{GROW, KEY, PATH, READ, VALUE, WRITE};
 use crate::document::{ChangePlan, NodeChange};
-use crate::text;
 use crate::value::{JsonNode, JsonValue};
 
 /// The suffix of the error message when a legacy path selects no array.
@@ -94,7 +94,10 @@ pub(super) const JSON_ARRINDEX: Command = Command {
 /// Inserts the values before `index`, or appends them if there is no index.
 fn insert(ctx: &mut Ctx<'_, '_>, args: Args<'_>, name: &'static str, index: Option<i64>) -> CmdResult {
     let target = JsonTarget::new(args.get(1), args.opt(2))?;
-    let values = args.from(if index.is_some() { 4 } else { 3 }).map(text::parse);
+    let mut budget = ArgumentBudget::new(ctx);
+    let values = args
+        .from(if index.is_some() { 4 } else { 3 })
+        .map(|text| budget.value(text));
     let values: Rc<[JsonValue]> = values.collect::<Result<_, _>>()?;
     update_arrays(ctx, &target, name, |len| {
         let index = index.unwrap_or(len as i64);
@@ -167,7 +170,7 @@ fn arrpop(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn arrindex(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (target, wanted) = (
         JsonTarget::parse(args, "json.arrindex", 6)?,
-        text::parse(args.get(3))?,
+        ArgumentBudget::new(ctx).value(args.get(3))?,
     );
     let (start, stop) = (
         args.opt(4).map_or(Ok(0), args::int)?,

@@ -10,7 +10,6 @@ use super::WRITE;
 use super::access::{JsonTarget, change_document};
 use super::error::{missing_key, wrong_key_type};
 use crate::document::{ChangePlan, JsonDocument, NodeChange};
-use crate::path::PathMatches;
 use crate::value::{JsonArray, JsonNode, JsonObject, JsonValue};
 
 const DELETE: Spec = Spec {
@@ -56,8 +55,8 @@ fn delete(ctx: &mut Ctx<'_, '_>, target: &JsonTarget<'_>) -> CmdResult {
         return delete_key(ctx, target.key);
     }
     change_document(ctx, target.key, "json.del", |reply, document| {
-        let matches = document.map(|document| target.path.locate(document, &mut reply.limits.work));
-        let matches = outermost(matches.transpose()?.unwrap_or_default());
+        let matches = document.map(|document| target.path.locate_outermost(document, &mut reply.limits.work));
+        let matches = matches.transpose()?.unwrap_or_default();
         reply.length(matches.len())?;
         Ok(ChangePlan::removing(
             matches.into_iter().map(|(address, _)| address).collect(),
@@ -80,9 +79,9 @@ fn clear(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     change_document(ctx, target.key, "json.clear", |reply, document| {
         let matches = target
             .path
-            .locate(document.ok_or_else(missing_key)?, &mut reply.limits.work)?;
+            .locate_outermost(document.ok_or_else(missing_key)?, &mut reply.limits.work)?;
         let mut plan = ChangePlan::default();
-        for (address, node) in outermost(matches) {
+        for (address, node) in matches {
             if let Some(value) = cleared(node) {
                 plan.push(address, NodeChange::Replace(value));
             }
@@ -101,11 +100,4 @@ fn cleared(node: JsonNode<'_>) -> Option<JsonValue> {
         JsonNode::Array(array) => (!array.is_empty()).then(|| JsonArray::new(Vec::new()).into()),
         JsonNode::Object(object) => (!object.is_empty()).then(|| JsonObject::new(std::iter::empty()).into()),
     }
-}
-
-/// Sorts the matches in document order. Removes duplicates, and any match that is nested inside another match.
-fn outermost(mut matches: PathMatches<'_>) -> PathMatches<'_> {
-    matches.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-    matches.dedup_by(|later, kept| later.0.starts_with(&kept.0));
-    matches
 }

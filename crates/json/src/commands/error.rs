@@ -4,7 +4,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_storage::data::WrongType;
 
 use crate::path::{PathSyntaxError, PathTooComplex};
-use crate::text::{JsonSyntaxError, TextTooLong};
+use crate::text::JsonSyntaxError;
 use crate::value::JsonNode;
 
 pub(super) fn missing_key() -> CmdError {
@@ -50,11 +50,5 @@ impl From<PathSyntaxError> for CmdError {
 impl From<PathTooComplex> for CmdError {
     fn from(error: PathTooComplex) -> Self {
         Self::msg(format!("ERR {error}"))
-    }
-}
-
-impl From<TextTooLong> for CmdError {
-    fn from(_: TextTooLong) -> Self {
-        Self::msg("ERR the reply is too large for this document")
     }
 }

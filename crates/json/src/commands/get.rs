@@ -1,5 +1,7 @@
 //! JSON.GET, JSON.MGET and JSON.RESP.
 
+use std::collections::HashSet;
+
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
@@ -10,12 +12,15 @@ use indexmap::IndexMap;
 
 use super::access::{JsonReply, JsonTarget, read_document};
 use super::error::missing_path;
-use super::limits::JsonLimits;
+use super::limits::{ArgumentBudget, JsonLimits};
 use super::{KEY, PATH, READ};
 use crate::document::JsonDocument;
 use crate::path::JsonPath;
 use crate::text::{JsonLayout, JsonWriter, TextTooLong};
 use crate::value::{JsonNode, JsonNumber};
+
+/// For each key, JSON.MGET may at least do the work of a singular path of up to this many bytes.
+const MAX_REPEATED_PATH_BYTES: usize = 32;
 
 /// `JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [path ...]`
 pub(super) const JSON_GET: Command = Command {
@@ -61,7 +66,7 @@ pub(super) const JSON_RESP: Command = Command {
 };
 
 fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
-    let (layout, paths) = parse_get(args)?;
+    let (layout, paths) = parse_get(args, ArgumentBudget::new(ctx))?;
     let is_legacy = paths.values().all(JsonPath::is_legacy);
     read_document(ctx, args.get(1), |reply, document| {
         let Some(document) = document else {
@@ -88,7 +93,10 @@ fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The parsed paths of a JSON.GET, keyed by the text that the client sent.
 type NamedPaths<'a> = IndexMap<&'a [u8], JsonPath, foldhash::fast::RandomState>;
 
-fn parse_get(args: Args<'_>) -> Result<(JsonLayout<'_>, NamedPaths<'_>), CmdError> {
+fn parse_get(
+    args: Args<'_>,
+    mut budget: ArgumentBudget,
+) -> Result<(JsonLayout<'_>, NamedPaths<'_>), CmdError> {
     let (mut layout, mut paths, mut words) = (JsonLayout::default(), NamedPaths::default(), args.cursor(2));
     while words.left() > 0 {
         if words.accept("INDENT") {
@@ -100,7 +108,7 @@ fn parse_get(args: Args<'_>) -> Result<(JsonLayout<'_>, NamedPaths<'_>), CmdErro
         } else if !words.accept("NOESCAPE") {
             // NOESCAPE is ignored. Old clients send it to get non-ASCII characters unescaped, which is now always done.
             let text = words.word()?;
-            paths.insert(text, JsonPath::parse(text)?);
+            paths.insert(text, budget.path(text)?);
         }
     }
     if paths.is_empty() {
@@ -116,12 +124,20 @@ fn mget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         out: ctx.reply,
     };
     reply.out.array(args.len() - 2);
+    let (mut seen, path_bytes) = (HashSet::new(), args.get(args.len() - 1).len());
     for key in args.from(1).take(args.len() - 2) {
         let Ok(Some(document)) = ctx.data.read::<JsonDocument>(key) else {
             reply.out.null();
             continue;
         };
-        reply.limits.allow_for(document);
+        // A repeated key must not raise the limits again, or they would grow with the product of two sizes.
+        if seen.insert(key) {
+            reply.limits.allow_for(document);
+        }
+        reply
+            .limits
+            .work
+            .allow_for_path(path_bytes.min(MAX_REPEATED_PATH_BYTES));
         let nodes = path.select_within(document, &mut reply.limits.work)?;
         if path.is_legacy() && nodes.is_empty() {
             reply.out.null();
@@ -141,7 +157,8 @@ fn write_text(
     write: impl FnOnce(&mut JsonWriter<'_>) -> Result<(), TextTooLong>,
 ) -> Result<(), CmdError> {
     let mut text = Vec::with_capacity(256);
-    write(&mut JsonWriter::new(&mut text, layout, reply.room()?))?;
+    write(&mut JsonWriter::new(&mut text, layout, reply.room()?))
+        .map_err(|error| reply.limits.reply_error(error))?;
     reply.out.bulk(&text);
     Ok(())
 }

@@ -9,9 +9,9 @@ use holdfast_resp::Proto;
 use super::access::{JsonReply, JsonTarget, NodeUpdate};
 use super::error::wrong_node_type;
 use super::get::write_resp;
+use super::limits::ArgumentBudget;
 use super::{GROW, KEY, PATH, VALUE, WRITE};
 use crate::document::NodeChange;
-use crate::text;
 use crate::value::{JsonArray, JsonNode, JsonNumber, JsonValue};
 
 const ARITHMETIC: Spec = Spec {
@@ -92,7 +92,8 @@ fn calculate(
     on_floats: fn(f64, f64) -> f64,
 ) -> CmdResult {
     let target = JsonTarget::parse(args, name, 4)?;
-    let operand = text::parse(args.get(3))?
+    let operand = ArgumentBudget::new(ctx)
+        .value(args.get(3))?
         .node()
         .as_number()
         .ok_or(CmdError::msg("ERR bad input number"))?;
@@ -152,7 +153,7 @@ fn strappend(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         return Err(CmdError::Arity("json.strappend"));
     }
     let target = JsonTarget::new(args.get(1), (args.len() == 4).then(|| args.get(2)))?;
-    let value = text::parse(args.get(args.len() - 1))?;
+    let value = ArgumentBudget::new(ctx).value(args.get(args.len() - 1))?;
     let JsonValue::String(suffix) = &value else {
         return Err(wrong_node_type("string", value.node()));
     };

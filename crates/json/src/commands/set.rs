@@ -12,12 +12,11 @@ use holdfast_storage::effects::{Class, Event};
 
 use super::access::{JsonReply, JsonTarget, change_document};
 use super::error::wrong_key_type;
-use super::limits::JsonLimits;
+use super::limits::{ArgumentBudget, JsonLimits};
 use super::precision::FloatPrecision;
 use super::{GROW, KEY, PATH, VALUE};
 use crate::document::{ChangePlan, JsonDocument, NodeAddress, NodeChange, without_null_members};
 use crate::path::{JsonPath, WorkBudget};
-use crate::text;
 use crate::value::{JsonString, JsonValue};
 
 /// `JSON.SET key path value [NX | XX] [FPHA BF16 | FP16 | FP32 | FP64]`
@@ -108,7 +107,10 @@ fn set(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
             return Err(CmdError::Syntax);
         }
     }
-    let (path, mut value) = (&JsonPath::parse(args.get(2))?, text::parse(args.get(3))?);
+    let (path, mut value) = (
+        &JsonPath::parse(args.get(2))?,
+        ArgumentBudget::new(ctx).value(args.get(3))?,
+    );
     if let Some(precision) = precision {
         precision.round_arrays(&mut value)?;
     }
@@ -126,7 +128,7 @@ fn set(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 fn merge(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let assignment = NodeAssignment {
         path: &JsonPath::parse(args.get(2))?,
-        value: text::parse(args.get(3))?,
+        value: ArgumentBudget::new(ctx).value(args.get(3))?,
         condition: NodeCondition::Always,
         is_patch: true,
     };
@@ -153,11 +155,12 @@ fn plan_mset<'a>(ctx: &mut Ctx<'_, '_>, args: Args<'a>) -> Result<Vec<(&'a [u8],
     let starts = (1..args.len()).step_by(3);
     let last_start: HashMap<_, _> = starts.clone().map(|start| (args.get(start), start)).collect();
     let (mut limits, mut drafts, mut plans) = (JsonLimits::new(ctx), HashMap::new(), Vec::new());
+    let mut budget = ArgumentBudget::new(ctx);
     for start in starts {
         let target = JsonTarget::new(args.get(start), args.opt(start + 1))?;
         let assignment = NodeAssignment {
             path: &target.path,
-            value: text::parse(args.get(start + 2))?,
+            value: budget.value(args.get(start + 2))?,
             condition: NodeCondition::Always,
             is_patch: false,
         };

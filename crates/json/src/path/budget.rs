@@ -12,19 +12,35 @@ const STEPS_PER_PATH_BYTE: usize = 32;
 /// Comparing or hashing this many bytes counts as one step.
 const BYTES_PER_STEP: usize = 16;
 
-/// The evaluation of a path exceeded its work limit.
+/// The limit that the evaluation of a path has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the path is too complex for this document")]
-pub struct PathTooComplex;
+pub enum PathTooComplex {
+    /// The path takes too many steps.
+    #[error("the path is too complex for this document")]
+    Work,
+    /// The list of the selected nodes is too large.
+    #[error("the selected nodes need more memory than command-memory-limit allows")]
+    Memory,
+}
 
-/// The number of steps that remain for evaluating paths.
+/// The work and the memory that remain for evaluating paths.
 #[derive(Debug)]
-pub struct WorkBudget(usize);
+pub struct WorkBudget {
+    steps: usize,
+    /// The memory that remains for lists of selected nodes, in bytes.
+    pub(crate) memory_bytes: usize,
+}
 
 impl WorkBudget {
     /// The base budget, without any allowance for the size of a document.
-    pub const BASE: Self = Self(BASE_STEPS);
-    pub(crate) const UNLIMITED: Self = Self(usize::MAX);
+    pub const BASE: Self = Self {
+        steps: BASE_STEPS,
+        ..Self::UNLIMITED
+    };
+    pub(crate) const UNLIMITED: Self = Self {
+        steps: usize::MAX,
+        memory_bytes: usize::MAX,
+    };
 
     /// Returns the base budget plus an allowance proportional to the size of `document`.
     pub fn for_document(document: &JsonDocument) -> Self {
@@ -35,16 +51,16 @@ impl WorkBudget {
 
     /// Adds steps in proportion to the size of `document`.
     pub(crate) fn allow_for(&mut self, document: &JsonDocument) {
-        self.0 = self.0.saturating_add(STEPS_PER_WEIGHT * document.weight());
+        self.steps = self.steps.saturating_add(STEPS_PER_WEIGHT * document.weight());
     }
 
     /// Adds enough steps to evaluate a singular path whose text is `bytes` bytes long.
     pub(crate) fn allow_for_path(&mut self, bytes: usize) {
-        self.0 = self.0.saturating_add(STEPS_PER_PATH_BYTE * bytes);
+        self.steps = self.steps.saturating_add(STEPS_PER_PATH_BYTE * bytes);
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), PathTooComplex> {
-        self.0 = self.0.checked_sub(steps).ok_or(PathTooComplex)?;
+        self.steps = self.steps.checked_sub(steps).ok_or(PathTooComplex::Work)?;
         Ok(())
     }
 

@@ -70,7 +70,7 @@ impl CachedPattern {
             steps_per_byte,
         };
         if source.matches('(').count() > MAX_GROUPS {
-            return Err(PathTooComplex);
+            return Err(PathTooComplex::Work);
         }
         let translated = translate(source, budget)?;
         // Validate the pattern before anchoring it, because wrapping it in a group would make `a)(b` valid.
@@ -91,7 +91,7 @@ impl CachedPattern {
                 return Ok(pattern(Some(regex), limit / COMPILED_BYTES_PER_STEP));
             }
         }
-        Err(PathTooComplex)
+        Err(PathTooComplex::Work)
     }
 }
 
@@ -115,7 +115,7 @@ fn translate(source: &str, budget: &mut WorkBudget) -> Result<String, PathTooCom
         rest = tail;
         budget.spend(out.len() - start)?;
         if out.len() > MAX_TRANSLATED_BYTES {
-            return Err(PathTooComplex);
+            return Err(PathTooComplex::Work);
         }
     }
     Ok(out)

@@ -67,7 +67,7 @@ impl<'a, 'b> PathWalk<'a, 'b> {
     ) -> Result<(), PathTooComplex> {
         match self.apply_segments(start, segments, visit) {
             Ok(()) | Err(WalkEnd::Satisfied) => Ok(()),
-            Err(WalkEnd::TooComplex) => Err(PathTooComplex),
+            Err(WalkEnd::TooComplex) => Err(PathTooComplex::Work),
         }
     }
 

@@ -56,7 +56,11 @@ fn expensive_paths_are_stopped() {
         ("$[?search(@, '(a?){500}b')]".to_owned(), &long_text),
         (format!("$[?search(@, '{}')]", "()".repeat(2000)), &long_text),
     ] {
-        assert_eq!(select(&path, document), PathTooComplex.to_string(), "{path:.40}");
+        assert_eq!(
+            select(&path, document),
+            PathTooComplex::Work.to_string(),
+            "{path:.40}"
+        );
     }
     assert_eq!(select("$[?match(@, '(a*)*b')]", &long_text), "");
 }

@@ -18,7 +18,7 @@ fn sample(quantization: Quantization, insertions: u32) -> VectorSet {
             quantization,
         },
         4,
-        Projection::hadamard(4, 3),
+        Projection::hadamard(4, 3, usize::MAX).ok(),
     );
     fill(&mut set, 0..insertions);
     set

@@ -59,9 +59,10 @@ struct VaddRequest<'a> {
 
 fn vadd(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let request = VaddRequest::parse(&mut args.cursor(2))?;
+    let memory_limit = ctx.memory_limit();
     let mut set = ctx.data.edit_or_create::<VectorSet>(args.get(1))?;
     let prepared = if set.is_new() {
-        request.create().map(|new| *set = new)
+        request.create(memory_limit).map(|new| *set = new)
     } else {
         request.check(&set)
     };
@@ -122,11 +123,9 @@ impl<'a> VaddRequest<'a> {
         Ok(())
     }
 
-    fn create(&self) -> Result<VectorSet, CmdError> {
-        let projection = self.reduce.map(|dimensions| {
-            Projection::hadamard(self.vector.len(), dimensions)
-                .ok_or(CmdError::msg("ERR projection matrix is too large"))
-        });
+    fn create(&self, memory_limit: usize) -> Result<VectorSet, CmdError> {
+        let projection =
+            (self.reduce).map(|dimensions| Projection::hadamard(self.vector.len(), dimensions, memory_limit));
         let format = VectorFormat {
             dimensions: self.reduce.unwrap_or(self.vector.len()),
             quantization: self.quantization,

@@ -69,8 +69,13 @@ fn vrandmember(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         (Some(members), Some(negative)) => {
             let count = negative.saturating_neg() as usize;
             ctx.reply.array(count);
-            draw::repeat(ctx.reply, (count, 1, ctx.limits.max_string), |reply| {
+            let max_bytes = ctx.limits.max_string.min(ctx.limits.command_memory_bytes);
+            let drawn = draw::repeat(ctx.reply, (count, 1, max_bytes), |reply| {
                 reply.bulk(members.name(rng.random_range(0..members.len())));
+            });
+            drawn.map_err(|error| match max_bytes < ctx.limits.max_string {
+                true => CmdError::MemoryLimit,
+                false => error,
             })?;
         }
     }

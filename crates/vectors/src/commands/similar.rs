@@ -70,7 +70,13 @@ fn vsim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     while cursor.left() > 0 {
         options.parse_option(&mut cursor)?;
     }
-    options.write(ctx.reply, set, &options.search(set, &query));
+    let found = options.search(set, &query);
+    if options.filter.as_ref().is_some_and(AttributeFilter::is_exhausted) {
+        return Err(CmdError::msg(
+            "ERR the FILTER expression exceeds the fixed work limit for these attributes; use fewer fields or shorter lists",
+        ));
+    }
+    options.write(ctx.reply, set, &found);
     Ok(Outcome::Done)
 }
 

@@ -23,6 +23,15 @@ impl FilterValue<'_> {
         }
     }
 
+    /// Returns the steps of work that an operator may spend on this operand.
+    pub(super) fn steps(&self) -> usize {
+        match self {
+            Self::Null | Self::Number(_) => 1,
+            Self::Text(text) => 1 + text.len(),
+            Self::List(items) => 1 + items.iter().map(Self::steps).sum::<usize>(),
+        }
+    }
+
     /// Converts the value to a number. Anything that is not numeric becomes 0.
     fn number(&self) -> f64 {
         /// Maximum length of a string that is parsed as a number, in bytes. The limit keeps the `in` operator fast,
