@@ -14,6 +14,8 @@ pub struct AggregateLimits {
     pub memory_bytes: usize,
     /// The time at which the run fails with a timeout, or `None` for no time limit.
     pub deadline: Option<Instant>,
+    /// Called whenever the deadline is checked. If it returns `true`, the run fails with [`AggregateError::Stopped`].
+    pub must_stop: fn() -> bool,
 }
 
 /// The resources that a run has used so far.
@@ -23,6 +25,9 @@ pub(crate) struct RunBudget {
     used_bytes: usize,
     /// The work since the clock was last read, in bytes processed.
     work_bytes: usize,
+    /// The work before the clock was last read, in bytes processed.
+    earlier_work_bytes: usize,
+    max_work_bytes: usize,
 }
 
 impl RunBudget {
@@ -31,6 +36,20 @@ impl RunBudget {
             limits,
             used_bytes: 0,
             work_bytes: 0,
+            earlier_work_bytes: 0,
+            max_work_bytes: usize::MAX,
+        }
+    }
+
+    /// Returns a budget that limits only the bytes processed. Its outcome does not depend on the machine's speed.
+    pub fn of_work(max_work_bytes: usize) -> Self {
+        Self {
+            max_work_bytes,
+            ..Self::new(AggregateLimits {
+                memory_bytes: usize::MAX,
+                deadline: None,
+                must_stop: || false,
+            })
         }
     }
 
@@ -40,7 +59,14 @@ impl RunBudget {
         if self.work_bytes < BYTES_PER_CLOCK_READ {
             return Ok(());
         }
-        self.work_bytes = 0;
+        self.earlier_work_bytes =
+            (self.earlier_work_bytes).saturating_add(std::mem::take(&mut self.work_bytes));
+        if self.earlier_work_bytes > self.max_work_bytes {
+            return Err(AggregateError::WorkLimit(self.max_work_bytes));
+        }
+        if (self.limits.must_stop)() {
+            return Err(AggregateError::Stopped);
+        }
         if self
             .limits
             .deadline

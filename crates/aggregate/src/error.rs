@@ -62,6 +62,12 @@ pub enum AggregateError {
     /// The deadline has passed.
     #[error("Timeout limit was reached")]
     Timeout,
+    /// `AggregateLimits::must_stop` has returned `true`.
+    #[error("The aggregation was stopped")]
+    Stopped,
+    /// An expression outside a pipeline has processed too much data. Holds the limit, in bytes.
+    #[error("The expression reads more than the fixed limit of {0} bytes")]
+    WorkLimit(usize),
     /// The rows or groups exceed the memory limit, which is given in bytes.
     #[error("The aggregation needs more than {0} bytes of memory")]
     MemoryLimit(usize),

@@ -9,9 +9,13 @@ use indexmap::IndexSet;
 pub(crate) use self::evaluate::evaluate;
 pub(crate) use self::parser::{ExpressionNames, parse};
 pub(crate) use self::tree::ExpressionTree;
-use crate::budget::{AggregateLimits, RunBudget};
+use crate::budget::RunBudget;
 use crate::error::{AggregateError, PipelineError, quote};
 use crate::value::RowValue;
+
+/// Maximum total size of the operands in one evaluation of a [`RowExpression`], in bytes. A value counts each time that it
+/// is used.
+const MAX_OPERAND_BYTES: usize = 128 << 20;
 
 /// An expression outside a pipeline, such as the FILTER of FT.CREATE.
 #[derive(Clone, Debug)]
@@ -42,18 +46,21 @@ impl RowExpression {
     /// Evaluates the expression. `values` has one value for each of [`Self::properties`].
     ///
     /// # Errors
-    /// Fails if a value is missing or has the wrong type, or if the functions create too much text.
+    /// Fails if a value is missing or has the wrong type, or if the expression reads or creates too much text.
     pub fn evaluate(&self, values: &[RowValue]) -> Result<RowValue, AggregateError> {
-        let mut budget = RunBudget::new(AggregateLimits {
-            memory_bytes: usize::MAX,
-            deadline: None,
-        });
+        let mut budget = RunBudget::of_work(MAX_OPERAND_BYTES);
         Ok(evaluate(&self.tree, values, &mut budget)?.into_owned())
     }
 
     /// Returns `true` if the expression can be evaluated and its value is true.
-    pub fn matches(&self, values: &[RowValue]) -> bool {
-        self.evaluate(values).is_ok_and(|value| value.is_true())
+    ///
+    /// # Errors
+    /// Fails only if the expression reads too much data.
+    pub fn matches(&self, values: &[RowValue]) -> Result<bool, AggregateError> {
+        match self.evaluate(values) {
+            Err(error @ AggregateError::WorkLimit(_)) => Err(error),
+            result => Ok(result.is_ok_and(|value| value.is_true())),
+        }
     }
 }
 

@@ -27,7 +27,7 @@ pub struct PartialAggregate {
 }
 
 /// The result of a pipeline. It yields each row as names and values, without missing values.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AggregateRows {
     layout: RowLayout,
     rows: std::vec::IntoIter<PipelineRow>,
@@ -109,7 +109,7 @@ impl<'a> PipelineRun<'a> {
         Ok(AggregateRows {
             layout: pipeline.output.clone(),
             total,
-            memory_bytes: rows_bytes(&rows),
+            memory_bytes: rows_bytes(&rows) - size_of_val(rows.as_slice()),
             rows: rows.into_iter(),
         })
     }
@@ -122,7 +122,7 @@ impl AggregateRows {
         self.total
     }
 
-    /// Returns the approximate memory of the remaining rows.
+    /// Returns a lower bound on the memory that reading the remaining rows frees, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
@@ -133,7 +133,7 @@ impl Iterator for AggregateRows {
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.rows.next()?;
-        self.memory_bytes -= row.memory_bytes();
+        self.memory_bytes -= row.memory_bytes() - size_of::<PipelineRow>();
         Some(self.layout.name_values(row.values, row.others))
     }
 

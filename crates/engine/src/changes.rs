@@ -42,6 +42,8 @@ pub struct ChangeContext<'a, 'k> {
     pub client_id: u64,
     /// The calling thread's index in per-thread arrays. See [`crate::rows`].
     pub row: usize,
+    /// The effective value of `command-memory-limit`, in bytes.
+    pub memory_limit_bytes: usize,
 }
 
 /// A reference count of the components that need [`ChangeListener::changed`]. Changed keys are collected only while the

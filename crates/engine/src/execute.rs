@@ -655,6 +655,7 @@ fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
         clients: &w.engine.clients,
         client_id,
         row: w.id,
+        memory_limit_bytes: w.engine.command_memory_limit(),
     };
     let (listeners, effects) = (&w.engine.listeners, &mut w.effects);
     if !effects.touched.is_empty() {

@@ -15,6 +15,7 @@ pub struct QueryDeadline {
     work: Cell<usize>,
     /// The number of writers that are blocked because this partition's queue is full. If nonzero, the query must stop.
     blocked_writers: Option<Arc<AtomicUsize>>,
+    must_stop: fn() -> bool,
 }
 
 /// The query has run out of time.
@@ -26,6 +27,9 @@ pub enum QueryTimeout {
     /// The query was stopped because the queue of writes waiting for it reached its size limit.
     #[error("The query was interrupted because too many writes were waiting for the index")]
     Interrupted,
+    /// The function given to [`QueryDeadline::stopped_by`] has returned `true`.
+    #[error("The query was stopped")]
+    Stopped,
 }
 
 impl QueryDeadline {
@@ -35,7 +39,14 @@ impl QueryDeadline {
             end: limit.and_then(|limit| Instant::now().checked_add(limit)),
             work: Cell::new(0),
             blocked_writers: None,
+            must_stop: || false,
         }
+    }
+
+    /// Returns a deadline that calls `must_stop` whenever it reads the clock, and fails if the result is `true`.
+    #[must_use]
+    pub fn stopped_by(self, must_stop: fn() -> bool) -> Self {
+        Self { must_stop, ..self }
     }
 
     /// Returns the time at which the query must stop, if there is a limit.
@@ -58,6 +69,9 @@ impl QueryDeadline {
 
     /// Fails if the time is up. Unlike [`Self::spend`], it always reads the clock.
     pub fn check(&self) -> Result<(), QueryTimeout> {
+        if (self.must_stop)() {
+            return Err(QueryTimeout::Stopped);
+        }
         if self.end.is_some_and(|end| Instant::now() >= end) {
             return Err(QueryTimeout::Elapsed);
         }
@@ -73,6 +87,7 @@ impl QueryDeadline {
             end: self.end,
             work: Cell::new(0),
             blocked_writers: Some(Arc::clone(blocked_writers)),
+            must_stop: self.must_stop,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_query::schema::{FieldId, IndexDefinition, SchemaFieldKind};
@@ -14,8 +15,8 @@ use crate::queue::{MAX_QUEUE_BYTES, SharedPartition};
 use crate::short_bytes::ShortBytes;
 use crate::store::{IndexChange, PartitionContent};
 use crate::{
-    DocumentSize, IndexingError, QueryDeadline, QueryTimeout, ScoreExplanation, SearchHit, SearchHits,
-    SearchPlan, SearchStatistics, SourceDocument,
+    DocumentSize, DocumentTooLarge, IndexingError, QueryDeadline, QueryTimeout, ScoreExplanation, SearchHit,
+    SearchHits, SearchPlan, SearchStatistics, SourceDocument,
 };
 
 /// Time limit for re-running a query against one changed document. The caller holds a shard lock during that time.
@@ -84,7 +85,24 @@ impl SearchIndex {
 
     /// Adds or replaces a document. If a value is invalid for its field, the key is removed from the index instead.
     pub fn put(&self, document: &SourceDocument<'_>) -> Result<(), IndexingError> {
-        (self.try_put(document)).inspect_err(|_| self.remove(document.key, document.slot))
+        self.put_within(document, usize::MAX).map(drop)
+    }
+
+    /// Works like [`Self::put`], but also fails if the document may need more than `max_bytes` in the index. Returns that
+    /// estimate, which depends only on the document and the definition.
+    pub fn put_within(
+        &self,
+        document: &SourceDocument<'_>,
+        max_bytes: usize,
+    ) -> Result<usize, IndexingError> {
+        (self.try_put(document, max_bytes)).inspect_err(|_| self.remove(document.key, document.slot))
+    }
+
+    /// Lowers the limit on the changes that may be queued behind the queries of one partition to `max_bytes`.
+    pub fn limit_queues(&self, max_bytes: usize) {
+        for partition in &self.partitions {
+            (partition.max_queued_bytes).store(max_bytes.min(MAX_QUEUE_BYTES), Ordering::Relaxed);
+        }
     }
 
     /// Returns `true` if [`Self::put`] would accept a document.
@@ -191,15 +209,22 @@ impl SearchIndex {
     }
 
     /// Checks a hit against the current value of its key, and updates its distances and values. Returns `false` if the
-    /// document no longer matches. Takes no partition lock, so the caller may hold the key's lock.
-    pub fn recheck(&self, plan: &SearchPlan, hit: &mut SearchHit, document: &SourceDocument<'_>) -> bool {
+    /// document no longer matches. Takes no partition lock, so the caller may hold the key's lock. For
+    /// `must_stop`, see [`QueryDeadline::stopped_by`].
+    pub fn recheck(
+        &self,
+        plan: &SearchPlan,
+        hit: &mut SearchHit,
+        document: &SourceDocument<'_>,
+        must_stop: fn() -> bool,
+    ) -> bool {
         // Hashing reads every value, so the size is checked first.
         if DocumentSize::check(document).is_ok()
             && complete_fingerprint(&self.fingerprint_seed, document) == hit.fingerprint
         {
             return document.expires_at_ms.is_none_or(|at_ms| at_ms > plan.now_ms);
         }
-        let Some(current) = self.search_alone(plan, document) else {
+        let Some(current) = self.search_alone(plan, document, must_stop) else {
             return false;
         };
         // Keep the old score, because a score based on the statistics of a single document is not comparable.
@@ -262,7 +287,7 @@ impl SearchIndex {
         &self.partitions[usize::from(slot) % self.partitions.len()]
     }
 
-    fn try_put(&self, document: &SourceDocument<'_>) -> Result<(), IndexingError> {
+    fn try_put(&self, document: &SourceDocument<'_>, max_bytes: usize) -> Result<usize, IndexingError> {
         let partition = self.partition(document.slot);
         let definition = partition.definition.read();
         let fingerprints = self.fingerprints(&definition, document)?;
@@ -271,12 +296,16 @@ impl SearchIndex {
         if (partition.lock_if_idle())
             .is_some_and(|mut content| content.update_numbers(document, fingerprints))
         {
-            return Ok(());
+            return Ok(0);
         }
         let prepared = PreparedDocument::new(&definition, document, fingerprints)?;
         drop(definition);
+        let bytes = prepared.stored_bytes();
+        if bytes > max_bytes {
+            return Err(DocumentTooLarge::Memory.into());
+        }
         partition.submit(IndexChange::Put(prepared));
-        Ok(())
+        Ok(bytes)
     }
 
     fn prepare(
@@ -331,12 +360,17 @@ impl SearchIndex {
     }
 
     /// Runs a query against a temporary partition that contains only `document`.
-    fn search_alone(&self, plan: &SearchPlan, document: &SourceDocument<'_>) -> Option<SearchHit> {
+    fn search_alone(
+        &self,
+        plan: &SearchPlan,
+        document: &SourceDocument<'_>,
+        must_stop: fn() -> bool,
+    ) -> Option<SearchHit> {
         let definition = self.definition();
         let prepared = self.prepare(&definition, document).ok()?;
         let mut content = PartitionContent::new(definition);
         content.apply(IndexChange::Put(prepared));
-        let deadline = QueryDeadline::after(Some(RECHECK_TIME_LIMIT));
+        let deadline = QueryDeadline::after(Some(RECHECK_TIME_LIMIT)).stopped_by(must_stop);
         let statistics = partition_statistics(&content, plan, &deadline).ok()?;
         let search = PartitionSearch::new(&content, plan, &statistics, &deadline);
         search.and_then(PartitionSearch::only_hit).ok()?

@@ -22,6 +22,11 @@ use crate::{DocumentTooLarge, FieldInput, IndexingError, SourceDocument};
 /// Maximum number of bytes of an invalid value to quote in an error message.
 const QUOTED_BYTES: usize = 64;
 
+/// Estimated memory of a term that is new to an index: its dictionary entries and its postings, in bytes.
+const NEW_TERM_BYTES: usize = 160;
+/// In a field with at most this many terms, the estimate of memory treats all terms as distinct.
+const MAX_UNCOUNTED_TERMS: usize = 256;
+
 /// A document in the form that a partition stores. It borrows nothing, so it can wait in a queue.
 #[derive(Debug)]
 pub(crate) struct PreparedDocument {
@@ -95,6 +100,21 @@ impl PreparedDocument {
         document.heap_bytes +=
             document.key.heap_bytes() + vec_bytes(&document.terms) + vec_bytes(&document.fields);
         Ok(document)
+    }
+
+    /// Estimates the memory that the document needs in an index that has none of its terms, in bytes.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        let distinct_terms = |field: &PreparedField| match &field.value {
+            PreparedValue::Terms(range) if range.len() <= MAX_UNCOUNTED_TERMS => range.len(),
+            PreparedValue::Terms(range) => {
+                let words = self.terms[range.clone()].iter().filter_map(PreparedTerm::word);
+                words.collect::<foldhash::HashSet<_>>().len()
+            }
+            PreparedValue::Nothing | PreparedValue::Numbers(_) | PreparedValue::Vectors(_) => 0,
+        };
+        self.heap_bytes - vec_bytes(&self.terms)
+            + self.terms.len() * size_of::<u32>()
+            + self.fields.iter().map(distinct_terms).sum::<usize>() * NEW_TERM_BYTES
     }
 
     fn add_field(

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_query::schema::IndexDefinition;
+use holdfast_threads::budget::MemoryCharge;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use crate::store::{IndexChange, PartitionContent};
@@ -41,7 +42,7 @@ pub(crate) struct SharedPartition {
     queue: Mutex<ChangeQueue>,
     /// The size of the queued changes. Modified only while `queue` is locked, and 0 if and only if the queue is empty.
     queued_bytes: AtomicUsize,
-    max_queued_bytes: usize,
+    pub(crate) max_queued_bytes: AtomicUsize,
     /// The number of queries that hold the read lock.
     running_queries: AtomicUsize,
     /// The number of writers that wait for the lock because the queue is full.
@@ -53,6 +54,8 @@ struct ChangeQueue {
     changes: VecDeque<IndexChange>,
     /// The total number of changes dequeued so far.
     taken: u64,
+    /// Keeps the changes from evicting keys, because only a slow query makes them pile up.
+    charge: MemoryCharge,
 }
 
 /// Decrements `running_queries` when dropped, even if the query panics.
@@ -65,7 +68,7 @@ impl SharedPartition {
             content: RwLock::new(PartitionContent::new(Arc::clone(definition))),
             queue: Mutex::default(),
             queued_bytes: AtomicUsize::new(0),
-            max_queued_bytes,
+            max_queued_bytes: AtomicUsize::new(max_queued_bytes),
             running_queries: AtomicUsize::new(0),
             blocked_writers: Arc::default(),
         }
@@ -81,7 +84,7 @@ impl SharedPartition {
             return content.apply(change);
         }
         let bytes = change.bytes();
-        if self.enqueue(change) > self.max_queued_bytes && content.is_none() {
+        if self.enqueue(change) > self.max_queued_bytes.load(Ordering::Relaxed) && content.is_none() {
             content = Some(self.interrupt_queries());
         }
         if let Some(content) = &mut content {
@@ -169,7 +172,9 @@ impl SharedPartition {
         let bytes = change.bytes();
         let mut queue = self.queue.lock();
         queue.changes.push_back(change);
-        self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes
+        let total = self.queued_bytes.fetch_add(bytes, Ordering::AcqRel) + bytes;
+        queue.charge.set(total as u64);
+        total
     }
 
     fn dequeue(&self) -> Option<IndexChange> {
@@ -180,6 +185,7 @@ impl SharedPartition {
             queue.changes.shrink_to(16);
         }
         self.queued_bytes.fetch_sub(change.bytes(), Ordering::AcqRel);
+        queue.charge.set(self.queued_bytes() as u64);
         Some(change)
     }
 

@@ -26,6 +26,8 @@ pub enum DocumentTooLarge {
     Values,
     #[error("The document has more than {MAX_DOCUMENT_VECTORS} vectors")]
     Vectors,
+    #[error("The document needs more memory in its indexes than command-memory-limit allows")]
+    Memory,
 }
 
 /// Running totals of a document's values. Each method fails once a total exceeds its limit.

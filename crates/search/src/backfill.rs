@@ -138,7 +138,12 @@ fn step(engine: &Engine, index: &LiveIndex, partition: usize, held: Option<&Lock
         });
         while let Some(key) = cursor.keys.pop() {
             let hash = engine.keyspace.hash(&key);
-            index.update(&key, hash.slot, find_entry(locked, &key, hash));
+            index.update(
+                &key,
+                hash.slot,
+                find_entry(locked, &key, hash),
+                engine.command_memory_limit(),
+            );
             if Instant::now() >= end {
                 break;
             }

@@ -146,11 +146,18 @@ impl ChangeListener for CatalogKeeper {
         keys.sort_unstable();
         keys.dedup();
         for key in keys {
-            let mut indexes = catalog.indexes_for(key).peekable();
-            if indexes.peek().is_some() {
+            let indexes: SmallVec<[_; 4]> = catalog.indexes_for(key).collect();
+            if !indexes.is_empty() {
                 let hash = context.locked.keyspace().hash(key);
                 let entry = find_entry(context.locked, key, hash);
-                indexes.for_each(|index| index.update(key, hash.slot, entry));
+                // The indexes share the key's budget. Each gets at least an equal part, so that one large index cannot
+                // exclude the key from the others.
+                let mut bytes_left = context.memory_limit_bytes;
+                let min_bytes = bytes_left / indexes.len();
+                for index in indexes {
+                    let bytes = index.update(key, hash.slot, entry, bytes_left.max(min_bytes));
+                    bytes_left = bytes_left.saturating_sub(bytes);
+                }
             }
         }
     }

@@ -165,15 +165,19 @@ impl LiveIndex {
     }
 
     /// Adds, updates or removes the document for `key`, which must match one of the index's prefixes. `entry` is `None`
-    /// if the key does not exist.
-    pub(crate) fn update(&self, key: &[u8], slot: u16, entry: Option<&Entry>) {
-        let put = |document: &SourceDocument<'_>| self.documents().put(document);
+    /// if the key does not exist. The key is not indexed if it may need more than `max_bytes`. Returns the estimated
+    /// memory of the document, in bytes.
+    pub(crate) fn update(&self, key: &[u8], slot: u16, entry: Option<&Entry>, max_bytes: usize) -> usize {
+        let put = |document: &SourceDocument<'_>| self.documents().put_within(document, max_bytes);
         let read = |entry| {
             self.reader
                 .read(&self.definition, (entry, slot), BEFORE_ANY_EXPIRY_MS, put)
         };
         match entry.and_then(read) {
-            Some(Ok(Ok(()))) => self.reset_idle_time(),
+            Some(Ok(Ok(bytes))) => {
+                self.reset_idle_time();
+                return bytes;
+            }
             Some(Ok(Err(error))) => self.contents.note_failure(key, &error.message),
             Some(Err(error)) => {
                 self.documents().remove(key, slot);
@@ -181,6 +185,7 @@ impl LiveIndex {
             }
             None => self.documents().remove(key, slot),
         }
+        0
     }
 }
 

@@ -145,7 +145,9 @@ impl DocumentReader {
             }
         };
         let values: SmallVec<[_; 4]> = inputs.iter().map(value).collect::<Result<_, _>>()?;
-        Ok(expression.matches(&values))
+        expression.matches(&values).map_err(|error| IndexingError {
+            message: format!("Cannot evaluate FILTER: {error}"),
+        })
     }
 }
 

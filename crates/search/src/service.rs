@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
+use holdfast_engine::memory::MemoryPool;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest};
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, acl, execute};
@@ -23,11 +24,14 @@ use crate::entries::CatalogEntries;
 use crate::keeper::CatalogKeeper;
 use crate::live::{INDEXED_DB, LiveIndex};
 use crate::progress::BuildReason;
-use crate::run::CursorTable;
+use crate::run::{CursorTable, meter};
 
 /// The shard that is locked while a catalog change is made and logged, to exclude snapshots, flushes and role changes.
 /// Any shard would do, because those operations lock all shards.
 pub(crate) const CATALOG_SHARD: u16 = 0;
+
+/// The changes that are queued behind one query may take `search-total-memory-limit` divided by this number.
+const QUEUE_LIMIT_DIVISOR: u64 = 8;
 
 /// The search indexes of one server.
 pub struct SearchService {
@@ -35,6 +39,8 @@ pub struct SearchService {
     pub engine: Arc<Engine>,
     pub(crate) keeper: Arc<CatalogKeeper>,
     pub(crate) cursors: CursorTable,
+    /// The memory of all running queries and open cursors.
+    pub(crate) query_memory: MemoryPool,
 }
 
 impl std::fmt::Debug for SearchService {
@@ -50,6 +56,7 @@ impl SearchService {
             engine: Arc::clone(engine),
             keeper: CatalogKeeper::new(engine),
             cursors: CursorTable::default(),
+            query_memory: MemoryPool::default(),
         })
     }
 
@@ -134,7 +141,9 @@ impl SearchService {
     pub fn cron(self: &Arc<Self>, w: &mut Worker) {
         self.cursors.remove_expired();
         self.keeper.jobs.start_thread(&self.engine);
+        let max_queued_bytes = meter::total_limit(&self.engine) / QUEUE_LIMIT_DIVISOR;
         for index in self.catalog().indexes() {
+            index.documents().limit_queues(max_queued_bytes as usize);
             index.documents().apply_queued_changes();
             backfill::log_progress(index);
             if self.engine.role.is_replica() || self.engine.is_loading() {

@@ -32,7 +32,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("bloom", &["commands"]),
     ("aggregate", &["algorithms"]),
     ("query", &["algorithms"]),
-    ("index", &["query", "hnsw"]),
+    ("index", &["query", "hnsw", "threads"]),
     ("wire", &["config"]),
     ("process", &["config"]),
     (

@@ -2,6 +2,7 @@
 //! the commands that define indexes.
 
 mod access;
+mod budgets;
 mod building;
 mod changes;
 mod documents;

@@ -104,6 +104,7 @@ fn a_missing_property_is_an_error_unless_it_is_guarded() {
         !RowExpression::parse(b"@x != 1")
             .unwrap()
             .matches(&[RowValue::Missing])
+            .unwrap()
     );
 }
 

@@ -8,6 +8,7 @@ use holdfast_aggregate::{
 const LIMITS: AggregateLimits = AggregateLimits {
     memory_bytes: 1 << 20,
     deadline: None,
+    must_stop: || false,
 };
 
 /// Commands that contain every kind of step and reducer. Spaces separate the arguments.

@@ -9,6 +9,7 @@ use super::{NO_LIMITS, TestDocument, build, feed, text};
 const SMALL: AggregateLimits = AggregateLimits {
     memory_bytes: 50_000,
     deadline: None,
+    must_stop: || false,
 };
 
 fn documents(count: u32) -> Vec<TestDocument> {

@@ -12,6 +12,7 @@ use holdfast_aggregate::{
 const NO_LIMITS: AggregateLimits = AggregateLimits {
     memory_bytes: usize::MAX,
     deadline: None,
+    must_stop: || false,
 };
 
 /// A key and its properties.

@@ -193,7 +193,7 @@ fn a_new_expiry_time_applies_to_an_unchanged_document() {
         };
         index.put(&document).unwrap();
         assert_eq!(run(&index, &plan).total, u64::from(alive));
-        assert_eq!(index.recheck(&plan, &mut hit, &document), alive);
+        assert_eq!(index.recheck(&plan, &mut hit, &document, || false), alive);
     }
 }
 

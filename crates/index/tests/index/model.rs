@@ -143,7 +143,7 @@ fn check_against_model(index: &SearchIndex, plan: &SearchPlan, model: &NaiveInde
 fn check_recheck(index: &SearchIndex, plan: &SearchPlan, replacement: &NaiveDocument) {
     let found = run(index, plan);
     for (key, mut hit) in keys(&found).into_iter().zip(found.hits).take(1) {
-        let still_matches = index.recheck(plan, &mut hit, &replacement.source(&key));
+        let still_matches = index.recheck(plan, &mut hit, &replacement.source(&key), || false);
         assert_eq!(still_matches, is_selected(index, plan, &key, replacement));
         assert!(!still_matches || hit.values[0] == replacement.stored(NUMBER));
     }

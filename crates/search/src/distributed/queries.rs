@@ -30,27 +30,44 @@ pub(crate) fn query(
         arguments: args.from(2).map(<[u8]>::to_vec).collect(),
         settings: query.settings(),
     };
+    let client = Arc::clone(&request.session.client);
     reply_later(request, |mut reply| async move {
-        let (index, deadline) = (query.index(), query.deadline().end());
-        let mut statistics = None;
-        if query.uses_statistics() {
-            let parts = NodeWork::Statistics(forwarded.clone())
-                .ask(&cluster, index, deadline)
-                .await?;
-            statistics = sum(decode_all(parts)?);
-        }
-        let parts = NodeWork::Query(forwarded, statistics)
-            .ask(&cluster, index, deadline)
-            .await?;
+        let parts = ask_primaries(&cluster, &query, forwarded).await;
+        let parts = parts.map_err(|error| query.explain_timeout(error))?;
+        let mut charge = service.query_memory.charge();
+        charge.set(parts.iter().map(|part| part.capacity() as u64).sum());
         // Merging can take as long as a query, so it must not run in the worker's event loop.
         let merge = holdfast_threads::blocking(move || {
-            query.finish(&service, decode_all(parts)?, &mut reply)?;
-            Ok(reply)
+            let merged = service.metered(query.meter_start(), Some(&client), || {
+                query.finish(&service, &client, decode_all(parts)?, &mut reply)
+            });
+            merged.map_err(|error| query.explain_timeout(error.into()))?;
+            charge.set(2 * reply.len() as u64);
+            Ok::<_, ServerError>((reply, charge))
         });
-        merge
-            .await
-            .map_err(|_| ServerError::new("ERR internal error in a query; see the server log"))?
+        let panicked = |_| ServerError::new("ERR internal error in a query; see the server log");
+        let (reply, _charge) = merge.await.map_err(panicked)??;
+        Ok(reply)
     })
+}
+
+/// Runs a query on all primaries, and returns their encoded results.
+async fn ask_primaries(
+    cluster: &Arc<dyn SearchCluster>,
+    query: &QueryRequest,
+    forwarded: ForwardedQuery,
+) -> Result<Vec<Vec<u8>>, ServerError> {
+    let (index, deadline) = (query.index(), query.deadline().end());
+    let mut statistics = None;
+    if query.uses_statistics() {
+        let parts = NodeWork::Statistics(forwarded.clone())
+            .ask(cluster, index, deadline)
+            .await?;
+        statistics = sum(decode_all(parts)?);
+    }
+    NodeWork::Query(forwarded, statistics)
+        .ask(cluster, index, deadline)
+        .await
 }
 
 /// Replies to FT.INFO.

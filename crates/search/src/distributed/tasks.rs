@@ -17,7 +17,7 @@ use super::SearchCluster;
 use crate::backfill;
 use crate::live::{BEFORE_ANY_EXPIRY_MS, LiveIndex};
 use crate::report::IndexReport;
-use crate::run::{QueryError, QueryRequest, QueryScope, QuerySettings};
+use crate::run::{QueryError, QueryRequest, QueryScope, QuerySettings, meter};
 use crate::service::SearchService;
 
 /// Extra time that the coordinator waits beyond a query's deadline, so that a result sent at the deadline still
@@ -119,7 +119,10 @@ impl NodeWork {
 
 /// Decodes the results of all primaries.
 pub(super) fn decode_all<T: DeserializeOwned>(results: Vec<Vec<u8>>) -> Result<Vec<T>, QueryError> {
-    let decode = |result: Vec<u8>| postcard::from_bytes(&result).map_err(|_| QueryError::InvalidPartial);
+    let decode = |result: Vec<u8>| {
+        meter::check_room(result.len())?;
+        postcard::from_bytes(&result).map_err(|_| QueryError::InvalidPartial)
+    };
     results.into_iter().map(decode).collect()
 }
 
@@ -136,7 +139,7 @@ impl SearchService {
         let index = catalog.index_named(task.index.as_bytes());
         let index = index.filter(|index| index.id == task.index_id);
         let index = index.ok_or_else(|| NodeRefusal::Failed(format!("{}: no such index", task.index)))?;
-        let deadline = QueryDeadline::after(Some(scope.time_left()));
+        let deadline = QueryDeadline::after(Some(scope.time_left())).stopped_by(meter::must_stop);
         let query_scope = |statistics| QueryScope {
             engine: &self.engine,
             locked: None,
@@ -147,14 +150,17 @@ impl SearchService {
             is_only_node: false,
         };
         Ok(match &task.work {
-            NodeWork::Statistics(query) => encode(
-                &self
-                    .prepare(index, query, scope)?
-                    .statistics(&query_scope(None))?,
-            ),
+            NodeWork::Statistics(query) => {
+                let query = self.prepare(index, query, scope)?;
+                encode(&self.metered(query.meter_start(), None, || query.statistics(&query_scope(None)))?)
+            }
             NodeWork::Query(query, statistics) => {
                 let query = self.prepare(index, query, scope)?;
-                encode(&query.run_locally(&query_scope(statistics.as_ref()))?)
+                self.metered(query.meter_start(), None, || {
+                    query
+                        .run_locally(&query_scope(statistics.as_ref()))
+                        .map(|result| encode(&result))
+                })?
             }
             NodeWork::Report => {
                 encode(&IndexReport::of(index).with_documents(count(index, scope, &deadline)?))

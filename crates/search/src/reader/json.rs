@@ -46,8 +46,16 @@ fn field_input<'a>(
     limits: &mut ReadLimits,
 ) -> Result<FieldInput<'a>, IndexingError> {
     let mut nodes = SmallVec::<[JsonNode<'a>; 4]>::new();
-    path.for_each_within(document, &mut limits.path_steps, |node| nodes.push(node))
-        .map_err(too_complex)?;
+    let mut counted = Ok(());
+    path.for_each_within(document, &mut limits.path_steps, |node| {
+        // The first node is free, so that a single array counts only by its elements.
+        if !nodes.is_empty() {
+            counted = limits.size.add_value(0);
+        }
+        nodes.extend(counted.is_ok().then_some(node));
+    })
+    .map_err(too_complex)?;
+    counted?;
     // Check each array against the size limit before copying it, because the paths may select it many times.
     for array in nodes.iter().filter_map(|node| node.as_array()) {
         match kind {

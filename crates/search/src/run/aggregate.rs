@@ -16,6 +16,7 @@ use super::cursors::CursorOptions;
 use super::error::QueryError;
 use super::layout::{PropertySource, SCORE_PROPERTY, SourceResolver};
 use super::local::{LOAD_BATCH, LocalRun};
+use super::meter;
 use super::profile::QueryStage;
 use super::reader::OptionReader;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_properties};
@@ -114,6 +115,7 @@ impl Aggregation {
         let mut pipeline = self.steps.pipeline.start(AggregateLimits {
             memory_bytes: run.allowance.bytes_left.get(),
             deadline: run.scope.deadline.end(),
+            must_stop: meter::must_stop,
         });
         for batch in found.hits.chunks_mut(LOAD_BATCH) {
             if !self.push_batch(run, &plan, batch, &mut pipeline)? {

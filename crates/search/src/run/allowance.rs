@@ -7,9 +7,12 @@ use std::cell::Cell;
 use holdfast_index::QueryDeadline;
 
 use super::error::QueryError;
+use super::meter;
 
 /// Number of copied bytes that count as one unit of work for a [`QueryDeadline`].
 const BYTES_PER_UNIT_OF_WORK: usize = 256;
+/// Allocations of at least this many bytes are checked against the meter in advance. It sees smaller ones afterwards.
+const LARGE_ALLOCATION_BYTES: usize = 1 << 20;
 
 /// Tracks the remaining memory budget and the deadline of a query.
 #[derive(Debug)]
@@ -22,8 +25,8 @@ pub(super) struct QueryAllowance<'a> {
 impl QueryAllowance<'_> {
     /// Records that `bytes` were allocated and filled. Fails if the memory or the time is used up.
     pub fn charge(&self, bytes: usize) -> Result<(), QueryError> {
-        self.check_room(bytes)?;
-        self.bytes_left.set(self.bytes_left.get() - bytes);
+        let left = self.bytes_left.get().checked_sub(bytes);
+        self.bytes_left.set(left.ok_or(QueryError::Memory)?);
         Ok(self.deadline.spend(1 + bytes / BYTES_PER_UNIT_OF_WORK)?)
     }
 
@@ -31,6 +34,9 @@ impl QueryAllowance<'_> {
     pub fn check_room(&self, bytes: usize) -> Result<(), QueryError> {
         if bytes > self.bytes_left.get() {
             return Err(QueryError::Memory);
+        }
+        if bytes >= LARGE_ALLOCATION_BYTES {
+            meter::check_room(bytes)?;
         }
         Ok(())
     }

@@ -132,19 +132,21 @@ impl RowBuilder<'_> {
         if form != ValueForm::AllMatches {
             return Ok(path.first(json)?.map(|node| json_value(node, form)));
         }
-        let nodes = path.select(json)?;
-        (!nodes.is_empty()).then(|| self.json_array(&nodes)).transpose()
-    }
-
-    fn json_array(&self, nodes: &[JsonNode<'_>]) -> Result<RowValue, QueryError> {
-        let mut text = Vec::new();
-        for node in nodes {
-            text.push(if text.is_empty() { b'[' } else { b',' });
-            node.write_to(&mut text);
-            self.allowance.check_room(text.len())?;
-        }
-        text.push(b']');
-        Ok(RowValue::Bytes(text))
+        let (mut text, mut charged) = (Vec::new(), Ok(()));
+        let bytes_left = self.allowance.bytes_left.get();
+        path.for_each(json, |node| {
+            if charged.is_ok() {
+                let start = text.len();
+                text.push(if start == 0 { b'[' } else { b',' });
+                node.write_to(&mut text);
+                charged = self.allowance.charge(text.len() - start);
+            }
+        })?;
+        charged?;
+        // Refund the text, because the caller charges the whole value.
+        self.allowance.bytes_left.set(bytes_left);
+        text.extend((!text.is_empty()).then_some(b']'));
+        Ok((!text.is_empty()).then_some(RowValue::Bytes(text)))
     }
 
     /// Returns all fields of a hash except for the payload, or a JSON document under the name `$`.

@@ -7,19 +7,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_aggregate::AggregateRows;
+use holdfast_engine::memory::{self, MemoryCharge};
 use holdfast_resp::Reply;
 use parking_lot::Mutex;
 use rand::Rng;
 
 use super::aggregate::write_rows;
 use super::error::QueryError;
+use super::meter::{self, fair_share};
 use super::reader::OptionReader;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_count};
 use super::settings::QuerySettings;
-use crate::LiveIndex;
+use crate::{LiveIndex, SearchService};
 
-/// Maximum number of open cursors on one server.
-const MAX_CURSORS: usize = 1024;
+/// Maximum number of open cursors on one server. Each user gets a [`fair_share`], so at most 1,024.
+const MAX_CURSORS: u64 = 2048;
 /// Default number of rows per reply, used if COUNT is not given.
 const DEFAULT_PAGE_ROWS: usize = 1000;
 /// Exclusive upper bound for cursor ids. It is 2^53 because Lua and JavaScript clients store ids in a double.
@@ -40,12 +42,16 @@ pub(super) struct CursorOptions {
 #[derive(Debug)]
 pub(super) struct QueryCursor {
     index: Arc<LiveIndex>,
+    /// The name of the user that opened the cursor.
+    user: String,
     envelope: ResultEnvelope,
     /// `None` if the query has timed out.
     rows: Option<AggregateRows>,
     page_rows: usize,
     max_idle: Duration,
     last_used: Instant,
+    /// The memory of `rows`, once the cursor has been stored.
+    charge: MemoryCharge,
 }
 
 impl CursorOptions {
@@ -67,14 +73,21 @@ impl CursorOptions {
 
 impl QueryCursor {
     /// Creates a cursor at the first row.
-    pub fn new(index: &Arc<LiveIndex>, envelope: ResultEnvelope, rows: Option<AggregateRows>) -> Self {
+    pub fn new(
+        index: &Arc<LiveIndex>,
+        user: String,
+        envelope: ResultEnvelope,
+        rows: Option<AggregateRows>,
+    ) -> Self {
         Self {
             index: Arc::clone(index),
+            user,
             envelope,
             rows,
             page_rows: DEFAULT_PAGE_ROWS,
             max_idle: Duration::MAX,
             last_used: Instant::now(),
+            charge: MemoryCharge::default(),
         }
     }
 
@@ -95,12 +108,21 @@ impl QueryCursor {
         self.index.is_dropped() || self.last_used.elapsed() > self.max_idle
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.rows.as_ref().map_or(0, AggregateRows::memory_bytes)
+    fn unread_bytes(&self) -> u64 {
+        self.rows.as_ref().map_or(0, AggregateRows::memory_bytes) as u64
+    }
+
+    /// Replaces the rows with a copy that has no spare capacity, and returns its exact size in bytes.
+    fn compact(&mut self) -> u64 {
+        let before = memory::allocated_by_thread();
+        let copy = self.rows.clone();
+        let bytes = memory::allocated_by_thread() - before;
+        self.rows = copy;
+        bytes.max(0) as u64
     }
 }
 
-impl CursorTable {
+impl SearchService {
     /// Writes the cursor's next page, and stores the cursor unless it is exhausted. `id` is `None` for a new cursor.
     pub(super) fn reply_with_page(
         &self,
@@ -111,38 +133,57 @@ impl CursorTable {
         reply: &mut Reply,
     ) -> Result<(), QueryError> {
         cursor.update(options, settings);
-        let allowance = ReplyAllowance::new(reply, settings.memory_bytes);
+        let (allowance, unread_bytes) = (
+            ReplyAllowance::new(reply, settings.memory_bytes),
+            cursor.unread_bytes(),
+        );
         reply.array(2);
-        write_rows(
+        let written = write_rows(
             reply,
             cursor.envelope,
             cursor.rows.as_mut(),
             cursor.page_rows,
             allowance,
-        )?;
-        let has_rows = cursor.rows.as_ref().is_some_and(|rows| rows.len() > 0);
-        let id = if has_rows {
-            self.store(id, cursor, settings)?
-        } else {
-            0
-        };
+        );
+        // The capacity of the reply buffer is at most twice its length.
+        let id = meter::with_unsent_reply(2 * reply.len() as u64, move || {
+            written?;
+            if cursor.rows.as_ref().is_none_or(|rows| rows.len() == 0) {
+                return Ok(0);
+            }
+            if id.is_none() {
+                let bytes = cursor.compact();
+                cursor.charge = self.query_memory.charge();
+                cursor.charge.set(bytes);
+            } else {
+                let freed_bytes = unread_bytes - cursor.unread_bytes();
+                cursor
+                    .charge
+                    .set(cursor.charge.bytes().saturating_sub(freed_bytes));
+            }
+            self.cursors.store(id, cursor, meter::total_limit(&self.engine))
+        })?;
         write_count(reply, id);
         Ok(())
     }
+}
 
+impl CursorTable {
     /// Stores a cursor and returns its id. The limits apply only to new cursors, so a client can always finish reading.
     /// Ids are random, so that a client cannot guess another client's cursor.
-    fn store(
-        &self,
-        id: Option<u64>,
-        cursor: QueryCursor,
-        settings: &QuerySettings,
-    ) -> Result<u64, QueryError> {
+    fn store(&self, id: Option<u64>, cursor: QueryCursor, total_bytes: u64) -> Result<u64, QueryError> {
         let mut cursors = self.0.lock();
         if id.is_none() {
-            let bytes: usize = cursors.values().map(QueryCursor::memory_bytes).sum();
-            if cursors.len() >= MAX_CURSORS || bytes + cursor.memory_bytes() > settings.memory_bytes {
-                return Err(QueryError::TooManyCursors);
+            let (own, others): (Vec<_>, Vec<_>) = cursors.values().partition(|open| open.user == cursor.user);
+            let max_count = fair_share(MAX_CURSORS, others.len() as u64);
+            if own.len() as u64 >= max_count {
+                return Err(QueryError::TooManyCursors(max_count));
+            }
+            let bytes =
+                |cursors: &[&QueryCursor]| cursors.iter().map(|open| open.charge.bytes()).sum::<u64>();
+            let max_bytes = fair_share(total_bytes, bytes(&others));
+            if bytes(&own) + cursor.charge.bytes() > max_bytes {
+                return Err(QueryError::CursorMemory(max_bytes));
             }
         }
         let random_id = || rand::rng().random_range(1..CURSOR_ID_END);

@@ -62,12 +62,24 @@ pub enum QueryError {
     /// The hits, rows or reply need too much memory.
     #[error("The query needs more memory than search-query-memory-limit allows")]
     Memory,
+    /// The query exceeds its share of the budget for all queries and cursors. Holds the share, in bytes.
+    #[error("The query needs more memory than the {0} bytes that search-total-memory-limit leaves for it")]
+    TotalMemory(u64),
+    /// The connection of the query's client is closing.
+    #[error("The query was stopped because its client was killed")]
+    Killed,
     /// The cursor has expired, was deleted, or belongs to another index.
     #[error("Cursor not found, id: {0}")]
     UnknownCursor(u64),
-    /// The open cursors have reached a limit.
-    #[error("Too many cursors are open, or they use too much memory. Read them to the end or delete them")]
-    TooManyCursors,
+    /// The user has reached its share of the number of cursors, which is given.
+    #[error("Too many cursors are open: this user may have {0}. Read them to the end or delete them")]
+    TooManyCursors(u64),
+    /// The user's cursors exceed their share of the budget for all queries and cursors. Holds the share, in bytes.
+    #[error(
+        "The cursors of this user need more memory than the {0} bytes that search-total-memory-limit leaves for them. \
+         Read them to the end or delete them"
+    )]
+    CursorMemory(u64),
     /// A node's partial result does not match the request.
     #[error("Another node sent an invalid result")]
     InvalidPartial,
@@ -98,6 +110,8 @@ impl From<AggregateError> for QueryError {
     fn from(error: AggregateError) -> Self {
         if error == AggregateError::Timeout {
             Self::Timeout(QueryTimeout::Elapsed)
+        } else if let AggregateError::MemoryLimit(_) = error {
+            Self::Memory
         } else {
             Self::Step(error)
         }

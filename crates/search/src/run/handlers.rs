@@ -41,21 +41,25 @@ pub(super) fn query(
     if let Some(flow) = service.wait_for_rebuild(request, args, query.index(), query.time_limit())? {
         return Ok(flow);
     }
-    let result = query.run_locally(&QueryScope {
-        engine: &service.engine,
-        locked: request.locked.as_deref(),
-        now_ms: request.w.now_ms,
-        deadline: &query.deadline(),
-        excluded_slots: None,
-        statistics: None,
-        is_only_node: true,
+    let client = &request.session.client;
+    let answered = service.metered(query.meter_start(), Some(client), || {
+        let result = query.run_locally(&QueryScope {
+            engine: &service.engine,
+            locked: request.locked.as_deref(),
+            now_ms: request.w.now_ms,
+            deadline: &query.deadline(),
+            excluded_slots: None,
+            statistics: None,
+            is_only_node: true,
+        });
+        // The query may have seen any write, and even its error may depend on one. The reply therefore waits until
+        // every write that was logged so far is durable.
+        request
+            .w
+            .record_read_dependency(service.engine.log.last_change_offset());
+        query.finish(service, client, vec![result?], &mut request.w.reply)
     });
-    // The query may have seen any write, and even its error may depend on one. The reply therefore waits until every
-    // write that was logged so far is durable.
-    request
-        .w
-        .record_read_dependency(service.engine.log.last_change_offset());
-    query.finish(service, vec![result?], &mut request.w.reply)?;
+    answered.map_err(|error| query.explain_timeout(error.into()))?;
     Ok(Flow::Continue)
 }
 
@@ -95,9 +99,9 @@ pub(super) fn read_cursor(
     let (id, cursor) = take_cursor(service, request, args)?;
     let settings = QuerySettings::read(&service.engine.config);
     let reply = &mut request.w.reply;
-    service
-        .cursors
-        .reply_with_page(Some(id), cursor, options, &settings, reply)?;
+    service.metered((settings, 0), Some(&request.session.client), || {
+        service.reply_with_page(Some(id), cursor, options, &settings, reply)
+    })?;
     Ok(Flow::Continue)
 }
 

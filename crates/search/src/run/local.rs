@@ -21,6 +21,7 @@ use super::allowance::QueryAllowance;
 use super::content::{LockedDocument, RowBuilder};
 use super::error::QueryError;
 use super::layout::LoadLayout;
+use super::meter;
 use super::profile::{NodeProfile, QueryStage};
 use super::reply::QueryWarnings;
 use super::rows::{DocumentRow, DocumentRows};
@@ -240,7 +241,10 @@ impl<'a, 'k> LocalRun<'a, 'k> {
         };
         let row = self.live.with_document(entry, plan.now_ms, |indexed| {
             let value = entry.value();
-            let matches = self.live.documents().recheck(plan, hit, indexed);
+            let matches = self
+                .live
+                .documents()
+                .recheck(plan, hit, indexed, meter::must_stop);
             matches.then(|| builder.build(hit, Some(LockedDocument { value, indexed })))
         });
         row.flatten().transpose()

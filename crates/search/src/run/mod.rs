@@ -33,6 +33,7 @@ mod allowance;
 mod content;
 mod error;
 mod local;
+pub(crate) mod meter;
 mod outline;
 mod reply;
 mod request;

@@ -8,6 +8,7 @@ use holdfast_resp::{Proto, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::error::QueryError;
+use super::meter;
 use super::settings::QuerySettings;
 
 /// The reasons why a result may be incomplete.
@@ -70,7 +71,7 @@ impl ReplyAllowance {
         if reply.len() > self.0 {
             return Err(QueryError::Memory);
         }
-        Ok(())
+        meter::check_room(0)
     }
 }
 

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_aggregate::{AggregateLimits, AggregateRows};
-use holdfast_index::{QueryDeadline, SearchStatistics};
+use holdfast_engine::client::Client;
+use holdfast_engine::memory;
+use holdfast_engine::session::ServerError;
+use holdfast_index::{QueryDeadline, QueryTimeout, SearchStatistics};
 use holdfast_resp::{Proto, Reply};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +20,7 @@ use super::cursors::QueryCursor;
 use super::error::QueryError;
 use super::hybrid::{self, HybridPart, HybridSearch};
 use super::local::{LocalRun, QueryScope};
+use super::meter;
 use super::parsed::{ProfileDetail, QueryCommand, QueryKind};
 use super::profile::{NodeProfile, write_time};
 use super::reply::{QueryWarnings, ReplyAllowance, ResultEnvelope};
@@ -33,6 +37,8 @@ pub struct QueryRequest {
     command: QueryCommand,
     started: Instant,
     parsing: Duration,
+    /// The memory of `command`, in bytes.
+    parsed_bytes: i64,
 }
 
 /// What one node contributes to a reply.
@@ -80,7 +86,7 @@ impl QueryRequest {
         name: &str,
         arguments: &[&[u8]],
     ) -> Result<Self, QueryError> {
-        let started = Instant::now();
+        let (started, start_bytes) = (Instant::now(), memory::allocated_by_thread());
         let command = QueryCommand::parse(name, arguments, QueryEnvironment::of(&index, &settings))?;
         Ok(Self {
             index,
@@ -88,6 +94,7 @@ impl QueryRequest {
             command,
             started,
             parsing: started.elapsed(),
+            parsed_bytes: memory::allocated_by_thread() - start_bytes,
         })
     }
 
@@ -101,9 +108,30 @@ impl QueryRequest {
         self.settings
     }
 
-    /// Returns TIMEOUT, or else `search-timeout`. `None` means no limit.
+    /// Returns the settings and the memory of the parsed command, for [`SearchService::metered`].
+    pub(crate) fn meter_start(&self) -> (QuerySettings, i64) {
+        (self.settings, self.parsed_bytes)
+    }
+
+    /// Returns TIMEOUT, capped at `search-max-timeout`, or else `search-timeout`. `None` means no limit.
     pub fn time_limit(&self) -> Option<Duration> {
-        self.command.time_limit
+        self.time_cap().or(self.command.time_limit)
+    }
+
+    /// Adds the directive to a timeout error if the query had less time than its TIMEOUT asked for.
+    pub(crate) fn explain_timeout(&self, mut error: ServerError) -> ServerError {
+        if let Some(cap) = self.time_cap()
+            && error.0.starts_with(&QueryTimeout::Elapsed.to_string())
+        {
+            error.0 += &format!(" (search-max-timeout limits TIMEOUT to {} ms)", cap.as_millis());
+        }
+        error
+    }
+
+    /// Returns the longest allowed time if TIMEOUT asks for more.
+    fn time_cap(&self) -> Option<Duration> {
+        let cap = Duration::from_millis(self.settings.max_timeout_ms);
+        (!cap.is_zero() && self.command.time_limit.is_none_or(|limit| limit > cap)).then_some(cap)
     }
 
     /// Returns the deadline, which is counted from the start of parsing.
@@ -112,6 +140,7 @@ impl QueryRequest {
             self.time_limit()
                 .map(|limit| limit.saturating_sub(self.started.elapsed())),
         )
+        .stopped_by(meter::must_stop)
     }
 
     /// Returns `true` if the query computes scores, which depend on term statistics.
@@ -176,6 +205,7 @@ impl QueryRequest {
     pub fn finish(
         &self,
         service: &SearchService,
+        client: &Client,
         results: Vec<PartialResult>,
         reply: &mut Reply,
     ) -> Result<(), QueryError> {
@@ -187,7 +217,7 @@ impl QueryRequest {
         if self.command.profile.is_some() {
             begin_profile(reply);
         }
-        self.write_result(service, findings, warnings, reply)
+        self.write_result(service, client, findings, warnings, reply)
             .inspect_err(|_| reply.truncate_to(mark))?;
         if let Some(detail) = self.command.profile {
             self.end_profile(reply, &nodes, detail, started.elapsed());
@@ -198,6 +228,7 @@ impl QueryRequest {
     fn write_result(
         &self,
         service: &SearchService,
+        client: &Client,
         findings: Vec<NodeFindings>,
         warnings: QueryWarnings,
         reply: &mut Reply,
@@ -210,7 +241,7 @@ impl QueryRequest {
             QueryKind::Aggregate(aggregation) => {
                 let merged = aggregation.merge(expect_all!(findings, Aggregate), self.merge_limits());
                 let (envelope, rows) = self.check_rows(merged, warnings)?;
-                self.write_aggregation(service, aggregation, envelope, rows, reply)
+                self.write_aggregation(service, client, aggregation, envelope, rows, reply)
             }
             QueryKind::Hybrid(hybrid) => {
                 let parts = expect_all!(findings, Hybrid);
@@ -251,6 +282,7 @@ impl QueryRequest {
         AggregateLimits {
             memory_bytes: self.settings.memory_bytes,
             deadline: deadline.end(),
+            must_stop: meter::must_stop,
         }
     }
 
@@ -272,6 +304,7 @@ impl QueryRequest {
     fn write_aggregation(
         &self,
         service: &SearchService,
+        client: &Client,
         aggregation: &Aggregation,
         envelope: ResultEnvelope,
         mut rows: Option<AggregateRows>,
@@ -281,10 +314,9 @@ impl QueryRequest {
             let allowance = ReplyAllowance::new(reply, self.settings.memory_bytes);
             return write_rows(reply, envelope, rows.as_mut(), usize::MAX, allowance);
         };
-        let cursor = QueryCursor::new(&self.index, envelope, rows);
-        service
-            .cursors
-            .reply_with_page(None, cursor, options, &self.settings, reply)
+        let user = client.names.lock().user.clone();
+        let cursor = QueryCursor::new(&self.index, user, envelope, rows);
+        service.reply_with_page(None, cursor, options, &self.settings, reply)
     }
 
     fn end_profile(

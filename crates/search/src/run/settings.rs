@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct QuerySettings {
     /// `search-timeout` in ms. 0 means no limit.
     pub timeout_ms: u64,
+    /// The longest time that the TIMEOUT argument can ask for, in ms. 0 means no limit.
+    pub max_timeout_ms: u64,
     /// True if `search-on-timeout` is `return`.
     pub returns_on_timeout: bool,
     /// `search-default-dialect`.
@@ -36,6 +38,10 @@ impl QuerySettings {
         let size = |param| usize::try_from(number(param)).unwrap_or(usize::MAX);
         Self {
             timeout_ms: number(Param::SearchTimeout),
+            max_timeout_ms: match (number(Param::SearchTimeout), number(Param::SearchMaxTimeout)) {
+                (0, _) | (_, 0) => 0,
+                (default_ms, max_ms) => default_ms.max(max_ms),
+            },
             returns_on_timeout: config.search_on_timeout() == holdfast_config::SearchOnTimeout::Return,
             dialect: number(Param::SearchDefaultDialect) as u8,
             min_prefix_bytes: size(Param::SearchMinPrefix),

@@ -17,6 +17,7 @@ const COMMANDS: [&str; 5] = [
 
 const SETTINGS: QuerySettings = QuerySettings {
     timeout_ms: 0,
+    max_timeout_ms: 0,
     returns_on_timeout: false,
     dialect: 2,
     min_prefix_bytes: 2,

@@ -1,0 +1,147 @@
+//! Measures the memory of the query that runs on this thread, and stops it if it is over its budget or if its client was
+//! killed (ADR 0054).
+//!
+//! The meter reads the allocator's counters for the thread, so it sees every allocation, whichever code makes it.
+//!
+//! Must not know: what a query does.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use holdfast_config::Param;
+use holdfast_engine::Engine;
+use holdfast_engine::client::Client;
+use holdfast_engine::memory::{self, MemoryCharge, MemoryPool};
+
+use super::error::QueryError;
+use super::settings::QuerySettings;
+use crate::SearchService;
+
+/// Lowest automatic value of `search-total-memory-limit`, in bytes.
+const MIN_AUTOMATIC_TOTAL_BYTES: u64 = 32 << 20;
+/// A query is not charged until it uses this many bytes, so large queries cannot make small ones fail.
+const UNCHARGED_BYTES: u64 = 1 << 20;
+/// A query's charge is updated when it differs from the measured memory by this many bytes.
+const CHARGE_STEP_BYTES: u64 = 256 << 10;
+
+thread_local! {
+    static METER: RefCell<Option<QueryMeter>> = const { RefCell::new(None) };
+}
+
+struct QueryMeter {
+    /// The thread's allocated bytes at the start of the query.
+    start_bytes: i64,
+    query_limit_bytes: u64,
+    total_limit_bytes: u64,
+    pool: MemoryPool,
+    charge: MemoryCharge,
+    client: Option<Arc<Client>>,
+    /// The error for which [`must_stop`] has returned `true`.
+    stop_reason: Option<QueryError>,
+}
+
+/// Removes this thread's meter when dropped, even if the query panics.
+struct MeterGuard;
+
+impl SearchService {
+    /// Runs `query` under a meter. `client` is `None` if the query comes from another node. `parsed_bytes` is the
+    /// memory of the parsed command, which was allocated before this call.
+    pub(crate) fn metered<T, E: From<QueryError>>(
+        &self,
+        (settings, parsed_bytes): (QuerySettings, i64),
+        client: Option<&Arc<Client>>,
+        query: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        METER.set(Some(QueryMeter {
+            start_bytes: memory::allocated_by_thread() - parsed_bytes,
+            query_limit_bytes: settings.memory_bytes as u64,
+            total_limit_bytes: total_limit(&self.engine),
+            pool: self.query_memory.clone(),
+            charge: self.query_memory.charge(),
+            client: client.cloned(),
+            stop_reason: None,
+        }));
+        let _guard = MeterGuard;
+        let result = query();
+        let stop_reason = METER.with_borrow_mut(|meter| meter.as_mut()?.stop_reason.take());
+        stop_reason.map_or(result, |reason| Err(reason.into()))
+    }
+}
+
+/// Returns the budget of all queries and cursors together, in bytes.
+pub(crate) fn total_limit(engine: &Engine) -> u64 {
+    match engine.config.int(Param::SearchTotalMemoryLimit) {
+        0 => (engine.memory_limit() / 2)
+            .min(memory::process_limit() / 4)
+            .max(MIN_AUTOMATIC_TOTAL_BYTES),
+        bytes => bytes.unsigned_abs(),
+    }
+}
+
+/// Returns how much of `total` one query or user may take: half of what the `others` have left. Some of the total
+/// therefore always remains for the next one.
+pub(super) fn fair_share(total: u64, others: u64) -> u64 {
+    total.saturating_sub(others) / 2
+}
+
+/// Fails if this thread's query must stop, or if it has no room for `more_bytes`.
+pub(crate) fn check_room(more_bytes: usize) -> Result<(), QueryError> {
+    METER.with_borrow_mut(|meter| meter.as_mut().map_or(Ok(()), |meter| meter.check(more_bytes)))
+}
+
+/// Returns `true` if this thread's query must stop. [`SearchService::metered`] then returns the reason, in place of the
+/// query's own result.
+pub(crate) fn must_stop() -> bool {
+    METER.with_borrow_mut(|meter| {
+        meter.as_mut().is_some_and(|meter| {
+            meter.stop_reason = meter.stop_reason.take().or_else(|| meter.check(0).err());
+            meter.stop_reason.is_some()
+        })
+    })
+}
+
+/// Runs `change_charge` while `reply_bytes` count as an unsent reply. Changing a charge publishes the thread's memory
+/// usage. That usage includes the reply being written, which would evict keys until the connection reports it.
+pub(super) fn with_unsent_reply<T>(reply_bytes: u64, change_charge: impl FnOnce() -> T) -> T {
+    memory::note_unsent(reply_bytes as i64);
+    let result = change_charge();
+    memory::note_unsent(-(reply_bytes as i64));
+    result
+}
+
+impl QueryMeter {
+    fn used_bytes(&self) -> u64 {
+        (memory::allocated_by_thread() - self.start_bytes).max(0) as u64
+    }
+
+    fn check(&mut self, more_bytes: usize) -> Result<(), QueryError> {
+        if self.client.as_ref().is_some_and(|client| client.is_killed()) {
+            return Err(QueryError::Killed);
+        }
+        let used = self.used_bytes();
+        let needed = used.saturating_add(more_bytes as u64);
+        if needed.max(self.charge.bytes()) <= UNCHARGED_BYTES {
+            return Ok(());
+        }
+        if used.abs_diff(self.charge.bytes()) >= CHARGE_STEP_BYTES {
+            self.charge.set(used);
+        }
+        if needed > self.query_limit_bytes {
+            return Err(QueryError::Memory);
+        }
+        let others = self.pool.bytes().saturating_sub(self.charge.bytes());
+        let share = fair_share(self.total_limit_bytes, others).max(UNCHARGED_BYTES);
+        if needed > share {
+            return Err(QueryError::TotalMemory(share));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for MeterGuard {
+    fn drop(&mut self) {
+        if let Some(meter) = METER.take().filter(|meter| meter.charge.bytes() > 0) {
+            with_unsent_reply(meter.used_bytes(), || drop(meter));
+        }
+    }
+}
