@@ -5,10 +5,12 @@
 //! arguments * size of a value).
 //!
 //! [`lines`] has a template for each command that takes a variable number of arguments. Every other command in COMMAND
-//! LIST gets the same key for all its arguments. Most of those commands reply with an error.
+//! LIST gets the same key for all its arguments. Most of those commands reply with an error. [`products`] has
+//! templates for search, JSON, vector sets, arrays and Bloom filters.
 
 mod lines;
 mod measure;
+mod products;
 
 use std::collections::BTreeSet;
 
@@ -16,6 +18,7 @@ use anyhow::{Context, Result};
 
 use crate::server::{Role, Server};
 pub use measure::{Cost, Plan};
+pub use products::PRODUCTS_MAXMEMORY_MB;
 
 /// The commands of a run.
 #[derive(Debug, Clone)]
@@ -81,6 +84,49 @@ pub fn run(selection: &Selection, oracle: bool, mut on_row: impl FnMut(&Row)) ->
         }
     }
     Ok(rows)
+}
+
+/// Runs the templates of [`products`] that contain `only`, with each of `plans`. The server evicts keys above
+/// [`PRODUCTS_MAXMEMORY_MB`], and gives a query `search_timeout_ms`.
+///
+/// # Errors
+/// Fails if the server does not start or exits.
+pub fn run_products(plans: &[Plan], only: &str, search_timeout_ms: u64) -> Result<Vec<Row>> {
+    let mut server = measure::start(Role::Subject)?;
+    let mut rows = Vec::new();
+    for line in products::LINES.iter().filter(|line| line.contains(only)) {
+        for &plan in plans {
+            // A timeout replaces the server, so configure it each time. Without a purge, a command could reuse the pages
+            // of an earlier one, which would hide its own peak.
+            let mut client = server.connect()?;
+            client.command("FLUSHALL SYNC")?;
+            client.command("MEMORY PURGE")?;
+            let settings = format!(
+                "CONFIG SET maxmemory {PRODUCTS_MAXMEMORY_MB}mb maxmemory-policy allkeys-lru search-default-dialect 2 \
+                 search-timeout {search_timeout_ms}"
+            );
+            crate::ask::text(&mut client, &settings)?;
+            let ours = measure::run(&mut server, Role::Subject, line, plan)
+                .with_context(|| format!("{line} with {plan:?}"))?;
+            rows.push(Row {
+                line: (*line).to_owned(),
+                plan,
+                ours,
+                theirs: None,
+            });
+        }
+    }
+    Ok(rows)
+}
+
+impl Row {
+    /// Returns `true` if a command of [`run_products`] has evicted a key, has timed out, or has made the server grow by
+    /// more than its `maxmemory`.
+    pub fn exceeds_budgets(&self) -> bool {
+        self.ours.evicted_keys > 0
+            || self.ours.timed_out()
+            || self.ours.peak_mb > PRODUCTS_MAXMEMORY_MB as f64
+    }
 }
 
 /// Returns the command templates to measure. By default these are [`lines::LINES`]. If `every_command` is set, all

@@ -2,7 +2,7 @@
 //! arguments: 100 times as many arguments must not cause much more than 100 times the delay.
 
 use anyhow::{Result, ensure};
-use holdfast_tests::large_commands::{Plan, Row, Selection, run};
+use holdfast_tests::large_commands::{Plan, Row, Selection, run, run_products};
 
 /// Measured delays shorter than this (in ms) are always accepted, because they may be noise from a busy machine.
 const FLOOR_MS: f64 = 2_000.0;
@@ -44,6 +44,20 @@ fn sort_does_not_copy_a_weight_for_each_equal_element() -> Result<()> {
     };
     let cost = run(&selection, false, |_| {})?[0].ours;
     ensure!(!cost.failed && cost.peak_mb < 100.0, "{cost:?}");
+    Ok(())
+}
+
+#[test]
+fn products_of_sizes_stay_within_the_budgets() -> Result<()> {
+    let (small, large) = Plan::PRODUCTS.split_at(1);
+    let mut wrong = run_products(small, "", 0)?;
+    wrong.retain(|row| row.ours.failed);
+    wrong.extend(
+        run_products(large, "", 500)?
+            .into_iter()
+            .filter(Row::exceeds_budgets),
+    );
+    ensure!(wrong.is_empty(), "{wrong:#?}");
     Ok(())
 }
 

@@ -3,9 +3,11 @@
 //!
 //! Measures how long each command delays other clients and how much memory use grows. Fails if either figure is more
 //! than three times that of redis-server.
+//!
+//! With `--products`, runs the commands of search, JSON and the other types whose cost could be a product of two sizes.
 
 use clap::Parser;
-use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run};
+use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run, run_products};
 
 /// Measurements below these thresholds are treated as noise.
 const FLOOR_MS: f64 = 20.0;
@@ -18,6 +20,9 @@ struct Options {
     /// Run only the commands that contain this text.
     #[arg(long)]
     only: Option<String>,
+    /// Run the products of sizes, and check them against the budgets instead of redis-server.
+    #[arg(long)]
+    products: bool,
 }
 
 /// Describes the measurements in `row` that exceed the limit.
@@ -36,11 +41,47 @@ fn faults(row: &Row) -> Vec<String> {
         .collect()
 }
 
+fn check_products(only: &str) -> anyhow::Result<()> {
+    let plans = [(1_000, 400_000), (4_000, 100_000), (50_000, 10_000)];
+    let plans = plans.map(|(repetitions, value_bytes)| Plan {
+        repetitions,
+        value_bytes,
+    });
+    let rows = run_products(&plans, only, 5_000)?;
+    println!("{:>9} {:>9} {:>7}  arguments  command", "ms", "MB", "refused");
+    for row in &rows {
+        let Cost {
+            took_ms,
+            peak_mb,
+            failed,
+            ..
+        } = row.ours;
+        let remark = if row.exceeds_budgets() {
+            "  OVER BUDGET"
+        } else {
+            ""
+        };
+        println!(
+            "{took_ms:9.1} {peak_mb:9.1} {failed:7} {:>10}  {}{remark}",
+            row.plan.repetitions, row.line
+        );
+    }
+    anyhow::ensure!(
+        !rows.iter().any(Row::exceeds_budgets),
+        "some commands exceed the budgets"
+    );
+    Ok(())
+}
+
 fn main() -> anyhow::Result<()> {
+    let Options { only, products } = Options::parse();
+    if products {
+        return check_products(&only.unwrap_or_default());
+    }
     let selection = Selection {
         every_command: true,
         plans: Plan::ALL,
-        only: Options::parse().only,
+        only,
     };
     println!(
         "{:>9} {:>9} {:>9} {:>9}  arguments  command",

@@ -1,7 +1,9 @@
 //! A template for each variadic command.
 //!
 //! - The part in brackets is repeated to reach the desired argument count.
-//! - `{n}` is the number of repetitions, and `{i}` is the index of the current repetition.
+//!   A bracket counts only after a space and outside quotes.
+//! - The part between `<<` and `>>` is repeated within one argument.
+//! - `{n}` is the number of repetitions, `{3n}` is three times that, and `{i}` is the index of the current repetition.
 //! - `key:string`, `key:list` and so on are keys that hold a value of that type.
 //! - `each:set:{i}` and `each:hll:{i}` are distinct keys with one element each.
 //! - `key:wide` is a set with `{n}` members.

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use super::products;
+use crate::ask;
 use crate::client::Client;
 use crate::reply::encode_command;
 use crate::server::{Options, Role, Server};
@@ -37,6 +39,10 @@ impl Plan {
     /// second plan has 100 times as many repetitions.
     pub const GROWTH: &[Plan] = &[Plan::of(1_000, 100), Plan::of(100_000, 100)];
 
+    /// Two plans for the products of sizes. Every command must succeed with the first. The second is large enough to
+    /// exceed the budgets.
+    pub const PRODUCTS: &[Plan] = &[Plan::of(2, 400), Plan::of(2_000, 200_000)];
+
     const fn of(repetitions: usize, value_bytes: usize) -> Plan {
         Plan {
             repetitions,
@@ -57,6 +63,8 @@ pub struct Cost {
     pub took_ms: f64,
     /// Peak growth of the resident set, in MB.
     pub peak_mb: f64,
+    /// Number of keys that were evicted while the command ran, or because of it.
+    pub evicted_keys: u64,
 }
 
 impl Cost {
@@ -79,6 +87,8 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     client.command("FLUSHALL")?;
     fill(&mut client, line, plan.value_bytes)?;
     fill_per_repetition(&mut client, line, plan.repetitions)?;
+    products::fill(&mut client, line, plan)?;
+    client.command("CONFIG RESETSTAT")?;
     let watched = command.iter().find(|word| word.starts_with(b"key:"));
     let watched = watched.map_or(&b"key:none"[..], |key| key);
     let before = reset_peak(server.pid())?;
@@ -101,11 +111,15 @@ pub(super) fn run(server: &mut Server, role: Role, line: &str, plan: Plan) -> Re
     })?;
     let peak = peak_bytes(server.pid())?;
     let failed = reply.as_ref().map_or(true, |kind| *kind == b'-');
+    let mut evicted_keys = 0;
     if reply.is_err() {
         *server = start(role)?;
+    } else {
+        evicted_keys = ask::number(&mut server.connect()?, "stats", "evicted_keys")?;
     }
     Ok(Cost {
         failed,
+        evicted_keys,
         held_ms: held.as_secs_f64() * 1000.0,
         took_ms: took.as_secs_f64() * 1000.0,
         peak_mb: peak.saturating_sub(before) as f64 / 1e6,
@@ -148,26 +162,40 @@ fn longest_wait(client: &mut Client, key: &[u8], done: &AtomicBool) -> Duration 
 
 /// Expands a template into arguments, repeating its bracketed parts.
 fn expand(line: &str, repetitions: usize) -> Result<Vec<Vec<u8>>> {
-    let count = repetitions.to_string();
-    let mut command = Vec::new();
-    let line = line.replace("{n+1}", &(repetitions + 1).to_string());
-    let mut rest = line.as_str();
-    loop {
-        let (plain, behind) = rest.split_once('[').unwrap_or((rest, ""));
-        command.extend(words::split(&plain.replace("{n}", &count))?);
-        if behind.is_empty() {
-            return Ok(command);
+    let repeat = |part: &str| -> String {
+        let numbered = |i: usize| part.replace("{i}", &i.to_string());
+        (0..repetitions).map(numbered).collect()
+    };
+    let line = line
+        .replace("{n}", &repetitions.to_string())
+        .replace("{n+1}", &(repetitions + 1).to_string())
+        .replace("{3n}", &(repetitions * 3).to_string());
+    let (mut expanded, mut rest, mut is_quoted) = (String::new(), line.as_str(), false);
+    while let Some(next) = rest.chars().next() {
+        if let Some(open) = rest.strip_prefix("<<") {
+            let (part, behind) = open.split_once(">>").context("`<<` is not closed")?;
+            expanded += &repeat(part);
+            rest = behind;
+        } else if let Some(open) = rest.strip_prefix(" [").filter(|_| !is_quoted) {
+            let (part, behind) = open.split_at(closing_bracket(open).context("a bracket is open")?);
+            expanded += &repeat(&format!(" {part}"));
+            rest = &behind[1..];
+        } else {
+            is_quoted ^= next == '\'';
+            expanded.push(next);
+            rest = &rest[next.len_utf8()..];
         }
-        let (repeated, behind) = behind.split_once(']').context("a bracket is open")?;
-        for i in 0..repetitions {
-            let number = i.to_string();
-            let words = repeated
-                .split(' ')
-                .map(|word| word.replace("{i}", &number).into_bytes());
-            command.extend(words);
-        }
-        rest = behind;
     }
+    words::split(&expanded)
+}
+
+/// Returns the position of the first `]` in `text` that does not close a `[` in `text`.
+fn closing_bracket(text: &str) -> Option<usize> {
+    let mut depth = 1;
+    text.find(|next| {
+        depth += i32::from(next == '[') - i32::from(next == ']');
+        depth == 0
+    })
 }
 
 /// Creates the values that a template refers to.
