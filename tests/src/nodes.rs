@@ -187,3 +187,25 @@ pub fn meet(first: &Node, other: &Node) -> Result<()> {
     ensure!(answer == "OK", "CLUSTER MEET: {answer}");
     Ok(())
 }
+
+/// Returns `true` if all `nodes` have committed the same Raft log, and their CLUSTER INFO has each of `lines`.
+///
+/// # Errors
+/// Fails if a node is down.
+pub fn have_settled(nodes: &[Node], lines: &[&str]) -> Result<bool> {
+    let mut indexes = Vec::new();
+    for node in nodes {
+        let info = node.text(&["CLUSTER", "INFO"])?;
+        if !lines
+            .iter()
+            .all(|wanted| info.lines().any(|line| line == *wanted))
+        {
+            return Ok(false);
+        }
+        let fields = info.lines().filter_map(|line| line.split_once(':'));
+        let fields =
+            fields.filter(|(name, _)| matches!(*name, "cluster_raft_committed" | "cluster_raft_last_index"));
+        indexes.extend(fields.map(|(_, index)| index.to_owned()));
+    }
+    Ok(indexes.windows(2).all(|pair| pair[0] == pair[1]))
+}

@@ -82,6 +82,12 @@ fn a_replica_without_data_is_not_offered_to_clients() -> Result<()> {
 #[test]
 fn a_shard_that_is_lost_for_good_can_be_forgotten() -> Result<()> {
     let mut nodes = one_shard(3)?;
+    for node in &nodes[2..] {
+        node.text(&["CONFIG", "SET", "cluster-voting", "witness"])?;
+    }
+    wait_until("the nodes without data are a majority of the voters", || {
+        nodes::have_settled(&nodes, &["cluster_raft_voters:5"])
+    })?;
     let ids: Vec<String> = nodes
         .iter()
         .map(|node| node.text(&["CLUSTER", "MYID"]))

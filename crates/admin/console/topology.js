@@ -38,6 +38,7 @@ function nodeName(node) {
 
 function openCluster(page) {
   const [stats, map, problem] = [h('div.stats'), h('div.padded.stack'), h('p.notice.bad', { hidden: true })];
+  const risk = h('p.notice.warn', { hidden: true });
   const members = table([
     NODE,
     ROLE,
@@ -51,7 +52,7 @@ function openCluster(page) {
   const moves = migrationTable();
   const movesCard = card('Running migrations', moves.element);
   const legend = h('div.legend', h('span', swatch('neutral.moving'), 'Incoming slots'));
-  page.show(problem, stats, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
+  page.show(problem, risk, stats, card('Slot map', map, legend), card('Nodes', members.element), movesCard);
 
   page.poll(REFRESH_MS, async () => {
     const requests = [loadNodes(), call('CLUSTER', 'SHARDS'), call('CLUSTER', 'INFO').then(parseInfo)];
@@ -59,6 +60,8 @@ function openCluster(page) {
     const running = (await loadMigrations(nodes)).filter((migration) => migration.running);
     const rows = clusterRows(nodes, shards, cluster);
     setMessage(problem, cluster.cluster_fail_reason && `The cluster is down: ${cluster.cluster_fail_reason}`);
+    const warning = cluster.cluster_placement_warning;
+    setMessage(risk, warning && `Single point of failure: ${warning}.`);
     refill(stats, clusterFigures(cluster, rows));
     refill(map, slotMap(nodes, running));
     members.update(rows);

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{in_sync, react};
-use crate::{Cluster, reshard};
+use crate::{Cluster, reshard, spread};
 
 /// Interval between failover requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -147,8 +147,8 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
     });
 }
 
-/// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership to another node.
-/// Blocks until both are transferred or the deadline `until` passes. If no node can take over, the cluster replaces
+/// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership and vote to other
+/// nodes. Blocks until all are transferred or the deadline `until` passes. If no node can take over, the cluster replaces
 /// this node after it exits.
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
@@ -168,8 +168,10 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
         let mut replicas = in_sync::nearest(cluster, &view).into_iter();
         replicas.any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
     });
-    let others = view.state.voters().any(|voter| voter.id != view.me);
-    while others && cluster.plane().group().role == "leader" && Instant::now() < until {
+    spread::announce(cluster);
+    let has_other_voters = || cluster.view().state.voters().any(|voter| voter.id != view.me);
+    let leads = || has_other_voters() && cluster.plane().group().role == "leader";
+    while (leads() || spread::awaits_replacement(cluster)) && Instant::now() < until {
         cluster.plane().step_down();
         std::thread::sleep(REQUEST_INTERVAL);
     }

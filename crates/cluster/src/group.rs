@@ -26,8 +26,6 @@ use rustls::{ClientConfig, ServerConfig};
 use super::convert::Conversion;
 use crate::seeds::seeds;
 
-/// Maximum number of voters in the Raft group.
-const MAX_VOTERS: usize = 5;
 /// Number of Raft log entries between compactions.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
 
@@ -67,7 +65,6 @@ impl RaftControlPlane {
             engine: engine::ConsensusConfig {
                 endpoint,
                 failover_ms: failover_time(config).as_millis() as u64,
-                max_voters: MAX_VOTERS,
                 seeds,
                 random: rng.random(),
                 snapshot_every: SNAPSHOT_INTERVAL_ENTRIES,
@@ -109,6 +106,14 @@ fn published(engine: &Arc<Engine>) -> Published {
             false => engine.pubsub.publish(channel, message),
         };
     })
+}
+
+fn plane_error(error: ProposeError) -> PlaneError {
+    match error {
+        ProposeError::Rejected(why) => PlaneError::Rejected(why),
+        ProposeError::Busy => PlaneError::Unavailable(error.to_string()),
+        ProposeError::Unknown => PlaneError::Unknown(error.to_string()),
+    }
 }
 
 fn start_error(error: &RuntimeStartError, path: &Path) -> String {
@@ -192,13 +197,12 @@ impl ControlPlane for RaftControlPlane {
 
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         let handle = Arc::clone(&self.handle);
-        Box::pin(async move {
-            handle.propose(entry).await.map_err(|error| match error {
-                ProposeError::Rejected(why) => PlaneError::Rejected(why),
-                ProposeError::Busy => PlaneError::Unavailable(error.to_string()),
-                ProposeError::Unknown => PlaneError::Unknown(error.to_string()),
-            })
-        })
+        Box::pin(async move { handle.propose(entry).await.map_err(plane_error) })
+    }
+
+    fn recover(&self) -> Pending<Applied> {
+        let handle = Arc::clone(&self.handle);
+        Box::pin(async move { handle.recover().await.map_err(plane_error) })
     }
 
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()> {

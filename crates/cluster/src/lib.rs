@@ -5,6 +5,7 @@
 //! in_sync    replicas that have all acknowledged writes   stall    detects that replies are stuck
 //! seeds      the `cluster-seeds` directive                react    applies a new view
 //! failover   manual failover                              history  the position of this node's data
+//! spread     placement across zones and hosts
 //! slots      the keys of a slot                           claim    claims slots for loaded keys
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
 //! wide       cluster-wide users, functions, settings      search   queries and search definitions
@@ -31,6 +32,7 @@ pub mod react;
 pub mod reshard;
 mod search;
 pub mod slots;
+pub mod spread;
 pub mod stall;
 pub mod strays;
 
@@ -102,9 +104,10 @@ pub struct Cluster {
     pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node was a replica and has left its cluster.
     to_empty: AtomicBool,
-    /// True while a Raft proposal for forming the cluster is in flight. The proposal contains either the initial slot
-    /// layout or the role that this node had in Redis Cluster.
+    /// True while a Raft proposal for forming the cluster is in flight. The proposal contains the initial slot layout,
+    /// a swap of replicas, or the role that this node had in Redis Cluster.
     forming: AtomicBool,
+    placement_warning: Mutex<spread::PlacementWarning>,
     /// This node's old Redis Cluster configuration, during a conversion to Holdfast. It is cleared once the node has
     /// its previous role and slots again.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
@@ -163,6 +166,7 @@ impl Cluster {
             manual_failover,
             to_empty: AtomicBool::new(false),
             forming: AtomicBool::new(false),
+            placement_warning: Mutex::default(),
             conversion: Mutex::default(),
             wide: wide::Wide::default(),
             key_moves: Arc::default(),

@@ -251,13 +251,6 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
-/// Reports this node's configured addresses to the control plane. Called once a second.
-pub fn announce(cluster: &Arc<Cluster>) {
-    cluster
-        .plane()
-        .set_endpoint(endpoint::own(&cluster.engine.config));
-}
-
 /// Tells the control plane the state of this node's data, and its settings that decide failovers.
 pub fn report(cluster: &Cluster) {
     let follows = cluster.engine.role.is_replica();

@@ -88,6 +88,10 @@ impl ControlPlane for Agreed {
         now(self.change(&entry))
     }
 
+    fn recover(&self) -> Pending<Applied> {
+        self.propose(ClusterEntry::Barrier)
+    }
+
     fn meet(&self, ip: IpAddr, port: u16, _: u16) -> Pending<()> {
         now(Err(PlaneError::Failed(format!("{ip}:{port} is not there"))))
     }

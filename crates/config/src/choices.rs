@@ -39,6 +39,8 @@ choices! {
     Appendfsync { EverySecond = "everysec", Always = "always", No = "no" }
     /// The kind of endpoint that CLUSTER SLOTS advertises.
     EndpointType { Ip = "ip", Hostname = "hostname", Unknown = "unknown-endpoint" }
+    /// When a cluster node is a Raft voter.
+    ClusterVoting { Auto = "auto", AsPrimary = "as-primary", Witness = "witness" }
     /// Which clients may use a protected command.
     Guard { No = "no", Yes = "yes", Local = "local" }
     /// The minimum severity that is logged.

@@ -45,7 +45,7 @@ use holdfast_storage::glob;
 use parking_lot::{Mutex, RwLock};
 
 pub use choices::{
-    AclPubsubDefault, Appendfsync, DisklessLoad, EndpointType, Guard, LogFormat, LogLevel,
+    AclPubsubDefault, Appendfsync, ClusterVoting, DisklessLoad, EndpointType, Guard, LogFormat, LogLevel,
     LogTimestampFormat, MaxmemoryPolicy, OOM_SCORE_ABSOLUTE, PropagationErrors, RdbDialect, ReplicationAcks,
     SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE, SHUTDOWN_SAVE, Sanitize,
     SearchOnTimeout, Supervised, SyslogFacility, TlsAuthClients, TlsUserField,

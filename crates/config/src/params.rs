@@ -51,7 +51,6 @@ const NO_SLICES: &str = "arrays choose their memory layout automatically";
 const NO_GOSSIP: &str = "the cluster has no gossip";
 const NO_REHASH: &str = "tables grow in small steps and are never rehashed as a whole";
 const ALWAYS_LAZY: &str = "large values are always freed in the background";
-const NO_REPLICA_MIGRATION: &str = "replicas never move to another primary automatically";
 const BY_RUSTLS: &str = "the TLS library controls this";
 const ACCEPT_THREAD: &str = "a separate thread accepts connections";
 const FIXED_PREFETCH: &str = "prefetching is not configurable";
@@ -174,7 +173,8 @@ table! {
         "Rewrite the append-only file when it has grown by this percentage since the last rewrite; 0 disables \
          automatic rewrites.");
     AvailabilityZone => Directive::new("availability-zone", Text, "",
-        "Availability zone reported by INFO and HELLO, for clients that prefer a nearby server.").check(single_line);
+        "Availability zone of this server. A cluster spreads its voters and the copies of each shard across zones. \
+         INFO and HELLO report it, for clients that prefer a nearby server.").check(single_line);
     BackupDestination => Directive::new("backup-destination", Text, "",
         "Where BACKUP writes: an absolute path of a directory, or s3://BUCKET/PREFIX.")
         .protected().check(backup_destination);
@@ -213,8 +213,8 @@ table! {
     ClusterAllowReadsWhenDown => Directive::new("cluster-allow-reads-when-down", Bool, "no",
         "Serve reads for this node's slots while the cluster is down.");
     ClusterAllowReplicaMigration => Directive::new("cluster-allow-replica-migration", Bool, "yes",
-        "Let a replica move to a primary that has none.")
-        .ignored(NO_REPLICA_MIGRATION);
+        "While this replica has no keys, let it move to another primary if that spreads the shards across more \
+         zones or hosts.");
     ClusterAnnounceBusPort => Directive::new("cluster-announce-bus-port", PORT, "0",
         "Cluster bus port to advertise; 0 uses the actual port.");
     ClusterAnnounceClientExternalOnly => Directive::new("cluster-announce-client-external-only", Bool, "no",
@@ -255,6 +255,9 @@ table! {
     ClusterFailoverTime => Directive::new("cluster-failover-time", int(100, INT_MAX), "1000",
         "Maximum milliseconds from a primary's failure until its slots are writable again. Capped at \
          `cluster-node-timeout`.").fixed();
+    ClusterHostId => Directive::new("cluster-host-id", Text, "",
+        "Name of the machine that runs this node; empty uses the node's IP address. Set it if nodes on one machine \
+         have different addresses, as containers do.").check(single_line);
     ClusterInitialPrimaries => Directive::new("cluster-initial-primaries", int(0, 1000), "0",
         "Number of primaries for automatic cluster formation. Slots are divided among them once enough nodes \
          have joined through `cluster-seeds`; 0 leaves this to the operator.").fixed();
@@ -266,7 +269,7 @@ table! {
         "Percentage of nodes per gossip message.").hidden().ignored(NO_GOSSIP);
     ClusterMigrationBarrier => Directive::new("cluster-migration-barrier", NON_NEGATIVE_INT, "1",
         "Replicas that a primary keeps when one moves to another primary.")
-        .ignored(NO_REPLICA_MIGRATION);
+        .ignored("a replica that has keys never moves to another primary automatically");
     ClusterNodeTimeout => Directive::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
         "Milliseconds of silence after which a node counts as failed.");
     ClusterPingInterval => Directive::new("cluster-ping-interval", int(0, LONG_MAX), "0",
@@ -307,6 +310,9 @@ table! {
          the handoff is retried.");
     ClusterSlotStatsEnabled => Directive::new("cluster-slot-stats-enabled", Flags(SLOT_STATS), "no",
         "Track time and bytes per slot for CLUSTER SLOT-STATS. Every value except `no` tracks both.");
+    ClusterVoting => Directive::new("cluster-voting", Choice(ClusterVoting::CHOICES), "auto",
+        "When this node may be a Raft voter. `auto` prefers nodes with data. `as-primary` votes only as the primary \
+         of slots. `witness` votes without data, and automatic formation gives it none.");
     CommandMemoryLimit => Directive::new("command-memory-limit", memory(0), "0",
         "Maximum memory that one JSON, array, vector set or Bloom filter command may need, and that one key may \
          take in search indexes. 0 means a quarter of maxmemory or of the container's memory, from 16 MiB to 512 MiB.");

@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         };
     }
     if let Some(seed) = value("--seed") {
-        return match simulation::links::run(seed).and_then(|()| simulation::story::run(seed)) {
+        return match scenarios(seed) {
             Ok(run_stats) => {
                 println!("seed {seed}: {run_stats:?}");
                 ExitCode::SUCCESS
@@ -42,6 +42,14 @@ fn main() -> ExitCode {
         return failed("say --seeds N, --seed N or --nodes N");
     };
     many(value("--from").unwrap_or(1), seeds)
+}
+
+/// Runs the scripted scenarios and then the random one.
+fn scenarios(seed: u64) -> Result<simulation::story::SimulationStats, String> {
+    simulation::links::run(seed)?;
+    simulation::zones::lose_each_zone(seed, None)?;
+    simulation::zones::recover_from_two_lost_zones(seed, None)?;
+    simulation::story::run(seed)
 }
 
 /// Runs one scenario per random seed, in parallel on all cores.
@@ -59,9 +67,7 @@ fn many(from: u64, seeds: u64) -> ExitCode {
                     if seed >= from + seeds {
                         return;
                     }
-                    let run_stats = std::panic::catch_unwind(|| {
-                        simulation::links::run(seed).and_then(|()| simulation::story::run(seed))
-                    });
+                    let run_stats = std::panic::catch_unwind(|| scenarios(seed));
                     match run_stats.unwrap_or_else(|_| Err("it panicked".to_owned())) {
                         Ok(run_stats) => {
                             steps.fetch_add(run_stats.steps, Ordering::Relaxed);

@@ -36,6 +36,19 @@ pub struct Endpoint {
     pub client_port: u32,
     #[prost(uint32, tag = "9")]
     pub client_tls_port: u32,
+    #[prost(string, tag = "10")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub host_id: ::prost::alloc::string::String,
+    /// 0 auto, 1 as-primary, 2 witness
+    #[prost(uint32, tag = "12")]
+    pub voting: u32,
+    /// a replica without keys that may move to another shard
+    #[prost(bool, tag = "13")]
+    pub movable: bool,
+    /// the node is shutting down
+    #[prost(bool, tag = "14")]
+    pub stopping: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Envelope {
@@ -70,12 +83,15 @@ pub struct Envelope {
     /// the longest fence time that it has acknowledged, ignoring times that no longer apply. Older versions send 0.
     #[prost(uint64, tag = "25")]
     pub fence_ms: u64,
+    /// the era of the sender's state; it rises with each recovery from a lost majority
+    #[prost(uint64, tag = "40")]
+    pub era: u64,
     /// the local address on which a Greeting arrived; set by the receiver
     #[prost(string, tag = "21")]
     pub reached_at: ::prost::alloc::string::String,
     #[prost(
         oneof = "envelope::Payload",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 27"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27"
     )]
     pub payload: ::core::option::Option<envelope::Payload>,
 }
@@ -110,6 +126,8 @@ pub mod envelope {
         ManualFailover(super::ManualFailover),
         #[prost(message, tag = "26")]
         Relay(::prost::alloc::boxed::Box<super::Relay>),
+        #[prost(message, tag = "41")]
+        Recovery(super::Recovery),
         /// the answer to a Status while there is no leader: another voter's last known address
         #[prost(message, tag = "27")]
         VoterAt(super::Peer),
@@ -121,6 +139,39 @@ pub mod envelope {
 pub struct Relay {
     #[prost(message, optional, boxed, tag = "1")]
     pub envelope: ::core::option::Option<::prost::alloc::boxed::Box<Envelope>>,
+}
+/// A step of the recovery from a lost majority (CLUSTER FAILOVER TAKEOVER).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recovery {
+    #[prost(oneof = "recovery::Step", tags = "1, 2, 3")]
+    pub step: ::core::option::Option<recovery::Step>,
+}
+/// Nested message and enum types in `Recovery`.
+pub mod recovery {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Ask {}
+    /// The answer to Ask.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct LogEnd {
+        #[prost(uint64, tag = "1")]
+        pub term: u64,
+        #[prost(uint64, tag = "2")]
+        pub index: u64,
+        #[prost(bool, tag = "3")]
+        pub has_leader: bool,
+    }
+    /// Tells the receiver to become the only voter.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Lead {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "1")]
+        Ask(Ask),
+        #[prost(message, tag = "2")]
+        LogEnd(LogEnd),
+        #[prost(message, tag = "3")]
+        Lead(Lead),
+    }
 }
 /// A Raft message, with the same fields as in the `raft` crate.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -279,6 +330,9 @@ pub struct Grant {
     /// the leader's applied index; a receiver with a lower one is lagging
     #[prost(uint64, tag = "11")]
     pub applied: u64,
+    /// the index that all live members have applied
+    #[prost(uint64, tag = "40")]
+    pub applied_by_all: u64,
     /// with has_down: replicas that have their node group's data
     #[prost(fixed64, repeated, tag = "12")]
     pub readable: ::prost::alloc::vec::Vec<u64>,
@@ -420,7 +474,7 @@ pub struct Profile {
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -481,6 +535,13 @@ pub mod entry {
         pub node: ::prost::alloc::string::String,
         #[prost(string, tag = "2")]
         pub primary: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct SwapReplicas {
+        #[prost(string, tag = "1")]
+        pub one: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub other: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Detach {
@@ -645,6 +706,8 @@ pub mod entry {
         MarkImporting(Mark),
         #[prost(message, tag = "11")]
         SetReplica(SetReplica),
+        #[prost(message, tag = "50")]
+        SwapReplicas(SwapReplicas),
         #[prost(message, tag = "12")]
         Detach(Detach),
         #[prost(message, tag = "13")]
@@ -699,6 +762,8 @@ pub struct State {
     pub index: u64,
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
+    #[prost(uint64, tag = "40")]
+    pub era: u64,
     #[prost(message, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<state::Node>,
     #[prost(message, repeated, tag = "5")]

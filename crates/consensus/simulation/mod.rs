@@ -6,6 +6,7 @@
 //! world.rs    nodes, clocks, disks, network, time     checks.rs   invariants checked after every step
 //! story.rs    randomized scenario for one run         scale.rs    large clusters: failover time, traffic
 //! scenes.rs   scripted scenarios                      links.rs    single-link failures
+//! zones.rs    lost zones and a lost majority
 //! definitions.rs  concurrent updates of one definition
 //! ```
 
@@ -16,3 +17,4 @@ pub mod scale;
 pub mod scenes;
 pub mod story;
 pub mod world;
+pub mod zones;

@@ -59,6 +59,20 @@ pub fn lose_the_majority(seed: u64) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
+fn has_members(world: &World, count: usize) -> bool {
+    (0..count).all(|node| {
+        world
+            .engine(node)
+            .is_some_and(|engine| engine.state().nodes.len() == count)
+    })
+}
+
+fn has_five_voters(world: &World) -> bool {
+    world
+        .engine(0)
+        .is_some_and(|engine| engine.state().voters().count() == 5)
+}
+
 /// Builds a healthy five-node cluster with two primaries and three replicas.
 pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
@@ -73,12 +87,7 @@ pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
     }
     world.run(SECOND / 2);
     (1..5).for_each(|node| world.meet(node, 0));
-    let voting = |world: &World| {
-        world
-            .engine(0)
-            .is_some_and(|engine| engine.state().voters().count() == 5)
-    };
-    world.until(60 * SECOND, "five voters", voting)?;
+    world.until(60 * SECOND, "five nodes", |world| has_members(world, 5))?;
     for (node, primary) in [(2, 0), (3, 0), (4, 1)] {
         let (id, primary) = (world.id(node), world.id(primary));
         world.propose(node, ClusterEntry::SetReplica { node: id, primary });
@@ -95,6 +104,7 @@ pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
         (0..5).all(|n| world.engine(n).is_some_and(|engine| replicas(engine) == 3))
     };
     world.until(60 * SECOND, "all replicas in sync", in_sync)?;
+    world.until(10 * SECOND, "five voters", has_five_voters)?;
     world.until(10 * SECOND, "all slots served", all_served)?;
     Ok(world)
 }
@@ -225,16 +235,13 @@ fn three_node_groups(seed: u64) -> Result<World, String> {
     }
     world.run(SECOND / 2);
     (1..6).for_each(|node| world.meet(node, 0));
-    let voting = |world: &World| {
-        let engine = world.engine(0);
-        engine.is_some_and(|engine| engine.state().nodes.len() == 6 && engine.state().voters().count() == 5)
-    };
-    world.until(60 * SECOND, "six nodes, five voters", voting)?;
+    world.until(60 * SECOND, "six nodes", |world| has_members(world, 6))?;
     for node in 3..6 {
         let (id, primary) = (world.id(node), world.id(node - 3));
         world.propose(node, ClusterEntry::SetReplica { node: id, primary });
     }
     world.until(60 * SECOND, "all replicas in sync", has_three_replicas)?;
+    world.until(10 * SECOND, "five voters", has_five_voters)?;
     world.until(10 * SECOND, "all slots served", all_served)?;
     for machine in &mut world.machines {
         machine.persists = true;

@@ -74,6 +74,9 @@ impl RandomScenario {
         if self.world.random.random_bool(0.4) {
             self.world.seeds = 3;
         }
+        if self.world.seed % 2 == 1 {
+            self.world.zones = (0..MAX_MACHINES).map(|node| (node + node / 3) % 3).collect();
+        }
         for _ in 0..nodes {
             self.world.add();
         }
@@ -140,6 +143,12 @@ impl RandomScenario {
         match self.world.random.random_range(0..100) {
             0..20 => self.partition(),
             20..32 => self.world.network.cut.clear(),
+            32..35 if !self.world.zones.is_empty() => {
+                let node = self.any();
+                for node in self.world.zone(self.world.zones[node]) {
+                    self.world.kill(node);
+                }
+            }
             32..44 => {
                 let node = match self.world.leader() {
                     Some(leader) if self.world.random.random_bool(0.4) => leader,

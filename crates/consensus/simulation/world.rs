@@ -12,7 +12,7 @@ use holdfast_consensus::proto::envelope::Payload;
 use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{
-    Applied, ClusterEntry, DataPosition, Endpoint, FailoverProfile, Fence, NodeGroup,
+    Applied, ClusterEntry, DataPosition, Endpoint, FailoverProfile, Fence, NodeGroup, Placement, Voting,
 };
 use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
@@ -126,6 +126,15 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
+/// A bug that the world plants by hiding information from the engines. A test checks that the simulation finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlacementBug {
+    /// The voters are chosen without regard to zones.
+    IgnoresZones,
+    /// Nodes accept the messages of voters that a recovery has replaced.
+    IgnoresEras,
+}
+
 pub struct World {
     pub random: SmallRng,
     pub seed: u64,
@@ -155,6 +164,13 @@ pub struct World {
     pub seeds: usize,
     /// True if nodes do not know their own addresses, as when `cluster-announce-ip` is unset.
     pub hides_addresses: bool,
+    /// The zone of each machine. Machines beyond the end have none.
+    pub zones: Vec<usize>,
+    /// The value of `cluster-voting` on all machines.
+    pub voting: Voting,
+    pub placement_bug: Option<PlacementBug>,
+    /// Number of CLUSTER MEET requests that have succeeded.
+    pub meetings: usize,
     pub trace: bool,
 }
 
@@ -181,6 +197,10 @@ impl World {
             failover_requested: BTreeSet::new(),
             seeds: 0,
             hides_addresses: false,
+            zones: Vec::new(),
+            voting: Voting::Auto,
+            placement_bug: None,
+            meetings: 0,
             trace: std::env::var_os("SIMULATION_TRACE").is_some(),
         }
     }
@@ -264,6 +284,10 @@ impl World {
     }
 
     fn endpoint(&self, node: usize) -> Endpoint {
+        let zone = self
+            .zones
+            .get(node)
+            .filter(|_| self.placement_bug != Some(PlacementBug::IgnoresZones));
         Endpoint {
             ip: if self.seeds > 0 || self.hides_addresses {
                 String::new()
@@ -272,6 +296,11 @@ impl World {
             },
             port: 7000,
             bus_port: 17000,
+            placement: Placement {
+                zone: zone.map(ToString::to_string).unwrap_or_default(),
+                voting: self.voting,
+                ..Placement::default()
+            },
             ..Endpoint::default()
         }
     }
@@ -318,7 +347,6 @@ impl World {
         let config = ConsensusConfig {
             endpoint: self.endpoint(node),
             failover_ms: self.machines[node].failover_ms,
-            max_voters: 5,
             seeds: (0..self.seeds).map(Self::seed).collect::<Vec<_>>().into(),
             random,
             snapshot_every: 300,
@@ -370,6 +398,24 @@ impl World {
             }
             self.say(|| format!("n{node} dies"));
         }
+    }
+
+    /// Returns the machines of a zone.
+    pub fn zone(&self, zone: usize) -> Vec<usize> {
+        (0..self.machines.len())
+            .filter(|node| self.zones.get(*node) == Some(&zone))
+            .collect()
+    }
+
+    /// Asks a running node to recover the cluster from a lost majority, as CLUSTER FAILOVER TAKEOVER does.
+    pub fn take_over(&mut self, node: usize) {
+        self.next_token += 1;
+        self.input(
+            node,
+            ConsensusInput::Recover {
+                token: self.next_token,
+            },
+        );
     }
 
     /// Makes a stopped node the only voter of its cluster, as an operator would.
@@ -512,6 +558,12 @@ impl World {
         }
         for mut message in output.messages {
             self.traffic.messages += 1;
+            if self.placement_bug == Some(PlacementBug::IgnoresEras) {
+                message.envelope.era = self
+                    .machine_at(&message.to.host)
+                    .and_then(|to| self.engine(to))
+                    .map_or(0, |engine| engine.state().era);
+            }
             if self.count_bytes {
                 self.traffic.bytes += prost::Message::encoded_len(&message.envelope) as u64;
             }
@@ -566,7 +618,8 @@ impl World {
                 }
                 ConsensusEvent::Replaced => self.say(|| format!("n{node} has another state")),
                 ConsensusEvent::Halted(why) => self.refusals.push(format!("n{node} halts: {why}")),
-                ConsensusEvent::Met { .. }
+                ConsensusEvent::Met { .. } => self.meetings += 1,
+                ConsensusEvent::Recovered
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. }
                 | ConsensusEvent::Offer { .. } => {}

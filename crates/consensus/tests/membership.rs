@@ -7,7 +7,7 @@ mod simulation;
 use holdfast_consensus::engine::ConsensusInput;
 use holdfast_consensus::storage::MemoryStore;
 use holdfast_topology::SlotSet;
-use holdfast_topology::state::ClusterEntry;
+use holdfast_topology::state::{ClusterEntry, Voting};
 use simulation::world::World;
 
 /// One second, in microseconds.
@@ -20,6 +20,12 @@ fn known(world: &World, node: usize) -> usize {
 /// Forms a cluster of `count` nodes without slots.
 fn formed(seed: u64, count: usize) -> World {
     formed_in(World::new(seed), count)
+}
+
+/// Forms a cluster whose nodes keep their votes when other nodes get the slots.
+fn formed_by_witnesses(mut world: World, count: usize) -> World {
+    world.voting = Voting::Witness;
+    formed_in(world, count)
 }
 
 fn formed_in(mut world: World, count: usize) -> World {
@@ -361,7 +367,7 @@ fn new_leader_with_different_failover_time_waits_for_old_leases() {
         for restart_at_once in [false, true] {
             let mut world = World::new(seed);
             world.failover_ms = 3000;
-            let world = formed_in(world, 7);
+            let world = formed_by_witnesses(world, 7);
             let leader = world.leader().unwrap();
             let votes = |node: &usize| world.engine(0).unwrap().state().nodes[&world.id(*node)].voter;
             let replica = (0..7).find(|node| !votes(node)).unwrap();
@@ -439,7 +445,7 @@ fn nodes_that_have_lost_their_files_leave_each_other_for_the_cluster_with_the_sl
 fn primary_suspected_only_by_a_previous_leader_stays() {
     let mut decided = 0;
     for seed in 1..=6 {
-        let mut world = replicated(formed(seed, 5));
+        let mut world = replicated(formed_by_witnesses(World::new(seed), 5));
         while let Some(leader) = world.leader().filter(|leader| *leader < 2) {
             world.input(leader, ConsensusInput::StepDown);
             world.run(SECOND);
@@ -475,4 +481,31 @@ fn repeated_proposal_from_a_node_with_full_disk_is_one_entry() {
     world.propose(asks, ClusterEntry::Setting { name, value: None });
     world.run(4 * SECOND);
     assert_eq!(last_index(&world, leader), before + 1);
+}
+
+/// `redis-cli --cluster reshard` refuses a target that its first node does not list, or lists as failed.
+#[test]
+fn meet_returns_when_every_member_knows_the_new_node_as_alive() {
+    for seed in 1..=10 {
+        let mut world = formed(seed, 4);
+        world.network.delay = (1_000, 30_000);
+        world.disk_us = (1_000, 60_000);
+        let new = world.add();
+        world.run(SECOND / 2);
+        let before = world.meetings;
+        match seed % 2 {
+            0 => world.meet(new, 1),
+            _ => world.meet(1, new),
+        }
+        let deadline = world.now + 3 * SECOND;
+        while world.meetings == before {
+            world.step();
+            assert!(world.now < deadline, "seed {seed}");
+            assert!(
+                world.machines.iter().all(|machine| machine.down.is_empty()),
+                "seed {seed}"
+            );
+        }
+        assert!((0..5).all(|node| known(&world, node) == 5), "seed {seed}");
+    }
 }

@@ -101,7 +101,6 @@ impl Nodes {
                     ..Endpoint::default()
                 },
                 failover_ms: 2000,
-                max_voters: 5,
                 seeds: seeds.into(),
                 random: u64::from(port) << 32 | u64::from(std::process::id()),
                 snapshot_every: 1000,

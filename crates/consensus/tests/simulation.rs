@@ -83,3 +83,45 @@ fn nodes_that_return_with_each_others_addresses_find_each_other() {
         }
     }
 }
+
+#[test]
+fn the_cluster_survives_the_loss_of_each_zone() {
+    use simulation::{world::PlacementBug, zones::lose_each_zone};
+    for seed in 1..=4 {
+        assert_eq!(lose_each_zone(seed, None), Ok(()), "seed {seed}");
+    }
+    let found = (1..=10).find_map(|seed| lose_each_zone(seed, Some(PlacementBug::IgnoresZones)).err());
+    assert!(
+        found.as_ref().is_some_and(|what| what.contains("without a zone")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn voters_that_return_after_a_recovery_do_not_form_a_second_cluster() {
+    use simulation::{world::PlacementBug, zones::recover_from_two_lost_zones as run};
+    for seed in 1..=4 {
+        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+    }
+    let found = (1..=10).find_map(|seed| run(seed, Some(PlacementBug::IgnoresEras)).err());
+    assert!(
+        found.as_ref().is_some_and(|what| what.contains("old voters")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn a_recovery_that_was_not_needed_leaves_one_cluster() {
+    for seed in 1..=3 {
+        assert_eq!(
+            simulation::zones::recover_without_need(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+        assert_eq!(
+            simulation::zones::recover_on_both_sides(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}

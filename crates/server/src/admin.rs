@@ -21,6 +21,10 @@ impl AdminBackend for Server {
             .flat_map(|(_, lines)| lines)
             .collect();
         if let Some(cluster) = self.cluster.get() {
+            // INFO and CLUSTER INFO both have the fields about placement.
+            lines.retain(
+                |line| !matches!(line, InfoLine::Single(row) if row.name.starts_with("cluster_placement_")),
+            );
             lines.extend(info::cluster_info(cluster, &self.engine.config, &cluster.view()));
         }
         lines

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{convert, form, react, wide};
+use holdfast_cluster::{convert, form, react, spread, wide};
 use holdfast_config::Param;
 use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::crash::{self, PanicPhase};
@@ -58,7 +58,8 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("cluster", 1, |cron, w| {
         cron.in_cluster(|cluster| react::cron(cluster, w))
     }),
-    ("cluster-announce", 0, |cron, _| cron.in_cluster(react::announce)),
+    ("cluster-announce", 0, |cron, _| cron.in_cluster(spread::announce)),
+    ("cluster-spread", 0, |cron, _| cron.in_cluster(spread::reconcile)),
     ("cluster-form", 0, |cron, _| cron.in_cluster(form::form)),
     ("cluster-convert", 0, |cron, _| {
         cron.in_cluster(convert::reconcile)

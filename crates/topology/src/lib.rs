@@ -4,6 +4,7 @@
 //! ids, slots   identifiers and slot sets
 //! state        the replicated state: entries, their validation, and the view for the data path
 //! election     chooses the member that serves a node group after a failure
+//! placement    spreads the copies of shards across zones and hosts, and names single points of failure
 //! seeds        the addresses through which a node finds a cluster
 //! time         the lease clock, and the shortest failover time
 //! ```
@@ -14,6 +15,7 @@
 
 pub mod election;
 mod ids;
+pub mod placement;
 mod seeds;
 mod slots;
 pub mod state;

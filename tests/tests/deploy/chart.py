@@ -58,7 +58,9 @@ def write_volumes(resources, root):
 def start_pod(pod, host, root):
     container = pod["containers"][0]
     options = ["--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]), "--read-only", "--cap-drop=ALL"]
-    options += ["--env={name}={value}".format(**variable) for variable in container["env"]]
+    options += ["--env={name}={value}".format(**variable) for variable in container["env"] if "value" in variable]
+    # Each pod runs on a Kubernetes node of its own.
+    args = [word.replace("$(NODE_NAME)", f"node-of-{host}") for word in container.get("args", [])]
     paths = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     for volume in pod["volumes"]:
         if "secret" in volume:
@@ -67,7 +69,7 @@ def start_pod(pod, host, root):
             source = root / "ConfigMap" / volume["configMap"]["name"]
         options.append(f"--volume={source}:{paths[volume['name']]}:ro")
     return run("docker", "run", "-d", "--no-healthcheck", "--entrypoint=", f"--network={NETWORK}",
-               f"--network-alias={host}", *options, container["image"], *container["command"])
+               f"--network-alias={host}", *options, container["image"], *container["command"], *args)
 
 
 def wait_for_probes(container, name):

@@ -62,6 +62,10 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
             release: encode_slots(&batch.release),
             finish: encode_slots(&batch.finish),
         }),
+        ClusterEntry::SwapReplicas { one, other } => Kind::SwapReplicas(message::SwapReplicas {
+            one: one.to_string(),
+            other: other.to_string(),
+        }),
         ClusterEntry::Layout { node_groups } => Kind::Layout(message::Layout {
             node_groups: node_groups
                 .iter()
@@ -224,6 +228,10 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                 release: decode_slots(&m.release)?,
                 finish: decode_slots(&m.finish)?,
             }),
+            Kind::SwapReplicas(m) => ClusterEntry::SwapReplicas {
+                one: node_id(&m.one)?,
+                other: node_id(&m.other)?,
+            },
             Kind::Layout(m) => ClusterEntry::Layout {
                 node_groups: m
                     .node_groups

@@ -7,7 +7,9 @@ mod entry;
 mod state;
 
 use holdfast_topology::election::{DataPlaneReport, DataSource};
-use holdfast_topology::state::{DataPosition, Endpoint, FailoverProfile, Fence, Former, Newcomer};
+use holdfast_topology::state::{
+    DataPosition, Endpoint, FailoverProfile, Fence, Former, Newcomer, Placement, Voting,
+};
 use holdfast_topology::{ClusterId, MigrationId, NodeGroupId, NodeId, SLOTS, SlotSet};
 use thiserror::Error;
 
@@ -91,6 +93,15 @@ pub(crate) fn encode_endpoint(endpoint: &Endpoint) -> proto::Endpoint {
         client_ipv6: text(endpoint.client_ipv6),
         client_port: endpoint.client_port.into(),
         client_tls_port: endpoint.client_tls_port.into(),
+        zone: endpoint.placement.zone.clone(),
+        host_id: endpoint.placement.host_id.clone(),
+        voting: match endpoint.placement.voting {
+            Voting::Auto => 0,
+            Voting::AsPrimary => 1,
+            Voting::Witness => 2,
+        },
+        movable: endpoint.placement.is_movable,
+        stopping: endpoint.placement.is_stopping,
     }
 }
 
@@ -111,6 +122,18 @@ pub(crate) fn decode_endpoint(message: Option<&proto::Endpoint>) -> Result<Endpo
         client_ipv6: optional(&message.client_ipv6, ip_address)?,
         client_port: port(message.client_port)?,
         client_tls_port: port(message.client_tls_port)?,
+        placement: Placement {
+            zone: message.zone.clone(),
+            host_id: message.host_id.clone(),
+            voting: match message.voting {
+                0 => Voting::Auto,
+                1 => Voting::AsPrimary,
+                2 => Voting::Witness,
+                _ => return Err(Malformed("voting")),
+            },
+            is_movable: message.movable,
+            is_stopping: message.stopping,
+        },
     };
     if endpoint.is_valid() {
         Ok(endpoint)

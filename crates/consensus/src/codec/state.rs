@@ -30,6 +30,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
         index: state.index,
         epoch: state.epoch,
         lossy_failovers: state.lossy_failovers,
+        era: state.era,
         nodes: state
             .nodes
             .values()
@@ -109,6 +110,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     decoded.index = state.index;
     decoded.epoch = state.epoch;
     decoded.lossy_failovers = state.lossy_failovers;
+    decoded.era = state.era;
     for m in &state.nodes {
         let node = Node {
             id: node_id(&m.id)?,

@@ -75,6 +75,13 @@ impl ConsensusEngine {
             }
             return Ok(());
         }
+        if !self.admit_era(envelope.era, &payload) {
+            // The reply tells the sender about the newer era.
+            if !self.is_superseded() {
+                self.redirect_to_leader(from);
+            }
+            return Ok(());
+        }
         if let Some(leadership) = &mut self.leadership
             && envelope.echo_term == leadership.term
         {
@@ -89,6 +96,7 @@ impl ConsensusEngine {
                 self.pass_on(envelope, status);
                 Ok(())
             }
+            Payload::Recovery(message) => self.handle_recovery(from, message),
             Payload::Relay(relay) => self.relayed(from, *relay),
             Payload::LeaderIs(peer) => {
                 self.learned
@@ -329,6 +337,7 @@ impl ConsensusEngine {
             } else {
                 self.meta.fence_ms
             },
+            era: self.state.era,
             reached_at: String::new(),
             payload: Some(payload),
         }
@@ -475,6 +484,7 @@ impl ConsensusEngine {
         if grant.sent > 0 {
             self.relays.note_answer(self.clock.patient);
             self.agreed = grant.applied;
+            self.applied_by_all = grant.applied_by_all;
         }
         // This reply may come from a leader that has just been replaced. The lease in it is still safe to use, because
         // a new leader waits for the old leader's leases to expire.

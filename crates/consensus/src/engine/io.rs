@@ -18,8 +18,6 @@ pub struct ConsensusConfig {
     pub endpoint: Endpoint,
     /// The time from the death of a primary until its slots are writable (see [`super::Timing`]).
     pub failover_ms: u64,
-    /// Maximum number of Raft voters. Must be odd.
-    pub max_voters: usize,
     /// Addresses for discovering other nodes.
     pub seeds: Seeds,
     /// Seed of this node's random choices.
@@ -44,6 +42,12 @@ pub enum ConsensusInput {
         token: Token,
         /// The change.
         entry: ClusterEntry,
+    },
+    /// Proposes a barrier. If no majority is left to commit it, the nodes that this node can reach continue without
+    /// the others (CLUSTER FAILOVER TAKEOVER).
+    Recover {
+        /// Identifies the barrier. The answer carries the same token.
+        token: Token,
     },
     /// Every [`Persist`] up to and including this sequence number is on disk.
     Persisted(u64),
@@ -144,6 +148,8 @@ pub enum ConsensusEvent {
     },
     /// The whole state was replaced, because a snapshot arrived or the node joined or left a cluster.
     Replaced,
+    /// The state was replaced by that of a recovery from a lost majority.
+    Recovered,
     /// The answer to a proposal.
     Answer {
         /// The token that was submitted with the proposal.
@@ -153,7 +159,7 @@ pub enum ConsensusEvent {
     },
     /// The leader changed. `None` means that no leader is known.
     Leader(Option<NodeId>),
-    /// CLUSTER MEET has succeeded: the node at the address is in this node's cluster, or is this node itself.
+    /// CLUSTER MEET has succeeded: the node at the address is in this node's cluster, and the live members know both.
     Met {
         /// The requested address.
         with: BusAddress,

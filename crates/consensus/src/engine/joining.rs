@@ -34,6 +34,8 @@ const MAX_GREETINGS: u64 = 20;
 const JOIN_ATTEMPTS_PER_NODE: u64 = 3;
 /// Maximum number of endpoints remembered for the cluster being joined.
 const MAX_JOIN_ENDPOINTS: usize = 8;
+/// Maximum time for which CLUSTER MEET waits until all members know the new node, in ticks.
+const INTRODUCTION_TICKS: u64 = 200;
 /// Maximum number of CLUSTER MEET requests in progress at once.
 const MAX_MEETINGS: usize = 2000;
 
@@ -96,15 +98,29 @@ pub(super) struct MeetTarget {
     greetings: u64,
 }
 
+/// A CLUSTER MEET whose nodes are in one cluster. The reply waits until all live members know both nodes, because the
+/// caller's next command may name the new node to any member.
+#[derive(Debug)]
+pub(super) struct Introduction {
+    with: BusAddress,
+    /// The node that this node's state may still lack.
+    node: NodeId,
+    /// A log index at which `node` is a member, once this node has applied one.
+    index: Option<u64>,
+    until_tick: u64,
+}
+
 impl ConsensusEngine {
     pub(super) fn meet(&mut self, address: BusAddress) {
-        if self.meeting.len() < MAX_MEETINGS {
+        if self.meeting.len() + self.introductions.len() < MAX_MEETINGS {
             self.meeting.insert(address.clone(), MeetTarget { greetings: 1 });
             self.greet(address, false, true);
         }
     }
 
     pub(super) fn tick_joining(&mut self) {
+        // The leader's reply to a status tells how far the other members are.
+        self.status_due |= !self.introductions.is_empty();
         if !self.ticks.is_multiple_of(RETRY_TICKS) {
             return;
         }
@@ -219,7 +235,7 @@ impl ConsensusEngine {
         }
         if cluster == self.meta.cluster {
             self.learned.insert(envelope.from, endpoint.clone());
-            self.met(&address);
+            self.met(&address, node);
             return Ok(());
         }
         if !theirs.joining {
@@ -311,12 +327,33 @@ impl ConsensusEngine {
         }
     }
 
-    fn met(&mut self, address: &BusAddress) {
+    fn met(&mut self, address: &BusAddress, node: NodeId) {
         if self.meeting.remove(address).is_some() {
-            self.out.events.push(ConsensusEvent::Met {
+            self.introductions.push(Introduction {
                 with: address.clone(),
+                node,
+                index: None,
+                until_tick: self.ticks + INTRODUCTION_TICKS,
             });
         }
+    }
+
+    /// Answers each CLUSTER MEET whose new node is known to all live members, or whose wait has timed out.
+    pub(super) fn complete_introductions(&mut self) {
+        self.introductions.retain_mut(|introduction| {
+            if self.state.nodes.contains_key(&introduction.node) {
+                introduction.index.get_or_insert(self.state.index);
+            }
+            let is_known = introduction
+                .index
+                .is_some_and(|index| index <= self.applied_by_all);
+            let is_over = is_known || self.ticks >= introduction.until_tick;
+            if is_over {
+                let with = introduction.with.clone();
+                self.out.events.push(ConsensusEvent::Met { with });
+            }
+            !is_over
+        });
     }
 
     fn report_join_refused(&mut self, with: BusAddress, reason: &str) {
@@ -660,7 +697,10 @@ impl ConsensusEngine {
     fn reset_state(&mut self, log: super::Log, state: ClusterState) {
         self.joining = None;
         self.meta.joining = None;
-        self.meeting.clear();
+        for address in self.meeting.keys().cloned().collect::<Vec<_>>() {
+            self.met(&address, self.meta.node);
+        }
+        (self.applied_by_all, self.newest_era, self.census) = (0, 0, None);
         self.awaiting.clear();
         self.installed = None;
         self.waiting.clear();

@@ -84,6 +84,8 @@ pub(crate) struct Leadership {
     /// Time by which all leases from previous leaders have expired. Measured by `ConsensusClock::patient`.
     fence_until: u64,
     evidence: BTreeMap<RaftId, Evidence>,
+    /// The time at which each recent member joined. Such a member could not have sent a status earlier.
+    joined: BTreeMap<RaftId, u64>,
     /// Maps each voter to the send time of the newest message that the voter has acknowledged. These times use the
     /// clock `ConsensusClock::eager`, which never underestimates elapsed time.
     acked: BTreeMap<RaftId, u64>,
@@ -117,6 +119,7 @@ impl Leadership {
             since: now,
             fence_until: now.saturating_add(fence_ms),
             evidence: BTreeMap::new(),
+            joined: BTreeMap::new(),
             acked: BTreeMap::new(),
             failing: BTreeMap::new(),
             elections: BTreeMap::new(),
@@ -128,6 +131,26 @@ impl Leadership {
             snapshots: BTreeMap::new(),
             announced_safe_index: 0,
         }
+    }
+
+    /// Records that a member has joined, so that it has time to send its first status.
+    pub(crate) fn note_joined(&mut self, member: RaftId, now: u64, timing: &Timing) {
+        self.joined.retain(|_, at| now < *at + timing.lease_over_ms);
+        self.joined.insert(member, now);
+    }
+
+    /// Returns the log index that all members have applied, except those in `down`.
+    pub(crate) fn applied_by_all(&self, state: &ClusterState) -> u64 {
+        let live = state
+            .nodes
+            .values()
+            .filter(|node| !self.down.contains(&node.raft_id));
+        let applied = live.map(|node| {
+            self.evidence
+                .get(&node.raft_id)
+                .map_or(0, |evidence| evidence.applied)
+        });
+        applied.min().unwrap_or(0)
     }
 
     /// Records that a voter acknowledged the message sent at `stamp`.
@@ -385,6 +408,13 @@ impl Leadership {
         match self.evidence.get(&raft_id) {
             Some(evidence) => {
                 evidence.cannot_receive(timing) || self.silent(raft_id, now) >= timing.lease_over_ms
+            }
+            None if self
+                .joined
+                .get(&raft_id)
+                .is_some_and(|at| now < at + timing.lease_over_ms) =>
+            {
+                false
             }
             None => now >= self.fence_until && self.silent(raft_id, now) >= timing.tick_ms * 6,
         }

@@ -3,8 +3,6 @@
 //!
 //! Must not know: how the nodes' reports are evaluated (see `leadership`).
 
-use std::collections::BTreeSet;
-
 use holdfast_topology::state::{ClusterEntry, Node};
 use holdfast_topology::{NodeId, RaftId};
 use prost::Message as _;
@@ -69,15 +67,25 @@ impl ConsensusEngine {
         }
     }
 
+    /// Transfers leadership to another voter, if possible to one that is not shutting down.
     fn transfer_leadership(&mut self) {
+        if !self.transfer_leadership_to(|node| !node.endpoint.placement.is_stopping) {
+            self.transfer_leadership_to(|_| true);
+        }
+    }
+
+    /// Transfers leadership to a fit voter for which `is_wanted` holds. Returns `false` if there is none.
+    fn transfer_leadership_to(&mut self, is_wanted: impl Fn(&Node) -> bool) -> bool {
         let me = self.meta.node;
-        let fit = self.state.voters().filter(|node| node.id != me);
+        let fit = self
+            .state
+            .voters()
+            .filter(|node| node.id != me && is_wanted(node));
         let fit = fit.filter(|node| self.health_of(node.id) == Health::Fit);
         let prs = self.raft.raft.prs();
         let matched = |node: &&Node| prs.get(node.raft_id).map_or(0, |progress| progress.matched);
-        if let Some(to) = fit.max_by_key(matched).map(|node| node.raft_id) {
-            self.raft.transfer_leader(to);
-        }
+        let to = fit.max_by_key(matched).map(|node| node.raft_id);
+        to.inspect(|to| self.raft.transfer_leader(*to)).is_some()
     }
 
     /// Resends Raft snapshots that appear to be lost. After sending a snapshot, the leader pauses replication to that
@@ -108,6 +116,7 @@ impl ConsensusEngine {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
+        self.applied_by_all = leadership.applied_by_all(&self.state);
         if leadership.update_health(&self.state, now, &self.timing) {
             let nodes = |members: &[RaftId]| {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());
@@ -126,11 +135,9 @@ impl ConsensusEngine {
                 self.given_up(&entry);
             }
         }
-        // Try to add voters more often while there are too few, because the cluster then tolerates fewer failures. For
-        // example, a new cluster starts with a single voter.
-        let complete =
-            self.state.voters().count() >= voters::wanted(&self.state, self.config.max_voters, None);
-        if self.ticks.is_multiple_of(if complete { 20 } else { 2 }) {
+        // Choose the voters more often after a change. A new cluster starts with a single voter, and a node that shuts
+        // down waits for its replacement.
+        if self.ticks < self.changed_tick + 20 || self.ticks.is_multiple_of(20) {
             self.choose_voters();
         }
         self.propose_members();
@@ -183,6 +190,7 @@ impl ConsensusEngine {
             has_down: news,
             down: if news { leadership.down.clone() } else { Vec::new() },
             applied: self.state.index,
+            applied_by_all: self.applied_by_all,
             readable: if news {
                 leadership.readable.clone()
             } else {
@@ -255,16 +263,20 @@ impl ConsensusEngine {
         if self.is_membership_changing() || !self.waiting.is_empty() {
             return;
         }
-        let chosen = voters::choose(
-            &self.state,
-            self.meta.node,
-            self.config.max_voters,
-            |id| self.health_of(id),
-            None,
-        );
-        if let Some(voters) = chosen {
-            self.propose_voters(voters);
+        if let Some(voters) = voters::choose(&self.state, self.meta.node, |id| self.health_of(id)) {
+            self.change_voters(voters);
         }
+    }
+
+    /// Takes the next step towards `voters`. A leader cannot remove itself, so it first makes one of them the leader.
+    fn change_voters(&mut self, mut voters: Vec<NodeId>) {
+        if !voters.contains(&self.meta.node) {
+            if self.transfer_leadership_to(|node| voters.contains(&node.id)) {
+                return;
+            }
+            voters.push(self.meta.node);
+        }
+        self.propose_voters(voters);
     }
 
     fn propose_voters(&mut self, voters: Vec<NodeId>) {
@@ -416,39 +428,23 @@ impl ConsensusEngine {
     fn retire(&mut self, node: NodeId) {
         let me = self.meta.node;
         if node != me {
-            let health = |id| self.health_of(id);
-            let chosen = voters::choose(&self.state, me, self.config.max_voters, health, Some(node));
-            if let Some(voters) = chosen {
-                self.propose_voters(voters);
+            let health = |id| {
+                if id == node {
+                    Health::Barred
+                } else {
+                    self.health_of(id)
+                }
+            };
+            if let Some(voters) = voters::choose(&self.state, me, health) {
+                self.change_voters(voters);
             }
-            return;
-        }
-        let others: BTreeSet<NodeId> = self
-            .state
-            .voters()
-            .map(|n| n.id)
-            .filter(|id| *id != me && self.health_of(*id) == Health::Fit)
-            .collect();
-        let progress = |id: &NodeId| {
-            let raft_id = self.state.nodes.get(id).map_or(0, |node| node.raft_id);
-            (
-                self.raft
-                    .raft
-                    .prs()
-                    .get(raft_id)
-                    .map_or(0, |progress| progress.matched),
-                raft_id,
-            )
-        };
-        match others.iter().map(progress).max() {
-            Some((_, raft_id)) => {
-                self.waiting.pop_front();
-                self.raft.transfer_leader(raft_id);
-            }
-            None => match self.other_eligible_voter() {
+        } else if self.transfer_leadership_to(|_| true) {
+            self.waiting.pop_front();
+        } else {
+            match self.other_eligible_voter() {
                 Some(other) => self.propose_voters(vec![me, other]),
                 None => drop(self.waiting.pop_front()),
-            },
+            }
         }
     }
 }

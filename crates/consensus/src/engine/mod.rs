@@ -50,6 +50,7 @@ pub use io::{
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
 pub use timing::Timing;
+pub use voters::can_hand_over_seat;
 
 use crate::codec::{self, Malformed};
 use crate::proto;
@@ -103,6 +104,14 @@ pub struct ConsensusEngine {
     relays: Relays,
     /// The leader's applied log index, as last reported to this node.
     agreed: u64,
+    /// The log index that all live members have applied, according to the leader.
+    applied_by_all: u64,
+    /// The tick of the last change of the state or of this node's leadership.
+    changed_tick: u64,
+    /// The highest era that another member has reported. See the `recovery` module.
+    newest_era: u64,
+    /// The search for surviving nodes, while an operator asks for a recovery.
+    census: Option<recovery::Census>,
     leadership: Option<Leadership>,
     serving: Serving,
     report: DataPlaneReport,
@@ -113,6 +122,8 @@ pub struct ConsensusEngine {
     proposals: Proposals,
     joining: Option<Joining>,
     meeting: BTreeMap<BusAddress, joining::MeetTarget>,
+    /// The CLUSTER MEET requests whose nodes are in one cluster, but not yet known to all members.
+    introductions: Vec<joining::Introduction>,
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
@@ -210,12 +221,17 @@ impl ConsensusEngine {
             hint: None,
             relays: Relays::default(),
             agreed: 0,
+            applied_by_all: 0,
+            changed_tick: 0,
+            newest_era: 0,
+            census: None,
             leadership: None,
             report: DataPlaneReport::default(),
             profile: None,
             is_stalled: false,
             joining,
             meeting: BTreeMap::new(),
+            introductions: Vec::new(),
             founder: false,
             learned,
             mistaken: BTreeSet::new(),
@@ -270,6 +286,7 @@ impl ConsensusEngine {
             ConsensusInput::Tick => self.tick(),
             ConsensusInput::Message(envelope) => self.receive(*envelope),
             ConsensusInput::Propose { token, entry } => self.propose(token, entry),
+            ConsensusInput::Recover { token } => self.begin_census(token),
             ConsensusInput::Persisted(number) => {
                 self.persisted(number);
                 self.request_join_if_due();
@@ -283,7 +300,12 @@ impl ConsensusEngine {
             ConsensusInput::Meet(address) => self.meet(address),
             ConsensusInput::Seeds(seeds) => self.config.seeds = seeds,
             ConsensusInput::Reset { node, node_group } => self.reset_to_single_node(node, node_group),
-            ConsensusInput::Endpoint(endpoint) => self.config.endpoint = endpoint,
+            ConsensusInput::Endpoint(endpoint) => {
+                if endpoint != self.config.endpoint {
+                    self.config.endpoint = endpoint;
+                    self.announce_endpoint();
+                }
+            }
             ConsensusInput::ManualFailover { epoch, offset } => self.request_failover(epoch, offset),
             ConsensusInput::Offer { to } => self.offer(to),
             ConsensusInput::StepDown => self.step_down(),
@@ -301,7 +323,7 @@ impl ConsensusEngine {
         self.relays.tick(self.clock.patient, self.timing.tick_ms);
         // Do not tick Raft while a received snapshot is still being written to disk. A tick could start an election,
         // and Raft would then search its log for entries that only the snapshot contains.
-        if self.installed.is_none() {
+        if self.installed.is_none() && !self.is_superseded() {
             self.raft.tick();
         }
         self.seed_election_timeout();
@@ -314,6 +336,7 @@ impl ConsensusEngine {
         self.announce_profile();
         self.tick_proposals();
         self.tick_joining();
+        self.tick_census();
         if self.ticks.is_multiple_of(20) {
             self.announce_endpoint();
             self.write_commit();
@@ -360,6 +383,7 @@ impl ConsensusEngine {
 
     /// Collects the output at the end of a step.
     fn finish(&mut self) -> ConsensusOutput {
+        self.complete_introductions();
         if self.status_due {
             self.status_due = false;
             self.send_status();

@@ -99,6 +99,12 @@ impl Proposals {
         self.pending.values().any(|pending| pending.entry == *entry)
     }
 
+    /// Returns `true` if the proposal with this token has no answer yet.
+    pub(super) fn awaits(&self, token: Token) -> bool {
+        let mut origins = self.pending.values().map(|pending| &pending.purpose);
+        origins.any(|origin| matches!(origin, ProposalOrigin::Local(own) if *own == token))
+    }
+
     pub(super) fn joins(&self, raft_id: RaftId) -> bool {
         self.pending
             .values()

@@ -194,6 +194,7 @@ impl ConsensusEngine {
                     if alone { 0 } else { fence },
                 ));
                 self.fences.clear();
+                self.changed_tick = self.ticks;
                 self.status_due = true;
             }
         } else {
@@ -215,11 +216,14 @@ impl ConsensusEngine {
     }
 
     /// Installs the state from a leader's snapshot, which was validated on arrival.
-    fn install(&mut self, snapshot: &Snapshot) {
+    pub(super) fn install(&mut self, snapshot: &Snapshot) {
         match decode_snapshot_state(&snapshot.data) {
             Ok(mut state) => {
                 state.index = snapshot.get_metadata().index;
                 self.installed = Some(state.index);
+                if state.era > self.state.era && !self.state.nodes.is_empty() {
+                    self.out.events.push(ConsensusEvent::Recovered);
+                }
                 self.members = members_of(&state);
                 self.serving.restored(&state);
                 self.state = Arc::new(state);
@@ -291,11 +295,17 @@ impl ConsensusEngine {
         let state = Arc::clone(&self.state);
         self.serving.note(self.meta.node, index, &applied.changes, &state);
         self.view_stale = true;
+        self.changed_tick = self.ticks;
         for change in &applied.changes {
             match change {
                 ClusterChange::Joined(id) => {
                     let raft_id = state.nodes.get(id).map(|node| node.raft_id);
                     self.members.extend(raft_id.map(|raft_id| (raft_id, *id)));
+                    if let (Some(leadership), Some(raft_id)) = (&mut self.leadership, raft_id) {
+                        leadership.note_joined(raft_id, self.clock.patient, &self.timing);
+                    }
+                    // CLUSTER MEET waits until every member has reported that it knows the new node.
+                    self.status_due = true;
                 }
                 ClusterChange::Left(_, raft_id) => drop(self.members.remove(raft_id)),
                 ClusterChange::Role(id) => {

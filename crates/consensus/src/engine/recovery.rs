@@ -1,67 +1,240 @@
-//! Recovery from the permanent loss of a majority of voters. An operator runs the recovery on the most up-to-date node.
-//! That node becomes the only voter, and its log becomes authoritative. Entries that only the lost voters had cannot be
-//! recovered.
+//! Recovery from the loss of a majority of voters, at an operator's request (ADR 0050). The surviving node with the
+//! newest log becomes the only voter, and its log becomes authoritative. Entries that only the lost voters had are lost.
+//!
+//! ```text
+//! the operator's node               each member that it reaches
+//! Ask, repeated               ->    LogEnd: its last entry, and whether it has a leader
+//! Lead, to the newest log     ->    begins a new era as the only voter, and sends its state to the others
+//! ```
+//!
+//! The lost voters may return, and are still a majority of their own configuration. Every message therefore carries the
+//! sender's era. A node that learns of a newer era stops leading and voting until it has that era's state. An era's
+//! terms and indexes are above those of all earlier eras, so Raft replaces the older log with a snapshot.
 //!
 //! Must not know: files.
 
-use holdfast_topology::NodeId;
+use std::collections::BTreeMap;
+
 use holdfast_topology::state::{ClusterEntry, ClusterState};
+use holdfast_topology::{NodeId, RaftId};
 use prost::Message as _;
 use raft::eraftpb::EntryType;
+use raft::{INVALID_ID, StateRole};
 
 use super::log::Log;
 use super::ready::decode_proposal;
-use super::{NodeMetadata, Restored, decode_meta, restore, wire};
+use super::{ConsensusEngine, NodeMetadata, Restored, Token, decode_meta, mix, raft_node, restore, wire};
 use crate::codec::{self, Malformed};
-use crate::proto;
+use crate::proto::recovery::{Ask, Lead, LogEnd, Step};
+use crate::proto::{self, envelope::Payload};
 
-/// Rewrites the stored state so that this node is the only voter. All other members become learners. If such a member
-/// reconnects, it follows this node and later becomes a voter again.
+/// An era's first term is its number shifted left by this many bits.
+const ERA_TERM_BITS: u32 = 20;
+/// An era's first log index is its number shifted left by this many bits.
+const ERA_INDEX_BITS: u32 = 32;
+/// Upper bound for eras, which keeps the indexes within the range that `wire` accepts.
+const MAX_ERA: u64 = 1 << 27;
+/// A recovery raises the era by a random step up to this size. If both sides of a partition recover, their eras then
+/// differ, and the higher one prevails.
+const MAX_ERA_STEP: u64 = 1000;
+/// Duration of a census, in ticks. It exceeds the longest election timeout, so a majority has time to elect a leader.
+const CENSUS_TICKS: u64 = 30;
+/// Interval between the questions of a census, in ticks.
+const ASK_TICKS: u64 = 4;
+
+/// The search for the surviving nodes. It is repeated for as long as the operator's barrier has no answer.
+#[derive(Debug)]
+pub(super) struct Census {
+    token: Token,
+    /// Number of ticks for which no known node has had a leader.
+    ticks: u64,
+    /// Term and index of the last log entry of each node that has answered.
+    log_ends: BTreeMap<RaftId, (u64, u64)>,
+}
+
+impl Census {
+    fn restart(&mut self) -> BTreeMap<RaftId, (u64, u64)> {
+        self.ticks = 0;
+        std::mem::take(&mut self.log_ends)
+    }
+}
+
+impl ConsensusEngine {
+    pub(super) fn begin_census(&mut self, token: Token) {
+        self.propose(token, ClusterEntry::Barrier);
+        let (ticks, log_ends) = (0, BTreeMap::new());
+        self.census
+            .get_or_insert(Census {
+                token,
+                ticks,
+                log_ends,
+            })
+            .token = token;
+    }
+
+    pub(super) fn tick_census(&mut self) {
+        self.census.take_if(|census| !self.proposals.awaits(census.token));
+        let (me, own) = (self.meta.raft_id, self.log_end());
+        let Some(census) = &mut self.census else { return };
+        if own.has_leader {
+            census.restart();
+            return;
+        }
+        census.ticks += 1;
+        if census.ticks < CENSUS_TICKS {
+            if census.ticks % ASK_TICKS == 1 {
+                let others: Vec<RaftId> = self.members.keys().copied().filter(|id| *id != me).collect();
+                others
+                    .into_iter()
+                    .for_each(|to| self.send_step(to, Step::Ask(Ask {})));
+            }
+            return;
+        }
+        let mut log_ends = census.restart();
+        log_ends.insert(me, (own.term, own.index));
+        if self
+            .raft
+            .raft
+            .prs()
+            .has_quorum(&log_ends.keys().copied().collect())
+        {
+            return; // an election will restore the cluster without risk
+        }
+        // Break ties by ID, so that requests on several nodes choose the same node.
+        match log_ends.into_iter().max_by_key(|(id, end)| (*end, *id)) {
+            Some((newest, _)) if newest != me => self.send_step(newest, Step::Lead(Lead {})),
+            Some(_) | None => self.lead_alone(),
+        }
+    }
+
+    pub(super) fn handle_recovery(
+        &mut self,
+        from: RaftId,
+        message: proto::Recovery,
+    ) -> Result<(), Malformed> {
+        if !self.members.contains_key(&from) {
+            return Ok(());
+        }
+        match (
+            message.step.ok_or(Malformed("step of a recovery"))?,
+            &mut self.census,
+        ) {
+            (Step::Ask(_), _) => self.send_step(from, Step::LogEnd(self.log_end())),
+            (Step::LogEnd(end), Some(census)) if end.has_leader => drop(census.restart()),
+            (Step::LogEnd(end), Some(census)) => drop(census.log_ends.insert(from, (end.term, end.index))),
+            (Step::LogEnd(_), None) => {}
+            (Step::Lead(_), _) => self.lead_alone(),
+        }
+        Ok(())
+    }
+
+    /// Records the era of a message's sender. Returns `false` if the message must be dropped, because it claims an
+    /// authority that a recovery has ended.
+    pub(super) fn admit_era(&mut self, era: u64, payload: &Payload) -> bool {
+        self.newest_era = self.newest_era.max(era);
+        let raft = &mut self.raft.raft;
+        if era > self.state.era && raft.state != StateRole::Follower {
+            raft.become_follower(raft.term, INVALID_ID);
+            self.pump();
+        }
+        era >= self.newest_era.max(self.state.era)
+            || match payload {
+                Payload::Raft(message) => wire::is_answer_to_leader(message),
+                Payload::Recovery(message) => !matches!(message.step, Some(Step::Lead(_))),
+                Payload::Status(_) | Payload::Relay(_) => true,
+                _ => false,
+            }
+    }
+
+    /// Returns `true` if this node knows of a recovery whose state it has not received yet.
+    pub(super) fn is_superseded(&self) -> bool {
+        self.newest_era > self.state.era
+    }
+
+    fn log_end(&self) -> LogEnd {
+        let log = &self.raft.raft.raft_log;
+        LogEnd {
+            term: log.last_term(),
+            index: log.last_index(),
+            has_leader: self.leader().is_some(),
+        }
+    }
+
+    fn send_step(&mut self, to: RaftId, step: Step) {
+        self.send(to, Payload::Recovery(proto::Recovery { step: Some(step) }));
+    }
+
+    /// Makes this running node the only voter, unless it has a leader.
+    fn lead_alone(&mut self) {
+        if self.leader().is_some() || self.joining.is_some() {
+            return;
+        }
+        let mut state = ClusterState::clone(&self.state);
+        state.era = state.era.max(self.newest_era);
+        let log = replay(self.raft.store(), state)
+            .and_then(|state| begin_era(&self.meta, self.raft.store(), state));
+        let log = match log {
+            Ok(log) => log,
+            Err(why) => return self.refuse(why),
+        };
+        let snapshot = log.snapshot.clone();
+        self.raft = raft_node(&self.meta, log, snapshot.get_metadata().index);
+        self.awaiting.clear();
+        self.install(&snapshot);
+        // Raft starts from this snapshot, so it does not wait for the write.
+        self.installed = None;
+        self.persist_meta(true);
+        self.begin_raft();
+    }
+}
+
+/// Rewrites the stored state of a stopped node so that it is the only voter.
 ///
 /// # Errors
 /// Returns an error if the stored state cannot be decoded or the node is not a member of any cluster.
 pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
-    let (meta, log, mut state) = replayed(&restored)?;
-    // Apply the change at an index after the end of the old log. When another node rejoins, Raft then treats that node
-    // as lagging and sends it a snapshot.
-    let index = state.index + 1;
-    state
-        .apply(
-            index,
-            &ClusterEntry::SetVoters {
-                voters: vec![meta.node],
-            },
-        )
-        .map_err(|_| Malformed("this node is not a member of a cluster"))?;
-    let learners = state
-        .nodes
-        .values()
-        .map(|node| node.raft_id)
-        .filter(|id| *id != meta.raft_id)
-        .collect();
-    let members = proto::Members {
-        voters: vec![meta.raft_id],
-        learners,
-        ..proto::Members::default()
-    };
-    let mut hard_state = wire::encode_hard_state(&log.hard_state);
-    // Skip many terms, so that this node's log is the newest. Otherwise a former voter could rejoin with an entry from
-    // a later term, and win an election using the old set of voters.
-    hard_state.term += 1000;
-    hard_state.vote = meta.raft_id;
-    hard_state.commit = index;
-    let snapshot = proto::Snapshot {
-        index,
-        term: hard_state.term,
-        members: Some(members),
-        data: codec::encode_state(&state).encode_to_vec().into(),
-    };
+    let (meta, log, state) = replayed(&restored)?;
+    let log = begin_era(&meta, &log, state)?;
     Ok(Restored {
         meta: restored.meta,
-        hard_state: Some(hard_state),
-        snapshot: Some(snapshot),
+        hard_state: Some(wire::encode_hard_state(&log.hard_state)),
+        snapshot: Some(wire::encode_snapshot(&log.snapshot)),
         entries: Vec::new(),
     })
+}
+
+/// Returns the log of a new era, in which this node is the only voter. All other members become learners. If such a
+/// member reconnects, it follows this node and may later become a voter again.
+fn begin_era(meta: &NodeMetadata, log: &Log, mut state: ClusterState) -> Result<Log, Malformed> {
+    let reached = state
+        .era
+        .max(log.hard_state.term >> ERA_TERM_BITS)
+        .max(state.index >> ERA_INDEX_BITS);
+    if reached >= MAX_ERA {
+        return Err(Malformed("era"));
+    }
+    state.era = reached + 1 + mix(meta.raft_id, state.index) % MAX_ERA_STEP;
+    let (term, index) = (state.era << ERA_TERM_BITS, state.era << ERA_INDEX_BITS);
+    let voters = vec![meta.node];
+    state
+        .apply(index, &ClusterEntry::SetVoters { voters })
+        .map_err(|_| Malformed("this node is not a member of a cluster"))?;
+    let members = state.nodes.values().map(|node| node.raft_id);
+    let snapshot = wire::decode_snapshot(proto::Snapshot {
+        index,
+        term,
+        members: Some(proto::Members {
+            voters: vec![meta.raft_id],
+            learners: members.filter(|id| *id != meta.raft_id).collect(),
+            ..proto::Members::default()
+        }),
+        data: codec::encode_state(&state).encode_to_vec().into(),
+    })?;
+    let (vote, commit) = (meta.raft_id, index);
+    Ok(Log::new(
+        snapshot,
+        wire::decode_hard_state(&proto::HardState { term, vote, commit }),
+    ))
 }
 
 /// A summary of a node's stored state, to help an operator choose the node to recover from.
@@ -101,7 +274,13 @@ fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Ma
             .as_ref()
             .ok_or(Malformed("no node has started here"))?,
     )?;
-    let (log, mut state) = restore(restored, &meta)?;
+    let (log, state) = restore(restored, &meta)?;
+    let state = replay(&log, state)?;
+    Ok((meta, log, state))
+}
+
+/// Applies the rest of the log to `state`, including the entries that may be uncommitted.
+fn replay(log: &Log, mut state: ClusterState) -> Result<ClusterState, Malformed> {
     let last = log.last();
     for index in state.index + 1..=last {
         let Some(entry) = log.entry(index) else { break };
@@ -114,5 +293,5 @@ fn replayed(restored: &Restored) -> Result<(NodeMetadata, Log, ClusterState), Ma
             let _ = state.apply_proposal(index, origin, number, &change);
         }
     }
-    Ok((meta, log, state))
+    Ok(state)
 }

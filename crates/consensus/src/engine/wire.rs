@@ -177,6 +177,14 @@ const KINDS: [(u32, MessageType); 10] = [
     (18, MessageType::MsgRequestPreVoteResponse),
 ];
 
+/// Returns `true` if the message answers a leader.
+pub(crate) fn is_answer_to_leader(message: &proto::RaftMessage) -> bool {
+    matches!(
+        kind(message.kind),
+        Some(MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
+    )
+}
+
 fn kind_number(kind: MessageType) -> Option<u32> {
     KINDS
         .iter()

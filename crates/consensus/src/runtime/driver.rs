@@ -25,6 +25,7 @@ use crate::proto;
 pub(super) enum DriverCommand {
     Message(Box<proto::Envelope>),
     Propose(ClusterEntry, oneshot::Sender<Result<Applied, ProposeError>>),
+    Recover(oneshot::Sender<Result<Applied, ProposeError>>),
     Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
     Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
     Report(DataPlaneReport),
@@ -130,14 +131,13 @@ impl Driver {
     fn input_of(&mut self, command: DriverCommand) -> ConsensusInput {
         match command {
             DriverCommand::Message(envelope) => ConsensusInput::Message(envelope),
-            DriverCommand::Propose(entry, answer) => {
-                self.next_token += 1;
-                self.waiting.insert(self.next_token, answer);
-                ConsensusInput::Propose {
-                    token: self.next_token,
-                    entry,
-                }
-            }
+            DriverCommand::Propose(entry, answer) => ConsensusInput::Propose {
+                token: self.token_for(answer),
+                entry,
+            },
+            DriverCommand::Recover(answer) => ConsensusInput::Recover {
+                token: self.token_for(answer),
+            },
             DriverCommand::Meet(address, answer) => {
                 if self.meetings.len() < MAX_MEETINGS {
                     self.meetings.push(PendingMeet {
@@ -160,6 +160,12 @@ impl Driver {
             DriverCommand::Seeds(seeds) => ConsensusInput::Seeds(seeds),
             DriverCommand::StepDown => ConsensusInput::StepDown,
         }
+    }
+
+    fn token_for(&mut self, answer: oneshot::Sender<Result<Applied, ProposeError>>) -> Token {
+        self.next_token += 1;
+        self.waiting.insert(self.next_token, answer);
+        self.next_token
     }
 
     fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
@@ -222,11 +228,12 @@ impl Driver {
                     );
                 }
             }
+            ConsensusEvent::Recovered => tracing::warn!(
+                "An operator has recovered the cluster from a lost majority, and this node now has the recovered \
+                 state. Changes that only the lost voters had committed are discarded, and so are the writes that a \
+                 replaced primary has accepted since"
+            ),
             ConsensusEvent::Replaced => {
-                // This node has joined a cluster, so answer every pending CLUSTER MEET with success.
-                for meeting in std::mem::take(&mut self.meetings) {
-                    let _ = meeting.answer.send(Ok(()));
-                }
                 self.shared.peers.down.lock().clear();
                 *self.shared.peers.readable.lock() = None;
             }

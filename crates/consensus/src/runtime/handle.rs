@@ -128,19 +128,29 @@ impl ClusterHandle {
     /// # Errors
     /// See [`ProposeError`]. Also returns `Unknown` if the control plane stops in the meantime.
     pub async fn propose(&self, entry: ClusterEntry) -> Result<Applied, ProposeError> {
+        self.commit(|answer| DriverCommand::Propose(entry, answer)).await
+    }
+
+    /// Commits a barrier. If the majority is lost, the surviving nodes first continue without it.
+    ///
+    /// # Errors
+    /// See [`ClusterHandle::propose`].
+    pub async fn recover(&self) -> Result<Applied, ProposeError> {
+        self.commit(DriverCommand::Recover).await
+    }
+
+    async fn commit(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<Applied, ProposeError>>) -> DriverCommand,
+    ) -> Result<Applied, ProposeError> {
         let (answer, answered) = oneshot::channel();
-        if self
-            .inputs
-            .send(DriverCommand::Propose(entry, answer))
-            .await
-            .is_err()
-        {
+        if self.inputs.send(command(answer)).await.is_err() {
             return Err(ProposeError::Busy);
         }
         answered.await.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Contacts the node at a bus address, as for CLUSTER MEET. Completes when both nodes are in the same cluster or
+    /// Contacts the node at a bus address, as for CLUSTER MEET. Completes when the live members know both nodes, or
     /// either node refuses.
     ///
     /// # Errors

@@ -27,7 +27,6 @@ fn config(node: u8) -> ConsensusConfig {
             ..Endpoint::default()
         },
         failover_ms: 1000,
-        max_voters: 5,
         seeds: Default::default(),
         random: u64::from(node) + 7,
         snapshot_every: 300,

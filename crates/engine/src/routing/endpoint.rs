@@ -4,9 +4,9 @@
 
 use std::net::IpAddr;
 
-use holdfast_config::{Config, EndpointType, Param};
+use holdfast_config::{ClusterVoting, Config, EndpointType, Param};
 use holdfast_resp::Reply;
-use holdfast_topology::state::{Endpoint, Node};
+use holdfast_topology::state::{Endpoint, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 
 use crate::client::{Client, flag};
 
@@ -63,6 +63,14 @@ pub fn own(config: &Config) -> Endpoint {
         port => port as u16,
     };
     let text = |param| String::from_utf8_lossy(&config.text(param)).into_owned();
+    // A character takes up to four bytes.
+    let name = |param| {
+        text(param)
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_ADDRESS_BYTES / 4)
+            .collect()
+    };
     let announced = text(Param::ClusterAnnounceIp);
     Endpoint {
         ip: if announced.is_empty() {
@@ -81,6 +89,16 @@ pub fn own(config: &Config) -> Endpoint {
         client_ipv6: text(Param::ClusterAnnounceClientIpv6).parse().ok(),
         client_port: config.int(Param::ClusterAnnounceClientPort) as u16,
         client_tls_port: config.int(Param::ClusterAnnounceClientTlsPort) as u16,
+        placement: Placement {
+            zone: name(Param::AvailabilityZone),
+            host_id: name(Param::ClusterHostId),
+            voting: match ClusterVoting::from_code(config.int(Param::ClusterVoting)) {
+                ClusterVoting::Auto => Voting::Auto,
+                ClusterVoting::AsPrimary => Voting::AsPrimary,
+                ClusterVoting::Witness => Voting::Witness,
+            },
+            ..Placement::default()
+        },
     }
 }
 

@@ -94,6 +94,10 @@ pub trait ControlPlane: Send + Sync + Debug {
     /// Proposes a change. Completes when it has been committed and applied on this node.
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied>;
 
+    /// Commits a barrier. If a majority of the voters is lost, the nodes that this node can reach first continue
+    /// without them, which discards the changes that only those voters had.
+    fn recover(&self) -> Pending<Applied>;
+
     /// Contacts the node at the given address. Either that node joins this cluster, or this node joins the other
     /// cluster. A `bus_port` of 0 selects the default.
     fn meet(&self, ip: IpAddr, port: u16, bus_port: u16) -> Pending<()>;

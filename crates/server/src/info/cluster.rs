@@ -2,6 +2,7 @@
 
 use holdfast_cluster::{Cluster, in_sync, stall};
 use holdfast_config::Config;
+use holdfast_topology::placement::single_points_of_failure;
 use holdfast_topology::state::View;
 
 use super::row::InfoUnit::{Flag, Number};
@@ -11,6 +12,9 @@ use super::snapshot::Snapshot;
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     let enabled = s.server.cluster.get().is_some();
     out.extend([gauge("cluster_enabled", Flag, enabled).help("Whether cluster mode is enabled.")]);
+    if let Some(cluster) = s.server.cluster.get() {
+        placement(&cluster.view(), out);
+    }
 }
 
 /// Returns the lines of CLUSTER INFO.
@@ -23,7 +27,19 @@ pub fn cluster_info(cluster: &Cluster, config: &Config, view: &View) -> Vec<Info
     topology(cluster, view, &mut out);
     consensus(cluster, view, &mut out);
     durability(cluster, view, &mut out);
+    placement(view, &mut out);
     out.0
+}
+
+fn placement(view: &View, out: &mut InfoLines) {
+    let points = single_points_of_failure(&view.state);
+    // Clients split a line at every colon, and a value at every equals sign.
+    let warning = points.join("; ").replace([':', '='], "_");
+    out.extend([gauge("cluster_placement_at_risk", Flag, !points.is_empty())
+        .help("Whether the loss of one node, host or zone would stop the cluster or a shard.")]);
+    if !points.is_empty() {
+        out.extend([text("cluster_placement_warning", warning).help("The single points of failure.")]);
+    }
 }
 
 fn topology(cluster: &Cluster, view: &View, out: &mut InfoLines) {
@@ -73,6 +89,8 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
         gauge("cluster_raft_last_term", Number, raft.last.0).help("Term of the last Raft log entry."),
         gauge("cluster_raft_last_index", Number, raft.last.1).help("Index of the last Raft log entry."),
         text("cluster_raft_last_write_status", log_status).help("Result of the last Raft log write."),
+        gauge("cluster_raft_era", Number, view.state.era)
+            .help("Rises with each recovery from a lost majority."),
         gauge("cluster_raft_voters", Number, voters.len()).help("Nodes that vote in the Raft group."),
         text("cluster_raft_voter_ids", voters.join(",")).help("IDs of the voters."),
     ]);

@@ -171,6 +171,13 @@ pub enum ClusterEntry {
         /// The primary that `node` will replicate.
         primary: NodeId,
     },
+    /// Exchanges the node groups of two replicas. Both must have announced that they may move.
+    SwapReplicas {
+        /// A replica.
+        one: NodeId,
+        /// A replica of another node group.
+        other: NodeId,
+    },
     /// Makes a replica the primary of a new, empty node group (CLUSTER RESET, REPLICATE NO ONE).
     Detach {
         /// The replica that leaves its node group.
@@ -314,6 +321,7 @@ impl ClusterEntry {
             | ClusterEntry::Former { .. }
             | ClusterEntry::GiveUp { .. }
             | ClusterEntry::SetReplica { .. }
+            | ClusterEntry::SwapReplicas { .. }
             | ClusterEntry::Detach { .. }
             | ClusterEntry::InSync { .. }
             | ClusterEntry::History { .. }

@@ -38,7 +38,7 @@ pub use lineage::{Branch, DataPosition, Handover, HistoryId, Lineage, MAX_BRANCH
 pub use migration::{
     MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
 };
-pub use node::{Endpoint, FailoverProfile, MAX_ADDRESS_BYTES, Node};
+pub use node::{Endpoint, FailoverProfile, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};
 pub use view::{Route, View, ViewCell, ViewReader};
@@ -79,6 +79,9 @@ pub struct ClusterState {
     pub epoch: u64,
     /// Number of failovers that may have lost acknowledged writes ([`FailoverKind::Lossy`]).
     pub lossy_failovers: u64,
+    /// 0 until the first recovery from a lost majority. Each recovery raises it. A state with a higher era replaces a
+    /// state with a lower one.
+    pub era: u64,
     /// The cluster's members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All node groups, including those without slots.
@@ -123,6 +126,7 @@ impl ClusterState {
             index: 0,
             epoch: 0,
             lossy_failovers: 0,
+            era: 0,
             nodes: BTreeMap::new(),
             node_groups: BTreeMap::new(),
             open_slots: BTreeMap::new(),
@@ -210,6 +214,19 @@ impl ClusterState {
             }
         }
         all
+    }
+
+    /// Returns each node group that owns slots, with its first slot.
+    pub fn first_slots(&self) -> BTreeMap<NodeGroupId, u16> {
+        let (mut first_slots, mut slot) = (BTreeMap::new(), 0);
+        for run in self.owners.chunk_by(|one, other| one == other) {
+            if let Some(id) = self.numbers.get(&run[0]) {
+                first_slots.entry(*id).or_insert(slot);
+            }
+            // A run has at most SLOTS entries, so its length fits in a u16.
+            slot += run.len() as u16;
+        }
+        first_slots
     }
 
     /// Returns the number of assigned slots (cluster_slots_assigned).

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::ids::{NodeGroupId, NodeId, RaftId};
 
-/// A node's addresses. They are updated when the node's `cluster-announce-*` settings change.
+/// A node's addresses and placement. They are updated when the node's settings change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Endpoint {
     /// IPv4 or IPv6 address as text. Empty while the node does not know its own address.
@@ -27,20 +27,53 @@ pub struct Endpoint {
     pub client_port: u16,
     /// The TLS port that is announced to clients. If it is 0, `tls_port` is announced.
     pub client_tls_port: u16,
+    /// Where the node runs, and which duties it accepts.
+    pub placement: Placement,
+}
+
+/// The facts that a node announces for the choice of voters and replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub struct Placement {
+    /// The value of `availability-zone`. All nodes without a zone count as one zone.
+    pub zone: String,
+    /// The value of `cluster-host-id`. Use [`Node::host`], which falls back to the IP address.
+    pub host_id: String,
+    /// The value of `cluster-voting`.
+    pub voting: Voting,
+    /// True if the node is a replica without keys that may move to another node group.
+    pub is_movable: bool,
+    /// True while the node shuts down, and until it has started again.
+    pub is_stopping: bool,
+}
+
+/// When a node may be a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub enum Voting {
+    /// Whenever the leader chooses it. The leader prefers nodes with data.
+    #[default]
+    Auto,
+    /// Only while it is the primary of slots.
+    AsPrimary,
+    /// Like a node with data, although it has none.
+    Witness,
 }
 
 /// Maximum length of an address, in bytes. A DNS host name has at most 253 octets.
 pub const MAX_ADDRESS_BYTES: usize = 255;
 
 impl Endpoint {
-    /// Returns `true` if the IP and host name are safe to include in the space-separated lines of CLUSTER NODES.
+    /// Returns `true` if the IP and host name are safe to include in the space-separated lines of CLUSTER NODES, and
+    /// the zone and host ID are safe to log.
     pub fn is_valid(&self) -> bool {
-        [&self.ip, &self.hostname].iter().all(|text| {
-            text.len() <= MAX_ADDRESS_BYTES
-                && text
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || b".-_:%".contains(&b))
-        })
+        let is_name = |text: &String| text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
+        is_name(&self.placement.zone)
+            && is_name(&self.placement.host_id)
+            && [&self.ip, &self.hostname].iter().all(|text| {
+                text.len() <= MAX_ADDRESS_BYTES
+                    && text
+                        .bytes()
+                        .all(|b| b.is_ascii_alphanumeric() || b".-_:%".contains(&b))
+            })
     }
 }
 
@@ -88,4 +121,19 @@ pub struct Node {
     pub voter: bool,
     /// The settings that decide failovers.
     pub profile: FailoverProfile,
+}
+
+impl Node {
+    /// Returns the node's availability zone, which is empty if none is set.
+    pub fn zone(&self) -> &str {
+        &self.endpoint.placement.zone
+    }
+
+    /// Returns the name of the machine that runs the node.
+    pub fn host(&self) -> &str {
+        match self.endpoint.placement.host_id.as_str() {
+            "" => &self.endpoint.ip,
+            host_id => host_id,
+        }
+    }
 }

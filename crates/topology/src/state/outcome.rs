@@ -121,6 +121,9 @@ pub enum Rejected {
     /// The node is not a replica in this node group.
     #[error("Node {0} is not a replica of the shard")]
     NotReplica(NodeId),
+    /// The node is a primary, has keys, or does not allow replica migration.
+    #[error("Node {0} is not a replica that may move")]
+    NotMovable(NodeId),
     /// The node owns slots.
     #[error("To set a master the node must be empty and without assigned slots.")]
     HasSlots(NodeId),

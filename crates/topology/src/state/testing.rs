@@ -23,6 +23,10 @@ pub fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
             ip: "10.0.0.1".into(),
             port: 7000,
             bus_port: 17000,
+            placement: Placement {
+                is_movable: n > 2,
+                ..Placement::default()
+            },
             ..Endpoint::default()
         },
         node_group: node_group(n),
@@ -33,6 +37,50 @@ pub fn newcomer(n: u8, slots: &[(u16, u16)]) -> Newcomer {
 /// Creates a cluster that contains only node 1.
 pub fn founded() -> ClusterState {
     ClusterState::founded(ClusterId::from_bytes([9; 20]), newcomer(1, &[])).expect("the founder is valid")
+}
+
+/// Creates a cluster without slots. `places` has one word for each of the nodes 1, 2 and so on. A word's first letter
+/// is the node's zone, and the whole word is its host.
+pub fn placed(places: &str) -> ClusterState {
+    let mut state = ClusterState::empty(ClusterId::from_bytes([9; 20]));
+    for (place, n) in places.split(' ').zip(1..) {
+        let mut newcomer = newcomer(n, &[]);
+        newcomer.endpoint.port += u16::from(n);
+        newcomer.endpoint.placement.zone = place[..1].to_owned();
+        newcomer.endpoint.placement.host_id = place.to_owned();
+        state
+            .apply(1, &ClusterEntry::NodeJoin(newcomer))
+            .expect("the node is new");
+    }
+    set_voters(&mut state, &[1]);
+    state
+}
+
+/// Divides the slots among `shards`. Each shard lists its primary and then its replicas.
+pub fn lay_out(state: &mut ClusterState, shards: &[&[u8]]) {
+    let ids = |shard: &&[u8]| (node(shard[0]), shard[1..].iter().copied().map(node).collect());
+    let node_groups = shards.iter().map(ids).collect();
+    state
+        .apply(1, &ClusterEntry::Layout { node_groups })
+        .expect("the layout is valid");
+}
+
+/// Makes exactly the given nodes voters.
+pub fn set_voters(state: &mut ClusterState, voters: &[u8]) {
+    let voters = voters.iter().copied().map(node).collect();
+    state
+        .apply(1, &ClusterEntry::SetVoters { voters })
+        .expect("the voters exist");
+}
+
+/// Returns the placement of node `n`, for a test to change.
+pub fn placement(state: &mut ClusterState, n: u8) -> &mut Placement {
+    &mut state
+        .nodes
+        .get_mut(&node(n))
+        .expect("the node exists")
+        .endpoint
+        .placement
 }
 
 fn any_slots() -> impl Strategy<Value = SlotSet> {
@@ -100,6 +148,7 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
                 })
             }),
         (n(), n()).prop_map(|(node, primary)| ClusterEntry::SetReplica { node, primary }),
+        (n(), n()).prop_map(|(one, other)| ClusterEntry::SwapReplicas { one, other }),
         (n(), 1u8..9).prop_map(|(node, n)| ClusterEntry::Detach {
             node,
             node_group: node_group(n)

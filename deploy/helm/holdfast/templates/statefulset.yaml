@@ -59,10 +59,14 @@ spec:
           image: "{{ required "Set image.repository to your copy of the image." .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [holdfast, /etc/holdfast/config/holdfast.conf]
+          {{- if $cluster }}
+          args: [--cluster-host-id, $(NODE_NAME)]
+          {{- end }}
           env:
             - { name: HOLDFAST_PASSWORD_FILE, value: /etc/holdfast/secret/password }
             {{- if $cluster }}
             - { name: HOLDFAST_BUS_SECRET_FILE, value: /etc/holdfast/secret/bus-secret }
+            - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             {{- end }}
           ports:
             - { name: redis, containerPort: 6379 }

@@ -16,6 +16,8 @@ use super::job::{ClusterCall, ClusterReply};
 /// Timeout for flushing a former replica's data.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
+const NOT_A_REPLICA: &str = "You should send CLUSTER FAILOVER to a replica";
+
 pub(super) type Outcome = Result<ClusterReply, ServerError>;
 
 /// Proposes the entries one at a time and replies OK once all are committed.
@@ -425,7 +427,8 @@ pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
     }
     let kind = match ask.args.opt(2).map(<[u8]>::to_ascii_lowercase) {
         None => FailoverKind::Manual,
-        Some(word) if matches!(&word[..], b"force" | b"takeover") => FailoverKind::Forced,
+        Some(word) if &word[..] == b"force" => FailoverKind::Forced,
+        Some(word) if &word[..] == b"takeover" => return Ok(takeover(ask)),
         Some(_) => return Err(ServerError::new("ERR syntax error")),
     };
     let Some(node_group) = ask
@@ -433,7 +436,7 @@ pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         .my_node_group()
         .filter(|node_group| node_group.primary != ask.view.me)
     else {
-        return Err(error("You should send CLUSTER FAILOVER to a replica"));
+        return Err(error(NOT_A_REPLICA));
     };
     if kind == FailoverKind::Manual && ask.cluster.plane().peer(node_group.primary).failed {
         return Err(error(
@@ -462,6 +465,39 @@ pub fn failover(ask: &mut ClusterCall<'_, '_>) -> Outcome {
             incarnation,
         }],
     ))
+}
+
+/// Handles CLUSTER FAILOVER TAKEOVER. If the majority is lost, it first recovers the cluster, and a primary may ask for
+/// that too. It then promotes this node like FORCE.
+fn takeover(ask: &ClusterCall<'_, '_>) -> ClusterReply {
+    let (cluster, before) = (Arc::clone(ask.cluster), Arc::clone(&ask.view));
+    ClusterReply::Later(Box::pin(async move {
+        let recovered = cluster.plane().recover().await;
+        // A recovery may include the barrier in its snapshot, which leaves the barrier's outcome unknown.
+        if cluster.view().state.era == before.state.era {
+            recovered?;
+            if before.is_primary() {
+                return Err(PlaneError::Failed(NOT_A_REPLICA.to_owned()));
+            }
+        }
+        loop {
+            let view = cluster.view();
+            let Some(node_group) = view.my_node_group().filter(|_| !view.is_primary()) else {
+                return Ok("OK".to_owned());
+            };
+            let entry = ClusterEntry::Failover {
+                fence: node_group.fence(),
+                to: view.me,
+                kind: FailoverKind::Forced,
+                incarnation: 0,
+            };
+            match agree(&cluster, entry).await {
+                // The new leader has replaced the lost primary at the same moment, perhaps with this node.
+                Err(PlaneError::Rejected(Rejected::StaleEpoch { .. })) => {}
+                result => return result,
+            }
+        }
+    }))
 }
 
 /// CLUSTER RESET [HARD|SOFT]

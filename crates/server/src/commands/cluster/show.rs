@@ -343,7 +343,7 @@ const HELP: &[(&str, &str)] = &[
     ),
     (
         "FAILOVER [FORCE|TAKEOVER]",
-        "Makes this replica the primary of its shard.",
+        "Makes this replica the primary of its shard. TAKEOVER also recovers from a lost majority.",
     ),
     (
         "FLUSHSLOT <slot> [ASYNC|SYNC]",

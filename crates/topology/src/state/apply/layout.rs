@@ -1,5 +1,6 @@
 //! The initial layout of a cluster: the primaries with their slots and replicas. The layout is a single log entry, so
-//! it is applied atomically. It is applied only once, even if several nodes propose it.
+//! it is applied atomically. It is applied only once, even if several nodes propose it. Swaps of replicas correct
+//! a layout that a tool has made without regard to zones.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +40,21 @@ impl ClusterState {
             }
             changes.extend(self.assign_slots(*primary, &slots)?);
         }
+        Ok(changes)
+    }
+
+    pub(super) fn swap_replicas(&mut self, one: NodeId, other: NodeId) -> Outcome {
+        let primary_of = |id: NodeId| {
+            let node = self.node(id)?;
+            let primary = self.node_group(node.node_group)?.primary;
+            match primary != id && node.endpoint.placement.is_movable {
+                true => Ok(primary),
+                false => Err(Rejected::NotMovable(id)),
+            }
+        };
+        let (primary_of_one, primary_of_other) = (primary_of(one)?, primary_of(other)?);
+        let mut changes = self.set_replica(one, primary_of_other)?;
+        changes.extend(self.set_replica(other, primary_of_one)?);
         Ok(changes)
     }
 }

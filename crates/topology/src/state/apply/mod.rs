@@ -42,6 +42,7 @@ impl ClusterState {
             ClusterEntry::Former { node, former, others } => self.report_former_role(*node, former, others),
             ClusterEntry::GiveUp { node } => self.give_up(*node),
             ClusterEntry::SetReplica { node, primary } => self.set_replica(*node, *primary),
+            ClusterEntry::SwapReplicas { one, other } => self.swap_replicas(*one, *other),
             ClusterEntry::Detach { node, node_group } => self.detach(*node, *node_group),
             ClusterEntry::InSync { fence, add, remove } => self.change_in_sync(*fence, add, remove),
             ClusterEntry::History {
