@@ -15,6 +15,7 @@ use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
 use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::server::Role;
+use holdfast_tests::wait::wait_until;
 
 /// Takes a lock so that only one cluster runs at a time. Six processes and their clients can saturate a small machine.
 fn run_exclusively() -> MutexGuard<'static, ()> {
@@ -128,6 +129,30 @@ fn slow_links_cause_no_failover() -> Result<()> {
     let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
     check_no_loss(slow_links(patient, Duration::from_millis(20))?)
+}
+
+#[test]
+fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
+    let _one = run_exclusively();
+    let mut setup = Setup::new(Role::Subject).on_hosts();
+    setup.replicas = 0;
+    let cluster = Cluster::start(setup)?;
+    let network = cluster.network()?;
+    (0..cluster.count()).for_each(|node| network.slow(node, Duration::from_millis(125)));
+    for node in 0..cluster.count() {
+        wait_until("the node has adapted and serves", || {
+            let failover_ms: u64 = cluster.cluster_info(node, "cluster_failover_time_ms")?.parse()?;
+            Ok(failover_ms >= 2000 && cluster.cluster_info(node, "cluster_state")? == "ok")
+        })
+        .with_context(|| cluster.logs())?;
+    }
+    // Continue for longer than any lease that was granted before the network became slow.
+    let mut client = cluster.connect(0)?;
+    let begin = Instant::now();
+    wait_until("a write succeeds after three seconds", || {
+        let reply = client.call(&["SET", "b", "1"])?;
+        Ok(begin.elapsed() > Duration::from_secs(3) && !reply.is_error())
+    })
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -13,7 +13,7 @@ use holdfast_tests::cluster::redis_cli;
 use holdfast_tests::ports::{free_cluster_ports, free_port};
 use holdfast_tests::replication::assert_same;
 use holdfast_tests::reply::Reply;
-use holdfast_tests::server::{Options, Role, Server, tool};
+use holdfast_tests::server::{Options, Role, Server, copy_folder, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 use tempfile::TempDir;
 
@@ -44,10 +44,18 @@ impl Nodes {
     }
 
     fn add(&mut self, failover_ms: u32) -> Result<usize> {
-        let own: PathBuf = self.dir.path().join(self.nodes.len().to_string());
-        std::fs::create_dir(&own)?;
+        self.add_with(failover_ms, Options::new())
+    }
+
+    fn path(&self, node: usize) -> PathBuf {
+        self.dir.path().join(node.to_string())
+    }
+
+    fn add_with(&mut self, failover_ms: u32, options: Options) -> Result<usize> {
+        let own = self.path(self.nodes.len());
+        std::fs::create_dir_all(&own)?;
         let (port, bus) = free_cluster_ports()?;
-        let options = Options::new()
+        let options = options
             .dir(&own)
             .port(port)
             .directive("cluster-enabled", "yes")
@@ -66,7 +74,12 @@ impl Nodes {
     /// Starts a cluster in which the first node owns all slots and the second is its replica. The other nodes are
     /// empty.
     fn one_shard(count: usize, failover_ms: u32) -> Result<Self> {
-        let nodes = Self::start(count, failover_ms)?;
+        Self::join(Self::start(count, failover_ms)?)
+    }
+
+    /// Turns new nodes into the cluster that [`Nodes::one_shard`] describes.
+    fn join(nodes: Self) -> Result<Self> {
+        let count = nodes.nodes.len();
         nodes.ok(0, "CLUSTER ADDSLOTSRANGE 0 16383")?;
         let meet = nodes.meet_command(0);
         for node in 1..count {
@@ -172,6 +185,32 @@ impl Nodes {
         let server = Server::start(Role::Subject, &self.nodes[node].options)?;
         self.nodes[node].server = Some(server);
         Ok(())
+    }
+
+    /// Shuts a node down, and starts it with additional directives.
+    fn restart_with(&mut self, node: usize, directives: &[(&str, &str)]) -> Result<()> {
+        self.nodes[node].server.take().context("it runs")?.terminate()?;
+        for (name, value) in directives {
+            self.nodes[node].options = self.nodes[node].options.clone().directive(name, value);
+        }
+        self.restart_node(node)
+    }
+
+    fn wait_for_field(&self, node: usize, field: &str, text: &str) -> Result<()> {
+        wait_until(&format!("{field} has {text}"), || {
+            Ok(self.field(node, field)?.contains(text))
+        })
+        .with_context(|| self.log(node))
+    }
+
+    /// Waits until `replica` has every write of `primary`, and is in sync.
+    fn wait_for_replica(&self, primary: usize, replica: usize) -> Result<()> {
+        wait_until("the replica is connected", || {
+            let mut client = self.connect(replica)?;
+            Ok(info(&mut client, "replication", "master_link_status").is_ok_and(|status| status == "up"))
+        })
+        .with_context(|| self.log(replica))?;
+        self.wait_for_in_sync(primary)
     }
 
     fn address(&self, node: usize) -> String {
@@ -679,5 +718,131 @@ fn failed_meet_is_reported() -> Result<()> {
         "Can't replicate myself",
     )?;
     refused(0, &format!("CLUSTER REPLICATE {stranger}"), "Unknown node")?;
+    Ok(())
+}
+
+#[test]
+fn a_node_restored_from_an_old_copy_is_promoted_and_a_running_copy_is_refused() -> Result<()> {
+    let mut nodes = Nodes::one_shard(3, 2_000)?;
+    let (old, beside) = (nodes.dir.path().join("old"), nodes.path(3));
+    nodes.kill(1);
+    copy_folder(&nodes.path(1), &old)?;
+    copy_folder(&nodes.path(1), &beside)?;
+    nodes.restart_node(1)?;
+    nodes.restart_with(1, &[])?;
+    nodes.wait_for_replica(0, 1)?;
+
+    let copy = nodes.add(2_000)?;
+    nodes.wait_for_field(copy, "cluster_fail_reason", "started from a copy")?;
+    wait_until("the copy logs why", || {
+        Ok(nodes.log(copy).contains("started from a copy"))
+    })?;
+    ensure!(
+        !nodes.log(copy).contains("Connecting to MASTER"),
+        "{}",
+        nodes.log(copy)
+    );
+    assert_eq!(nodes.field(1, "cluster_state")?, "ok");
+    nodes.kill(copy);
+
+    nodes.kill(1);
+    std::fs::remove_dir_all(nodes.path(1))?;
+    std::fs::rename(&old, nodes.path(1))?;
+    Follower::new(&nodes).call(&["SET", "a", "1"])?;
+    nodes.restart_node(1)?;
+    nodes.wait_for_replica(0, 1)?;
+    nodes.kill(0);
+    assert_eq!(Follower::new(&nodes).call(&["GET", "a"])?.text(), Some("1"));
+    assert_eq!(nodes.role(1)?, "master");
+    Ok(())
+}
+
+#[test]
+fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Result<()> {
+    let mut nodes = Nodes::start(0, 0)?;
+    for _ in 0..3 {
+        let options = Options::new().directive("cluster-feature-level", "1");
+        nodes.add_with(5_000, options.directive("replica-lag-max", "5000"))?;
+    }
+    let mut nodes = Nodes::join(nodes)?;
+    nodes.ok(0, "FT.CREATE idx SCHEMA t TAG")?;
+    let array_write = ["ARSET", "array", "0", "x"];
+    let stop = AtomicBool::new(false);
+    let mut client = Follower::new(&nodes);
+    let written = AtomicI64::new(0);
+    std::thread::scope(|scope| -> Result<()> {
+        let load = scope.spawn(|| -> Result<()> {
+            while !stop.load(Ordering::Relaxed) {
+                let count = written.load(Ordering::Relaxed) + 1;
+                client.call(&["HSET", &format!("doc:{count}"), "t", "x"])?;
+                let found = client.call(&["FT.SEARCH", "idx", "@t:{x}", "LIMIT", "0", "0"])?;
+                ensure!(
+                    found == Reply::Array(vec![Reply::Integer(count)]),
+                    "{count}: {found:?}"
+                );
+                written.store(count, Ordering::Relaxed);
+            }
+            Ok(())
+        });
+        let mut upgrade = || -> Result<()> {
+            for (node, primary, replica) in [(2, 0, 1), (1, 0, 1), (0, 1, 0)] {
+                let refusal = format!("{:?}", nodes.connect(0)?.text(&array_write));
+                ensure!(refusal.contains("needs feature level 2"), "{refusal}");
+                nodes.restart_with(node, &[("cluster-feature-level", "2")])?;
+                nodes.wait_for_replica(primary, replica)?;
+                nodes.wait_for_field(node, "cluster_state", "ok")?;
+                let before = written.load(Ordering::Relaxed);
+                wait_until("the client makes progress", || {
+                    Ok(load.is_finished() || written.load(Ordering::Relaxed) > before + 20)
+                })?;
+            }
+            Ok(())
+        };
+        let upgraded = upgrade();
+        stop.store(true, Ordering::Relaxed);
+        load.join()
+            .map_err(|_| anyhow::anyhow!("the client panicked"))??;
+        upgraded
+    })?;
+    nodes.wait_for_field(1, "cluster_feature_level", "2")?;
+    Follower::new(&nodes).call(&array_write)?;
+
+    nodes.restart_with(2, &[("cluster-feature-level", "1")])?;
+    nodes.wait_for_field(2, "cluster_fail_reason", "supports only level 1")
+}
+
+#[test]
+fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()> {
+    let mut nodes = Nodes::one_shard(3, 5_000)?;
+    let fill = "for i = 1, 40000 do redis.call('HSET', '{a}' .. i, 't', 'some words ' .. i) end return 'OK'";
+    nodes.connect(0)?.text(&["EVAL", fill, "1", "{a}"])?;
+    nodes.ok(0, "FT.CREATE idx SCHEMA t TEXT")?;
+    nodes.ok(1, "CONFIG SET cluster-manual-failover-timeout 60000")?;
+    nodes.ok(1, "CONFIG SET shutdown-timeout 60")?;
+    for (primary, replica) in [(0, 1), (1, 0)] {
+        nodes.wait_for_replica(primary, replica)?;
+        wait_until("the replica has all keys", || {
+            Ok(nodes.connect(replica)?.command("DBSIZE")? == Reply::Integer(40_000))
+        })?;
+        // The rebuild that follows takes longer than a failover.
+        nodes.ok(replica, "DEBUG RELOAD")?;
+        nodes.wait_for_replica(primary, replica)?;
+        if primary == 0 {
+            nodes.ok(replica, "CLUSTER FAILOVER")?;
+        } else {
+            nodes.nodes[primary]
+                .server
+                .take()
+                .context("it runs")?
+                .terminate()?;
+        }
+        let builds = number(
+            &mut nodes.connect(replica)?,
+            "search",
+            "search_builds_in_progress",
+        )?;
+        assert_eq!(builds, 0, "{}", nodes.log(replica));
+        wait_until("the replica is promoted", || Ok(nodes.role(replica)? == "master"))?;
+    }
     Ok(())
 }

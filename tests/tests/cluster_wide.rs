@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use holdfast_tests::ask::number;
 use holdfast_tests::nodes::{self, Node};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::wait::wait_until;
@@ -305,4 +306,41 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
     everywhere(&nodes, &["CONFIG", "GET", "notify-keyspace-events"], |reply| {
         reply.lines().iter().any(|line| line.contains("AKE"))
     })
+}
+
+#[test]
+fn the_raft_log_evicts_no_keys() -> Result<()> {
+    let nodes = nodes::start(3, &[("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")])?;
+    let node = &nodes[0];
+    node.text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"])?;
+    wait_until("the cluster serves", || {
+        Ok(!node.call(&["SET", "a", "1"])?.is_error())
+    })?;
+    let memory = |field| number(&mut node.connect()?, "memory", field);
+    let large = "x".repeat(200_000);
+    ensure!(node.call(&["FT.DICTADD", "d", &large])? == Reply::Integer(1));
+    for n in 0..10 {
+        let term = format!("{}{n}", ["a", "z"][n % 2]);
+        ensure!(node.call(&["FT.DICTADD", "d", &term])? == Reply::Integer(1));
+    }
+    everywhere(&nodes, &["FT.DICTDUMP", "d"], |reply| {
+        reply.elements().is_some_and(|terms| terms.len() == 11)
+    })?;
+
+    // Each of these changes logs a whole library.
+    let library = |name: &str, n: usize| {
+        format!("#!lua name={name}\n--{n}{large}\nredis.register_function('{name}', function() return 1 end)")
+    };
+    for n in 0..8 {
+        node.text(&["FUNCTION", "LOAD", "REPLACE", &library("big", n)])?;
+    }
+    let exempt = memory("mem_not_counted_for_evict")?;
+    ensure!(exempt >= 600_000, "{exempt} bytes are exempt from maxmemory");
+    ensure!(number(&mut node.connect()?, "stats", "evicted_keys")? == 0);
+    ensure!(node.text(&["GET", "a"])? == "1");
+
+    let too_large = library("other", 0) + &" ".repeat(4 << 20);
+    let refusal = error(node, &["FUNCTION", "LOAD", &too_large])?;
+    ensure!(refusal.contains("raise maxmemory"), "{refusal}");
+    Ok(())
 }

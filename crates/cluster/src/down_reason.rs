@@ -22,7 +22,12 @@ impl Cluster {
             return None;
         }
         if !self.routing.is_up(config, view) {
-            return Some(self.missing_majority(view));
+            return Some(
+                self.plane()
+                    .group()
+                    .fault
+                    .unwrap_or_else(|| self.missing_majority(view)),
+            );
         }
         let unassigned = usize::from(SLOTS) - view.state.assigned();
         if unassigned > 0 {

@@ -10,6 +10,8 @@
 //! becomes the primary                          becomes a replica; redirects paused clients to the new primary
 //! ```
 //!
+//! The primary ignores the requests, and keeps serving, while the replica is rebuilding search indexes.
+//!
 //! If the requests stop, the primary assumes that the replica has given up and resumes writes. If the failover proposal
 //! gets no answer, it may still be committed. The primary therefore keeps all writes blocked until a later proposal is
 //! answered. Must not know: how nodes agree, how replicas are fed.
@@ -20,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_engine::WritePause;
+use holdfast_engine::routing::failover_time;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
@@ -35,7 +38,8 @@ use crate::{Cluster, reshard, spread};
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// If no request arrives for this long, the primary assumes that the replica has given up.
 const REQUEST_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// After asking a replica to take over, this node waits this long for the replica to start the failover.
+/// After asking a replica to take over, this node waits this long for the replica to start the failover. The wait grows
+/// with the failover time on a slow network.
 const TAKEOVER_START_TIMEOUT: Duration = Duration::from_millis(200);
 /// Interval between attempts to learn the outcome of a proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -49,6 +53,8 @@ pub struct FailoverRequest {
     pub epoch: u64,
     /// The replica's replication offset.
     pub offset: u64,
+    /// True while the replica is rebuilding search indexes.
+    pub is_indexing: bool,
 }
 
 /// The state of a manual failover. See the module's documentation.
@@ -62,6 +68,10 @@ pub struct ManualFailover {
     offer: Mutex<Option<u64>>,
     /// True while this replica is taking over at the request of its primary.
     accepts: AtomicBool,
+    /// True if a request was ignored because the replica is rebuilding search indexes.
+    has_deferred: AtomicBool,
+    /// True if this primary is shutting down and can no longer wait for a replica's search indexes.
+    is_urgent: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -76,6 +86,9 @@ struct ActiveFailover {
 impl ManualFailover {
     /// Records a replica's failover request. Overwriting an earlier request is harmless, because replicas repeat them.
     pub fn asked(&self, request: FailoverRequest) {
+        if request.is_indexing && !self.is_urgent.load(Ordering::Relaxed) {
+            return self.has_deferred.store(true, Ordering::Relaxed);
+        }
         *self.came.lock() = Some(request);
         self.changed.notify_one();
     }
@@ -107,12 +120,21 @@ pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
             if node_group.epoch != fence.epoch {
                 return Err(failed("another node has already taken over"));
             }
+            let is_indexing = cluster.search.get().is_some_and(|search| search.is_indexing());
             if Instant::now() >= deadline {
-                return Err(failed("Manual failover timed out: the primary keeps its role"));
+                return Err(failed(match is_indexing {
+                    true => {
+                        "Manual failover timed out: this replica is still rebuilding its search indexes. Try again \
+                             when FT.INFO shows that they are complete"
+                    }
+                    false => "Manual failover timed out: the primary keeps its role",
+                }));
             }
-            cluster
-                .plane()
-                .manual_failover(fence.epoch, cluster.replication.offset_to_take_over());
+            cluster.plane().manual_failover(
+                fence.epoch,
+                cluster.replication.offset_to_take_over(),
+                is_indexing,
+            );
             tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     })
@@ -148,12 +170,13 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 }
 
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership and vote to other
-/// nodes. Blocks until all are transferred or the deadline `until` passes. If no node can take over, the cluster replaces
-/// this node after it exits.
+/// nodes. Blocks until all are transferred or `time` has passed. If the replicas are rebuilding search indexes, first
+/// waits up to `index_time` for one of them. If no node can take over, the cluster replaces this node after it exits.
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
-pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
-    let halfway = Instant::now() + until.saturating_duration_since(Instant::now()) / 2;
+pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, index_time: Duration) -> bool {
+    let begin = Instant::now();
+    let (halfway, mut until) = (begin + time / 2, begin + time);
     // A replica keeps acknowledging until it has left the in-sync set, so that no client of the primary has to wait.
     while (!reshard::stop_batching(cluster) || in_sync::is_awaited(cluster, &cluster.view()))
         && Instant::now() < halfway
@@ -164,10 +187,25 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
     let node_group = view
         .my_node_group()
         .filter(|node_group| view.state.has_slots(node_group.id));
-    let is_replaced = node_group.is_some_and(|node_group| {
-        let mut replicas = in_sync::nearest(cluster, &view).into_iter();
-        replicas.any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
-    });
+    let hand_over = |until| {
+        node_group.is_some_and(|node_group| {
+            let mut replicas = in_sync::nearest(cluster, &view).into_iter();
+            replicas.any(|replica| has_taken_over(cluster, replica, node_group.epoch, until))
+        })
+    };
+    let manual_failover = &cluster.manual_failover;
+    let mut is_replaced = hand_over(until);
+    if !is_replaced && manual_failover.has_deferred.load(Ordering::Relaxed) {
+        tracing::info!("Waiting for a replica to rebuild its search indexes before shutting down");
+    }
+    while !is_replaced && manual_failover.has_deferred.swap(false, Ordering::Relaxed) {
+        // In the end, a replica without indexes is better than an automatic failover to the same replica.
+        let is_urgent = begin.elapsed() >= index_time;
+        manual_failover.is_urgent.store(is_urgent, Ordering::Relaxed);
+        until = Instant::now() + time;
+        is_replaced = hand_over(until);
+    }
+    manual_failover.is_urgent.store(false, Ordering::Relaxed);
     spread::announce(cluster);
     let has_other_voters = || cluster.view().state.voters().any(|voter| voter.id != view.me);
     let leads = || has_other_voters() && cluster.plane().group().role == "leader";
@@ -181,7 +219,11 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, until: Instant) -> bool {
 /// Asks a replica to take over, and waits for the failover. Returns `false` if the replica does not start the failover,
 /// or does not finish it by `until`.
 fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant) -> bool {
-    let begin = Instant::now();
+    let (begin, config) = (Instant::now(), &cluster.engine.config);
+    let slowdown = cluster
+        .routing
+        .failover_time(config)
+        .div_duration_f64(failover_time(config));
     while Instant::now() < until {
         if !is_primary_in_epoch(&cluster.view(), epoch) {
             return true;
@@ -193,7 +235,7 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         };
         let has_begun = running.is_some();
         drop(running);
-        if !has_begun && begin.elapsed() >= TAKEOVER_START_TIMEOUT {
+        if !has_begun && begin.elapsed() >= TAKEOVER_START_TIMEOUT.mul_f64(slowdown) {
             return false;
         }
         if !has_begun {

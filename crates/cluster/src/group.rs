@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_consensus::engine::{self, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
+use holdfast_consensus::engine::{self, ConsensusEvent, DataPlaneReport, Founding, Limits, ProposeError};
 use holdfast_consensus::runtime::{
     self, AnonymousTls, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
 };
@@ -18,7 +18,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell};
-use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds};
+use holdfast_topology::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
 use holdfast_wire::{bind, tls};
 use rand::Rng;
 use rustls::{ClientConfig, ServerConfig};
@@ -28,13 +28,14 @@ use crate::seeds::seeds;
 
 /// Number of Raft log entries between compactions.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 10_000;
+/// The reason that a node gives for `cluster_state:fail` while its disk keeps it from applying committed entries.
+const STALE_VIEW: &str = "this node cannot write its cluster-config-file, so it does not know the current slot owners. Check its disk";
 
 /// The Raft-based control plane.
 #[derive(Debug)]
 pub struct RaftControlPlane {
     handle: Arc<ClusterHandle>,
-    /// How long a failover takes, in ms.
-    failover_ms: i64,
+    feature_level: u32,
     started: Instant,
 }
 
@@ -61,6 +62,10 @@ impl RaftControlPlane {
         let bus_port = config
             .cluster_bus_port()
             .ok_or("there is no port for the cluster bus: set cluster-port")?;
+        let feature_level = match config.int(Param::ClusterFeatureLevel) as u32 {
+            0 => NEWEST_FEATURE_LEVEL,
+            level => level.min(NEWEST_FEATURE_LEVEL),
+        };
         let options = RuntimeOptions {
             engine: engine::ConsensusConfig {
                 endpoint,
@@ -68,6 +73,7 @@ impl RaftControlPlane {
                 seeds,
                 random: rng.random(),
                 snapshot_every: SNAPSHOT_INTERVAL_ENTRIES,
+                feature_level,
             },
             founding: Founding {
                 node: conversion.map_or_else(|| NodeId::from_bytes(rng.random()), Conversion::me),
@@ -84,7 +90,7 @@ impl RaftControlPlane {
         tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);
         Ok(Self {
             handle: Arc::new(handle),
-            failover_ms: failover_time(config).as_millis() as i64,
+            feature_level,
             started: Instant::now(),
         })
     }
@@ -185,8 +191,9 @@ impl RaftControlPlane {
         }
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
-        let has_waited = self.started.elapsed().as_millis() as i64 > self.failover_ms;
-        has_waited && now - last_contact_ms > self.failover_ms
+        let failover_ms = self.handle.status().failover_ms as i64;
+        let has_waited = self.started.elapsed().as_millis() as i64 > failover_ms;
+        has_waited && now - last_contact_ms > failover_ms
     }
 }
 
@@ -306,6 +313,13 @@ impl ControlPlane for RaftControlPlane {
             committed: status.commit_index,
             last: (status.last_term, status.last_index),
             is_log_failing: self.handle.is_log_failing(),
+            failover_ms: status.failover_ms,
+            feature_level: self.feature_level,
+            is_confirmed: status.is_confirmed,
+            fault: match status.halted {
+                Some(why) => Some(why.to_string()),
+                None => status.is_stale.then(|| STALE_VIEW.to_owned()),
+            },
             sent,
             received,
         }
@@ -320,8 +334,15 @@ impl ControlPlane for RaftControlPlane {
         self.handle.set_stalled(is_stalled);
     }
 
-    fn manual_failover(&self, epoch: u64, offset: u64) {
-        self.handle.manual_failover(epoch, offset);
+    fn manual_failover(&self, epoch: u64, offset: u64, is_indexing: bool) {
+        self.handle.manual_failover(epoch, offset, is_indexing);
+    }
+
+    fn set_limits(&self, memory_bytes: u64, max_failover_ms: u64) {
+        self.handle.set_limits(Limits {
+            memory_bytes,
+            max_failover_ms,
+        });
     }
 
     fn publish(&self, channel: &[u8], message: &[u8], sharded: bool) {

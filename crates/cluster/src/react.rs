@@ -251,6 +251,18 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
 }
 
+/// Passes the memory limit and the longest failover time to the control plane. Called once a second.
+pub fn set_limits(cluster: &Arc<Cluster>) {
+    let node_timeout_ms = cluster
+        .engine
+        .config
+        .int(Param::ClusterNodeTimeout)
+        .unsigned_abs();
+    cluster
+        .plane()
+        .set_limits(cluster.engine.memory_limit(), node_timeout_ms);
+}
+
 /// Tells the control plane the state of this node's data, and its settings that decide failovers.
 pub fn report(cluster: &Cluster) {
     let follows = cluster.engine.role.is_replica();

@@ -50,10 +50,16 @@ pub fn start(
     let manual_failover = Arc::<ManualFailover>::default();
     let (notify, requests) = (Arc::clone(&changed), Arc::clone(&manual_failover));
     let on_event = move |event: &ConsensusEvent| match event {
-        ConsensusEvent::ManualFailover { to, epoch, offset } => requests.asked(FailoverRequest {
+        ConsensusEvent::ManualFailover {
+            to,
+            epoch,
+            offset,
+            is_indexing,
+        } => requests.asked(FailoverRequest {
             to: *to,
             epoch: *epoch,
             offset: *offset,
+            is_indexing: *is_indexing,
         }),
         ConsensusEvent::Offer { epoch } => requests.offered(*epoch),
         _ => notify.notify_one(),
@@ -76,6 +82,7 @@ pub fn start(
         .get_or_init(|| SearchNode::start(search, &cluster.routing, &cluster.key_moves, calls));
     *cluster.conversion.lock() = conversion.map(Arc::new);
     cluster.routing.reserved.set_unconfirmed(true);
+    react::set_limits(&cluster);
     form::warn(&cluster);
     follow(&cluster, changed)?;
     Ok(cluster)
@@ -125,6 +132,10 @@ impl ClusterHooks for Cluster {
         in_sync::watch::acknowledged(self, replica);
     }
 
+    fn may_connect(&self) -> bool {
+        self.plane().group().is_confirmed
+    }
+
     fn migration_offset(&self) -> Option<u64> {
         self.migrations.place()
     }
@@ -149,6 +160,7 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
             let mut reports =
                 tokio::time::interval(MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20));
             reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut may_connect = false;
             loop {
                 tokio::select! {
                     _ = reports.tick() => {
@@ -161,6 +173,10 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
                     () = changed.notified() => {
                         react::on_view_change(&cluster);
                         member_key.reconcile(&cluster);
+                        let could_connect = std::mem::replace(&mut may_connect, cluster.may_connect());
+                        if may_connect && !could_connect {
+                            cluster.replication.follower.note_may_connect();
+                        }
                         failover::reconcile(&cluster);
                     }
                     () = cluster.engine.shutdown.cancelled() => return,

@@ -130,6 +130,10 @@ impl ControlPlane for Agreed {
             committed: view.state.index,
             last: (1, view.state.index),
             is_log_failing: false,
+            failover_ms: 0,
+            feature_level: view.state.feature_level,
+            is_confirmed: true,
+            fault: None,
             sent: 0,
             received: 0,
         }
@@ -150,7 +154,9 @@ impl ControlPlane for Agreed {
             .is_ok()
     }
 
-    fn manual_failover(&self, _: u64, _: u64) {}
+    fn manual_failover(&self, _: u64, _: u64, _: bool) {}
+
+    fn set_limits(&self, _: u64, _: u64) {}
 
     fn publish(&self, _: &[u8], _: &[u8], _: bool) {}
 

@@ -253,8 +253,11 @@ table! {
         "Number of databases in cluster mode.").fixed();
     ClusterEnabled => Directive::new("cluster-enabled", Bool, "no", "Run as a node of a cluster.").fixed();
     ClusterFailoverTime => Directive::new("cluster-failover-time", int(100, INT_MAX), "1000",
-        "Maximum milliseconds from a primary's failure until its slots are writable again. Capped at \
-         `cluster-node-timeout`.").fixed();
+        "Maximum milliseconds from a primary's failure until its slots are writable again. Grows automatically on a \
+         slow network. Capped at `cluster-node-timeout`.").fixed();
+    ClusterFeatureLevel => Directive::new("cluster-feature-level", NON_NEGATIVE_INT, "0",
+        "Highest feature level that this node lets its cluster use; 0 means the newest that this version supports.")
+        .fixed();
     ClusterHostId => Directive::new("cluster-host-id", Text, "",
         "Name of the machine that runs this node; empty uses the node's IP address. Set it if nodes on one machine \
          have different addresses, as containers do.").check(single_line);
@@ -271,7 +274,8 @@ table! {
         "Replicas that a primary keeps when one moves to another primary.")
         .ignored("a replica that has keys never moves to another primary automatically");
     ClusterNodeTimeout => Directive::new("cluster-node-timeout", int(0, LONG_MAX), "15000",
-        "Milliseconds of silence after which a node counts as failed.");
+        "Milliseconds of silence after which a node counts as failed. Also the longest time to which \
+         `cluster-failover-time` may grow.");
     ClusterPingInterval => Directive::new("cluster-ping-interval", int(0, LONG_MAX), "0",
         "Milliseconds between pings of the bus.").hidden().ignored(NO_GOSSIP);
     ClusterPort => Directive::new("cluster-port", PORT, "0",

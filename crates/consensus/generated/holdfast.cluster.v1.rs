@@ -80,18 +80,32 @@ pub struct Envelope {
     #[prost(uint64, tag = "9")]
     pub silence_ms: u64,
     /// The fence time, in ms. A leader sends how long its leases may remain valid after this message. Any other node sends
-    /// the longest fence time that it has acknowledged, ignoring times that no longer apply. Older versions send 0.
+    /// the longest fence time that it has acknowledged, ignoring times that no longer apply.
     #[prost(uint64, tag = "25")]
     pub fence_ms: u64,
     /// the era of the sender's state; it rises with each recovery from a lost majority
     #[prost(uint64, tag = "40")]
     pub era: u64,
+    /// the fence time that came with `echo`, or a shorter one if only that is on the sender's disk
+    #[prost(uint64, tag = "46")]
+    pub echo_fence_ms: u64,
+    /// the failover time that the sender uses at present, if it leads
+    #[prost(uint64, tag = "47")]
+    pub failover_ms: u64,
+    #[prost(message, optional, tag = "42")]
+    pub process: ::core::option::Option<Process>,
+    /// the highest level that the sender understands
+    #[prost(uint32, tag = "43")]
+    pub feature_level: u32,
+    /// the cluster's feature level, as far as the sender knows
+    #[prost(uint32, tag = "44")]
+    pub cluster_level: u32,
     /// the local address on which a Greeting arrived; set by the receiver
     #[prost(string, tag = "21")]
     pub reached_at: ::prost::alloc::string::String,
     #[prost(
         oneof = "envelope::Payload",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 24, 26, 41, 27, 45"
     )]
     pub payload: ::core::option::Option<envelope::Payload>,
 }
@@ -131,7 +145,40 @@ pub mod envelope {
         /// the answer to a Status while there is no leader: another voter's last known address
         #[prost(message, tag = "27")]
         VoterAt(super::Peer),
+        #[prost(message, tag = "45")]
+        Refusal(super::Refusal),
     }
+}
+/// The process that sent a message. Copies of a node's directory have the same node ID, but run as different processes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Process {
+    /// chosen randomly at each start
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// the node's restart counter
+    #[prost(uint64, tag = "2")]
+    pub boot: u64,
+    /// no leader has accepted this process yet
+    #[prost(bool, tag = "3")]
+    pub is_unconfirmed: bool,
+    /// the process started from a copy of the node's log file
+    #[prost(bool, tag = "4")]
+    pub has_copied_log: bool,
+}
+/// The answer to a process whose messages are ignored. Without `min_boot` or `original`, the reason is the envelope's
+/// `cluster_level`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Refusal {
+    #[prost(fixed64, tag = "1")]
+    pub process: u64,
+    /// the process must raise its restart counter to this value
+    #[prost(uint64, tag = "2")]
+    pub min_boot: u64,
+    #[prost(bool, tag = "3")]
+    pub only_if_unconfirmed: bool,
+    /// another process runs as the same node at this address
+    #[prost(message, optional, tag = "4")]
+    pub original: ::core::option::Option<Endpoint>,
 }
 /// A message relayed through a third member because the direct link is down. The inner envelope identifies the original
 /// sender and the final recipient.
@@ -300,6 +347,14 @@ pub struct Status {
     /// the sender cannot reach the leader and asks the receiver to forward this
     #[prost(bool, tag = "12")]
     pub pass_on: bool,
+    /// the failover time that the sender's round trips and stalls call for
+    #[prost(uint64, tag = "40")]
+    pub needed_failover_ms: u64,
+    /// term and index of the last entry in the sender's log
+    #[prost(uint64, tag = "41")]
+    pub last_term: u64,
+    #[prost(uint64, tag = "42")]
+    pub last_index: u64,
 }
 /// The leader's answer to a Status.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -336,6 +391,9 @@ pub struct Grant {
     /// with has_down: replicas that have their node group's data
     #[prost(fixed64, repeated, tag = "12")]
     pub readable: ::prost::alloc::vec::Vec<u64>,
+    /// the process that sent the Status; 0 if the leader has no lease of its own
+    #[prost(fixed64, tag = "41")]
+    pub process: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Propose {
@@ -384,6 +442,9 @@ pub struct JoinRequest {
     /// forwarded by a member to the presumed leader
     #[prost(bool, tag = "6")]
     pub forwarded: bool,
+    /// the highest level that the newcomer understands
+    #[prost(uint32, tag = "40")]
+    pub feature_level: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinReply {
@@ -435,6 +496,9 @@ pub struct ManualFailover {
     /// the replica's replication offset
     #[prost(uint64, tag = "2")]
     pub offset: u64,
+    /// the replica is still rebuilding search indexes
+    #[prost(bool, tag = "40")]
+    pub is_indexing: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeJoin {
@@ -474,7 +538,7 @@ pub struct Profile {
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 70, 71"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -682,6 +746,30 @@ pub mod entry {
         #[prost(message, repeated, tag = "2")]
         pub changes: ::prost::alloc::vec::Vec<Named>,
     }
+    /// Either `length` bytes of the old value from `start`, or the bytes of `literal`.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Piece {
+        #[prost(uint32, tag = "1")]
+        pub start: u32,
+        #[prost(uint32, tag = "2")]
+        pub length: u32,
+        #[prost(bytes = "bytes", tag = "3")]
+        pub literal: ::prost::bytes::Bytes,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct PatchDefinition {
+        #[prost(uint64, tag = "1")]
+        pub based_on: u64,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub name: ::prost::bytes::Bytes,
+        #[prost(message, repeated, tag = "3")]
+        pub pieces: ::prost::alloc::vec::Vec<Piece>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct RaiseLevel {
+        #[prost(uint32, tag = "1")]
+        pub level: u32,
+    }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "1")]
@@ -744,6 +832,11 @@ pub mod entry {
         History(History),
         #[prost(message, tag = "41")]
         Profile(SetProfile),
+        #[prost(message, tag = "70")]
+        RaiseLevel(RaiseLevel),
+        /// feature level 2
+        #[prost(message, tag = "71")]
+        PatchDefinition(PatchDefinition),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -798,6 +891,8 @@ pub struct State {
     pub definitions_index: u64,
     #[prost(uint64, tag = "30")]
     pub lossy_failovers: u64,
+    #[prost(uint32, tag = "41")]
+    pub feature_level: u32,
 }
 /// Nested message and enum types in `State`.
 pub mod state {
@@ -923,6 +1018,9 @@ pub struct NodeMeta {
     /// how long a leader's leases may remain valid after its last message
     #[prost(uint64, tag = "14")]
     pub fence_ms: u64,
+    /// identifies the file that this was written to; another value reveals a copy
+    #[prost(fixed64, tag = "40")]
+    pub file_id: u64,
 }
 /// Generated client implementations.
 pub mod bus_client {

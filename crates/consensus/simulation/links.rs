@@ -68,7 +68,12 @@ fn primaries(world: &World, node: usize) -> BTreeMap<NodeGroupId, (NodeId, u64)>
         .collect()
 }
 
-fn check_undisturbed(world: &mut World, pause_duration: u64, ends: &[usize]) -> Result<(), String> {
+/// Checks that nothing changes for `pause_duration` microseconds, and that the nodes `ends` can commit proposals.
+pub(super) fn check_undisturbed(
+    world: &mut World,
+    pause_duration: u64,
+    ends: &[usize],
+) -> Result<(), String> {
     let (before, leader, end) = (primaries(world, 0), world.leader(), world.now + pause_duration);
     let entry = |n: usize| ClusterEntry::Setting {
         name: format!("s{n}"),

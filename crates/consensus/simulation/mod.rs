@@ -8,13 +8,16 @@
 //! scenes.rs   scripted scenarios                      links.rs    single-link failures
 //! zones.rs    lost zones and a lost majority
 //! definitions.rs  concurrent updates of one definition
+//! copies.rs   restored nodes, and copies of running ones     slow.rs     slow networks and stalls
 //! ```
 
 pub mod checks;
+pub mod copies;
 mod definitions;
 pub mod links;
 pub mod scale;
 pub mod scenes;
+pub mod slow;
 pub mod story;
 pub mod world;
 pub mod zones;

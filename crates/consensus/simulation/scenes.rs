@@ -74,7 +74,7 @@ fn has_five_voters(world: &World) -> bool {
 }
 
 /// Builds a healthy five-node cluster with two primaries and three replicas.
-pub(super) fn two_node_groups(seed: u64) -> Result<World, String> {
+pub fn two_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);
     (0..5).for_each(|_| {
         world.add();
@@ -129,7 +129,9 @@ pub fn lose_leader_data(seed: u64) -> Result<(), String> {
         })?;
         world.start(leader);
         world.until(20 * SECOND, "the cluster recovered", |world| {
-            all_served(world) && is_whole(world)
+            all_served(world)
+                && is_whole(world)
+                && world.machines.iter().all(|machine| machine.data.is_some())
         })?;
     }
     let (leader, slot) = (0, PROBES.into_iter().find(|slot| world.serves(0, *slot)));
@@ -154,7 +156,7 @@ pub fn lose_leader_data(seed: u64) -> Result<(), String> {
 }
 
 /// Returns `true` if every replica is in sync.
-fn is_whole(world: &World) -> bool {
+pub(super) fn is_whole(world: &World) -> bool {
     let whole = |engine: &holdfast_consensus::engine::ConsensusEngine| {
         let mut node_groups = engine.state().node_groups.values();
         node_groups.all(|node_group| node_group.in_sync == node_group.replicas)
@@ -189,6 +191,10 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
     world.until(15 * SECOND, "no slot is served over a full disk", |world| {
         all_served(world) && PROBES.iter().all(|slot| world.server_of(*slot) != Some(leader))
     })?;
+    let is_stale = |node| world.engine(node).is_some_and(|engine| engine.status().is_stale);
+    if (0..5).any(|node| is_stale(node) != (node == leader)) {
+        return Err("only the node with the full disk must report a stale view".to_owned());
+    }
     world.free_disk(leader);
     world.start(other);
     world.until(20 * SECOND, "one log", |world| {

@@ -39,6 +39,8 @@ pub fn run(seed: u64) -> Result<SimulationStats, String> {
         definitions: DefinitionWrites::default(),
         faults: 0,
     };
+    // In half of the runs, leases and election timeouts follow the changing network.
+    story.world.limits.max_failover_ms = seed % 2 * 3000;
     story.form()?;
     let seconds = story.world.random.random_range(10..30);
     let end = story.world.now + seconds * SECOND;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use holdfast_consensus::engine::{
     ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport,
-    Founding, ProposeError, Token, recover_alone,
+    Founding, Limits, ProposeError, Token, recover_alone,
 };
 use holdfast_consensus::proto::Envelope;
 use holdfast_consensus::proto::envelope::Payload;
@@ -14,7 +14,7 @@ use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{
     Applied, ClusterEntry, DataPosition, Endpoint, FailoverProfile, Fence, NodeGroup, Placement, Voting,
 };
-use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId};
+use holdfast_topology::{BusAddress, ClusterId, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -85,6 +85,8 @@ pub struct Machine {
     pub has_two_addresses: bool,
     /// The failover time setting, in milliseconds. Takes effect at the next start.
     pub failover_ms: u64,
+    /// The highest feature level that the node understands. Takes effect at the next start.
+    pub feature_level: u32,
     tick_us: u64,
 }
 
@@ -155,6 +157,12 @@ pub struct World {
     pub count_bytes: bool,
     /// The failover time setting for newly added machines, in milliseconds.
     pub failover_ms: u64,
+    /// The feature level of newly added machines.
+    pub feature_level: u32,
+    /// The limits of all nodes. Takes effect at the next start.
+    pub limits: Limits,
+    /// A deliberate bug that changes every message, to show that a check can fail.
+    pub seeded_bug: Option<fn(&mut Envelope)>,
     pub disk_us: (u64, u64),
     pub refusals: Vec<String>,
     /// Nodes that have received a manual failover request from a replica.
@@ -192,6 +200,12 @@ impl World {
             traffic: Traffic::default(),
             count_bytes: false,
             failover_ms: 1000,
+            feature_level: NEWEST_FEATURE_LEVEL,
+            limits: Limits {
+                memory_bytes: u64::MAX,
+                max_failover_ms: 0,
+            },
+            seeded_bug: None,
             disk_us: (100, 3_000),
             refusals: Vec::new(),
             failover_requested: BTreeSet::new(),
@@ -236,6 +250,7 @@ impl World {
             place: self.machines.len(),
             has_two_addresses: false,
             failover_ms: self.failover_ms,
+            feature_level: self.feature_level,
             tick_us: 0,
         });
         let node = self.machines.len() - 1;
@@ -350,6 +365,7 @@ impl World {
             seeds: (0..self.seeds).map(Self::seed).collect::<Vec<_>>().into(),
             random,
             snapshot_every: 300,
+            feature_level: self.machines[node].feature_level,
         };
         let founding = Founding {
             node: NodeId::from_bytes(self.random.random()),
@@ -364,7 +380,7 @@ impl World {
         machine.incarnation += 1;
         machine.down.clear();
         machine.tick_us = machine.failover_ms * 25;
-        self.ids.insert(engine.node_id(), node);
+        self.ids.entry(engine.node_id()).or_insert(node);
         machine.engine = Some(engine);
         machine.held.clear();
         machine.unwritten.clear();
@@ -379,9 +395,24 @@ impl World {
             ..FailoverProfile::default()
         };
         self.input(node, ConsensusInput::Profile(profile));
+        self.input(node, ConsensusInput::Limits(self.limits));
         self.report(node);
         let delay = self.random.random_range(0..25_000);
         self.later(delay, node, SimulationEvent::Tick(incarnation));
+    }
+
+    /// Sets the limits of all nodes.
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+        (0..self.machines.len()).for_each(|node| self.input(node, ConsensusInput::Limits(limits)));
+    }
+
+    /// Cuts all links between `side` and the other nodes, and restores all other links.
+    pub fn isolate(&mut self, side: &[usize]) {
+        let others = (0..self.machines.len()).filter(|node| !side.contains(node));
+        let pairs =
+            others.flat_map(|other| side.iter().flat_map(move |node| [(*node, other), (other, *node)]));
+        self.network.cut = pairs.collect();
     }
 
     /// Kills the node's process. Only a random portion of its unsynced writes survives.
@@ -564,6 +595,12 @@ impl World {
                     .and_then(|to| self.engine(to))
                     .map_or(0, |engine| engine.state().era);
             }
+            if let Some(bug) = self.seeded_bug {
+                bug(&mut message.envelope);
+                if let Some(Payload::Relay(relay)) = &mut message.envelope.payload {
+                    relay.envelope.iter_mut().for_each(|inner| bug(inner));
+                }
+            }
             if self.count_bytes {
                 self.traffic.bytes += prost::Message::encoded_len(&message.envelope) as u64;
             }
@@ -618,8 +655,14 @@ impl World {
                 }
                 ConsensusEvent::Replaced => self.say(|| format!("n{node} has another state")),
                 ConsensusEvent::Halted(why) => self.refusals.push(format!("n{node} halts: {why}")),
+                ConsensusEvent::FailoverTime(ms) => {
+                    self.say(|| format!("n{node}'s failover time is {ms} ms"))
+                }
                 ConsensusEvent::Met { .. } => self.meetings += 1,
                 ConsensusEvent::Recovered
+                | ConsensusEvent::Excluded(_)
+                | ConsensusEvent::Confirmed
+                | ConsensusEvent::Restored
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. }
                 | ConsensusEvent::Offer { .. } => {}

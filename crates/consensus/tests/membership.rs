@@ -4,10 +4,10 @@
 #[allow(dead_code)]
 mod simulation;
 
-use holdfast_consensus::engine::ConsensusInput;
-use holdfast_consensus::storage::MemoryStore;
+use holdfast_consensus::engine::{ConsensusInput, HaltReason, Limits};
+use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_topology::SlotSet;
-use holdfast_topology::state::{ClusterEntry, Voting};
+use holdfast_topology::state::{ClusterEntry, Rejected, Voting};
 use simulation::world::World;
 
 /// One second, in microseconds.
@@ -352,7 +352,14 @@ fn a_replica_that_has_started_again_reaches_a_primary_that_did_not_know_its_own_
         world.run(5 * SECOND);
         let replica = world.engine(1).unwrap();
         let epoch = replica.state().node_group_of(replica.node_id()).unwrap().epoch;
-        world.input(1, ConsensusInput::ManualFailover { epoch, offset: 0 });
+        world.input(
+            1,
+            ConsensusInput::ManualFailover {
+                epoch,
+                offset: 0,
+                is_indexing: false,
+            },
+        );
         world.run(SECOND);
         assert!(world.failover_requested.contains(&0), "seed {seed}");
     }
@@ -508,4 +515,75 @@ fn meet_returns_when_every_member_knows_the_new_node_as_alive() {
         }
         assert!((0..5).all(|node| known(&world, node) == 5), "seed {seed}");
     }
+}
+
+#[test]
+fn the_feature_level_rises_with_the_last_member_and_then_excludes_older_nodes() {
+    let mut world = World::new(1);
+    world.feature_level = 1;
+    let mut world = formed_in(world, 3);
+    let restart = |world: &mut World, node: usize, level| {
+        world.kill(node);
+        world.machines[node].feature_level = level;
+        world.start(node);
+        world.run(3 * SECOND);
+    };
+    let level = |world: &World| world.engine(0).unwrap().state().feature_level;
+    restart(&mut world, 0, 2);
+    restart(&mut world, 1, 2);
+    world.kill(2);
+    world.run(3 * SECOND);
+    assert_eq!(
+        level(&world),
+        1,
+        "a member that is down may return with its old version"
+    );
+    let old_files = world.machines[2].store.load().unwrap();
+    restart(&mut world, 2, 2);
+    assert_eq!(level(&world), 2);
+
+    let too_old = Some(HaltReason::FeatureLevel { cluster: 2, own: 1 });
+    restart(&mut world, 2, 1);
+    assert_eq!(world.engine(2).unwrap().status().halted, too_old);
+    world.kill(2);
+    world.machines[2].store.replace(old_files);
+    restart(&mut world, 2, 1);
+    assert_eq!(world.engine(2).unwrap().status().halted, too_old);
+
+    let newcomer = world.add();
+    world.meet(newcomer, 0);
+    world.run(3 * SECOND);
+    assert_eq!(known(&world, 0), 3);
+    let refusal = world.refusals.last().unwrap();
+    assert!(
+        refusal.contains("joining node supports only level 1"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn the_log_and_the_state_stay_within_their_budgets() {
+    const MIB: usize = 1 << 20;
+    let mut world = formed(1, 3);
+    world.set_limits(Limits {
+        memory_bytes: 64 << 20,
+        ..world.limits
+    });
+    let load = |world: &mut World, name: u8, bytes: usize| {
+        let (library, code) = (vec![name].into(), Some(vec![name; bytes].into()));
+        let token = world.propose(1, ClusterEntry::Function { library, code });
+        world.run(SECOND / 10);
+        world.answers.remove(&token).unwrap()
+    };
+    for _ in 0..40 {
+        load(&mut world, 0, MIB / 2).unwrap();
+        for node in 0..3 {
+            // The log may have 2 MiB. The state and its snapshot each hold the library.
+            assert!(world.engine(node).unwrap().memory_bytes() < 3 * MIB + 10_000);
+        }
+    }
+    assert_eq!(
+        load(&mut world, 1, 8 * MIB),
+        Err(Rejected::MemoryBudget(8 * MIB).into())
+    );
 }

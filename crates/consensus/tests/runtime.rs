@@ -104,6 +104,7 @@ impl Nodes {
                 seeds: seeds.into(),
                 random: u64::from(port) << 32 | u64::from(std::process::id()),
                 snapshot_every: 1000,
+                feature_level: holdfast_topology::NEWEST_FEATURE_LEVEL,
             },
             founding: Founding {
                 node: NodeId::from_bytes([node as u8 + 1; 20]),

@@ -125,3 +125,47 @@ fn a_recovery_that_was_not_needed_leaves_one_cluster() {
         );
     }
 }
+
+/// Checks that a scenario passes for all seeds, and that it finds its seeded bug with at least one of them.
+fn check_with_seeded_bug(seeds: u64, scenario: fn(u64, bool) -> Result<(), String>, symptom: &str) {
+    for seed in 1..=seeds {
+        assert_eq!(scenario(seed, false), Ok(()), "seed {seed}");
+    }
+    let is_found = |seed| scenario(seed, true).is_err_and(|what| what.contains(symptom));
+    assert!((1..=seeds).any(is_found), "the seeded bug was not found");
+}
+
+#[test]
+fn a_restored_node_rejoins_and_is_promoted_only_with_data() {
+    check_with_seeded_bug(8, simulation::copies::restore_a_node, "without its data");
+}
+
+#[test]
+fn a_restored_voter_does_not_help_to_lose_an_entry() {
+    check_with_seeded_bug(4, simulation::copies::restore_a_voter, "differs");
+}
+
+#[test]
+fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
+    check_with_seeded_bug(15, simulation::copies::start_a_copy, "at ");
+}
+
+#[test]
+fn a_slot_has_one_owner_while_leases_grow_and_shrink() {
+    check_with_seeded_bug(8, simulation::slow::partition_while_leases_change, "both serve");
+}
+
+#[test]
+fn timing_follows_the_network() {
+    use simulation::slow::Trouble::{Loss, RoundTrip, Stalls};
+    for (seed, trouble) in (1..).zip([RoundTrip(180), RoundTrip(250), Loss, Stalls]) {
+        assert_eq!(simulation::slow::adapt(seed, trouble), Ok(()), "{trouble:?}");
+    }
+}
+
+#[test]
+fn single_stalls_do_not_slow_down_failovers() {
+    for seed in 1..=3 {
+        assert_eq!(simulation::slow::single_stalls(seed), Ok(()), "seed {seed}");
+    }
+}

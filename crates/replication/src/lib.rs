@@ -96,6 +96,9 @@ pub trait ClusterHooks: Send + Sync {
     /// Returns the offset that `node` has acknowledged. Returns `None` unless `node` is an in-sync replica or is
     /// becoming one.
     fn acknowledged_by(&self, node: NodeId) -> Option<u64>;
+    /// Returns `false` while this node may be a copy of a running replica. Its connection to the primary would replace
+    /// that of the original. The cluster wakes the replica thread when the result changes to `true`.
+    fn may_connect(&self) -> bool;
     /// Returns the oldest log offset that a running slot migration still needs.
     fn migration_offset(&self) -> Option<u64>;
     /// Called on a replica before a full sync replaces its data with the history `id`. May block.
@@ -433,7 +436,7 @@ impl RoleOwner for Replication {
     }
 
     fn load_finished(&self) {
-        self.follower.note_loaded();
+        self.follower.note_may_connect();
     }
 }
 

@@ -59,6 +59,7 @@ const JOBS: &[(&str, u32, Job)] = &[
         cron.in_cluster(|cluster| react::cron(cluster, w))
     }),
     ("cluster-announce", 0, |cron, _| cron.in_cluster(spread::announce)),
+    ("cluster-limits", 0, |cron, _| cron.in_cluster(react::set_limits)),
     ("cluster-spread", 0, |cron, _| cron.in_cluster(spread::reconcile)),
     ("cluster-form", 0, |cron, _| cron.in_cluster(form::form)),
     ("cluster-convert", 0, |cron, _| {

@@ -18,7 +18,6 @@ use holdfast_cluster::failover;
 use holdfast_config::Param;
 use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
-use holdfast_engine::routing::failover_time;
 use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::Purpose;
@@ -172,16 +171,16 @@ pub fn prepare(server: &Arc<Server>, options: ShutdownOptions) -> bool {
 
 /// Hands this node's slots and Raft leadership over to other nodes. Returns `true` if a replica took over.
 fn hand_over(server: &Server, options: ShutdownOptions) -> bool {
-    let failover_time = failover_time(&server.engine.config);
+    let Some(cluster) = server.cluster.get() else {
+        return false;
+    };
+    let failover_time = cluster.routing.failover_time(&server.engine.config);
     let time = if options.failover {
         timeout(server).max(failover_time)
     } else {
         timeout(server).min(failover_time)
     };
-    server
-        .cluster
-        .get()
-        .is_some_and(|cluster| failover::before_shutdown(cluster, Instant::now() + time))
+    failover::before_shutdown(cluster, time, timeout(server))
 }
 
 /// Returns `true` if this node is the primary for at least one cluster slot.

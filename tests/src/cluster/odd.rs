@@ -95,6 +95,13 @@ pub fn log_on_a_full_disk(setup: Setup) -> Result<Kept> {
             Ok(!leads && line.is_some_and(|line| line.contains("slave")))
         })
         .with_context(|| cluster.logs())?;
+        // In the first round node 0 believes that it is a primary, and in the second round it is a replica.
+        wait_until("the node stops redirecting clients by its old view", || {
+            let reason = cluster.cluster_info(0, "cluster_fail_reason")?;
+            Ok(reason.contains("cannot write its cluster-config-file"))
+        })?;
+        let reply = Client::connect(cluster.addresses()[0])?.call(&["GET", "a"])?;
+        ensure!(format!("{reply:?}").contains("CLUSTERDOWN"), "{reply:?}");
         // Do not ask node 0 for the slot map. Its disk is full, so it still believes that it owns its old slots.
         let connect = cluster.connect_from(cluster.clients(), NODE_QUERY_TIMEOUT);
         let mut client = Routed::new(connect, cluster.addresses().split_off(1), NODE_QUERY_TIMEOUT);

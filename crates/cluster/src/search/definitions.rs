@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_consensus::runtime::BusCallError;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::session::ServerError;
 use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
@@ -21,7 +20,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::SearchNode;
-use super::ask::AttemptError;
 use super::messages::NodeRequest;
 
 /// Maximum number of attempts to commit a change. An attempt fails if another node commits a change first.
@@ -83,7 +81,7 @@ impl SearchNode {
         }
         self.calls.runtime().spawn(async move {
             if let Ok(_turn) = this.defining.try_lock()
-                && let Err(error) = this.propose(0, changes).await
+                && let Err(error) = this.propose(&view.state, changes).await
             {
                 tracing::debug!(
                     "Failed to publish the search definitions to the cluster: {}",
@@ -107,7 +105,7 @@ impl SearchNode {
             let changes = edits
                 .map(|(name, value)| (name.into(), value.map(Bytes::from_owner)))
                 .collect();
-            if self.propose(state.definitions_index, changes).await? {
+            if self.propose(&state, changes).await? {
                 drop(turn);
                 self.wait_until_installed().await;
                 return outcome;
@@ -118,12 +116,12 @@ impl SearchNode {
         ))
     }
 
-    /// Commits `changes`. Returns `false` if the committed definitions are no longer at version `based_on`. If
+    /// Commits `changes`. Returns `false` if the committed definitions are no longer those of `based_on`. If
     /// `changes` is empty, the version is still checked, so that an error such as "unknown index" is never based on a
     /// stale view.
     async fn propose(
         self: &Arc<Self>,
-        based_on: u64,
+        based_on: &ClusterState,
         changes: DefinitionChanges,
     ) -> Result<bool, ServerError> {
         let plane = self.routing.plane();
@@ -132,45 +130,20 @@ impl SearchNode {
                 .propose(ClusterEntry::Barrier)
                 .await
                 .map_err(ServerError::new)?;
-            return Ok(self.routing.view().state.definitions_index == based_on);
+            return Ok(self.routing.view().state.definitions_index == based_on.definitions_index);
         }
-        if based_on == 0 {
-            self.refuse_old_nodes().await?;
-        }
-        match plane
-            .propose(ClusterEntry::Definitions { based_on, changes })
-            .await
-        {
+        match plane.propose(based_on.definitions_entry(changes)).await {
             Ok(_) => Ok(true),
             Err(PlaneError::Rejected(Rejected::DefinitionsChanged)) => Ok(false),
             Err(error) => Err(ServerError::new(error)),
         }
     }
 
-    /// Fails if any running node has a Holdfast version without search support. Such a node would halt when it reached
-    /// the first definition in the Raft log.
-    async fn refuse_old_nodes(self: &Arc<Self>) -> Result<(), ServerError> {
-        let is_old = |error: &AttemptError| matches!(error, AttemptError::Call(_, BusCallError::Unsupported));
-        match self.catch_up_all(0).await.into_iter().find(is_old) {
-            Some(error) => Err(ServerError(format!(
-                "ERR Upgrade all nodes before you use search: {error}"
-            ))),
-            None => Ok(()),
-        }
-    }
-
     /// Waits until all reachable nodes have installed the latest definitions, because the client may send its next
     /// command to any node. Failures are ignored, because a node also catches up before it answers a query.
     async fn wait_until_installed(self: &Arc<Self>) {
-        let version = self.routing.view().state.definitions_index;
-        self.catch_up_all(version).await;
-        self.installed.reach(version).await;
-    }
-
-    /// Waits for all nodes that are not known to be down to install version `definitions`. Returns an error for each
-    /// node that did not confirm.
-    async fn catch_up_all(self: &Arc<Self>, definitions: u64) -> Vec<AttemptError> {
         let (view, deadline) = (self.routing.view(), Instant::now() + CATCH_UP_TIMEOUT);
+        let definitions = view.state.definitions_index;
         let nodes = view
             .state
             .nodes
@@ -180,11 +153,10 @@ impl SearchNode {
         let calls: Vec<_> = nodes
             .map(|node| self.send(*node, request, &[], deadline))
             .collect();
-        let mut failures = Vec::new();
         for call in calls {
-            failures.extend(call.await.err());
+            let _ignored = call.await;
         }
-        failures
+        self.installed.reach(definitions).await;
     }
 
     fn own_definitions(&self) -> DefinitionChanges {

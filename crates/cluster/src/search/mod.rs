@@ -93,6 +93,12 @@ impl SearchNode {
         node.install(&routing.view());
         node
     }
+
+    /// Returns `true` while queries on this node would wait or fail because an index is being rebuilt.
+    pub(crate) fn is_indexing(&self) -> bool {
+        let catalog = self.search.catalog();
+        catalog.indexes().any(|index| index.check_complete().is_err())
+    }
 }
 
 impl SearchCluster for SearchNode {

@@ -1,7 +1,7 @@
 //! Protobuf encoding of log entries.
 
 use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverKind, ReshardBatch, ReshardPair};
+use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverKind, Piece, ReshardBatch, ReshardPair};
 
 use super::{
     Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_profile, decode_slots,
@@ -169,8 +169,37 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
                 })
                 .collect(),
         }),
+        ClusterEntry::PatchDefinition {
+            based_on,
+            name,
+            pieces,
+        } => Kind::PatchDefinition(message::PatchDefinition {
+            based_on: *based_on,
+            name: name.clone(),
+            pieces: pieces.iter().map(encode_piece).collect(),
+        }),
+        ClusterEntry::RaiseLevel { level } => Kind::RaiseLevel(message::RaiseLevel { level: *level }),
     };
     proto::Entry { kind: Some(kind) }
+}
+
+fn encode_piece(piece: &Piece) -> message::Piece {
+    let mut encoded = message::Piece::default();
+    match piece {
+        Piece::Kept { start, length } => (encoded.start, encoded.length) = (*start, *length),
+        Piece::Literal(bytes) => encoded.literal = bytes.clone(),
+    }
+    encoded
+}
+
+fn decode_piece(piece: &message::Piece) -> Piece {
+    match piece.length {
+        0 => Piece::Literal(piece.literal.clone()),
+        length => Piece::Kept {
+            start: piece.start,
+            length,
+        },
+    }
 }
 
 /// Decodes an entry from a protobuf message. An entry kind unknown to this version counts as malformed.
@@ -319,6 +348,12 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                     .to_owned(),
                 value: m.value.clone(),
             },
+            Kind::PatchDefinition(m) => ClusterEntry::PatchDefinition {
+                based_on: m.based_on,
+                name: m.name.clone(),
+                pieces: m.pieces.iter().map(decode_piece).collect(),
+            },
+            Kind::RaiseLevel(m) => ClusterEntry::RaiseLevel { level: m.level },
             Kind::Definitions(m) => ClusterEntry::Definitions {
                 based_on: m.based_on,
                 changes: m

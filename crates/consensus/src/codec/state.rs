@@ -31,6 +31,7 @@ pub(crate) fn encode_state(state: &ClusterState) -> proto::State {
         epoch: state.epoch,
         lossy_failovers: state.lossy_failovers,
         era: state.era,
+        feature_level: state.feature_level,
         nodes: state
             .nodes
             .values()
@@ -111,6 +112,7 @@ pub(crate) fn decode_state(state: &proto::State) -> Result<ClusterState, Malform
     decoded.epoch = state.epoch;
     decoded.lossy_failovers = state.lossy_failovers;
     decoded.era = state.era;
+    decoded.feature_level = state.feature_level;
     for m in &state.nodes {
         let node = Node {
             id: node_id(&m.id)?,

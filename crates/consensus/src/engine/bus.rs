@@ -53,24 +53,36 @@ impl ConsensusEngine {
                 Some(_) | None => return Err(Malformed("a message from another cluster")),
             }
         }
-        if from == self.meta.raft_id {
-            // Ignore a message that this node sent to itself. This happens when the node has taken over the old address
-            // of the intended recipient.
+        if !self.accepts_level(&envelope, &endpoint, &payload) {
             return Ok(());
         }
+        if let Payload::Refusal(refusal) = &payload {
+            return self.handle_refusal(refusal);
+        }
+        if from == self.meta.raft_id {
+            self.handle_own_id(envelope.process.unwrap_or_default(), &endpoint);
+            return Ok(());
+        }
+        if !self.accepts_process(&envelope, &endpoint) {
+            return Ok(());
+        }
+        // The leader has just checked the sender, but the other nodes cannot.
+        let may_be_copy = self.leadership.is_none() && self.may_be_copy(&envelope);
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
         // Learn the sender's address only from direct messages, not from relayed ones.
-        if !self.relays.is_handling() {
+        if !self.relays.is_handling() && !may_be_copy {
             self.correct_address(from, &endpoint);
             if room && self.learned.get(&from) != Some(&endpoint) {
-                self.learned.insert(from, endpoint);
+                self.learned.insert(from, endpoint.clone());
             }
         }
         if envelope.to != self.meta.raft_id && envelope.to != 0 {
             // The message is meant for another member, which had this node's address earlier. This node's next periodic
             // status message will correct the sender. Do not reply immediately: if both nodes had an outdated address,
             // they would correct each other in an endless loop.
-            if room {
+            if may_be_copy {
+                self.redirect_to_leader(from, &endpoint);
+            } else if room {
                 self.mistaken.insert(from);
             }
             return Ok(());
@@ -78,21 +90,22 @@ impl ConsensusEngine {
         if !self.admit_era(envelope.era, &payload) {
             // The reply tells the sender about the newer era.
             if !self.is_superseded() {
-                self.redirect_to_leader(from);
+                self.redirect_to_leader(from, &endpoint);
             }
             return Ok(());
         }
         if let Some(leadership) = &mut self.leadership
             && envelope.echo_term == leadership.term
         {
-            leadership.acknowledged(from, envelope.echo);
+            leadership.acknowledged(from, envelope.echo, envelope.echo_fence_ms);
             leadership.reached(from, self.clock.patient.saturating_sub(envelope.silence_ms));
         }
         match payload {
             Payload::Raft(message) => self.receive_raft(&envelope, message),
             Payload::Status(status) => {
                 self.handle_status(from, &status);
-                self.redirect_to_leader(from);
+                self.note_log(from, &status);
+                self.redirect_to_leader(from, &endpoint);
                 self.pass_on(envelope, status);
                 Ok(())
             }
@@ -136,6 +149,7 @@ impl ConsensusEngine {
             // There is nothing to do for `Publish`, because Pub/Sub messages are delivered outside the consensus
             // engine.
             Payload::Publish(_)
+            | Payload::Refusal(_)
             | Payload::Meet(_)
             | Payload::Met(_)
             | Payload::Join(_)
@@ -144,7 +158,7 @@ impl ConsensusEngine {
     }
 
     /// Sends a manual failover request to this node's primary.
-    pub(super) fn request_failover(&mut self, node_group_epoch: u64, offset: u64) {
+    pub(super) fn request_failover(&mut self, node_group_epoch: u64, offset: u64, is_indexing: bool) {
         let node_group = self.state.node_group_of(self.meta.node);
         let primary = node_group.and_then(|node_group| self.state.nodes.get(&node_group.primary));
         if let Some(to) = primary
@@ -156,6 +170,7 @@ impl ConsensusEngine {
                 Payload::ManualFailover(proto::ManualFailover {
                     node_group_epoch,
                     offset,
+                    is_indexing,
                 }),
             );
         }
@@ -176,6 +191,7 @@ impl ConsensusEngine {
                 Payload::ManualFailover(proto::ManualFailover {
                     node_group_epoch,
                     offset,
+                    is_indexing: false,
                 }),
             );
         }
@@ -202,6 +218,7 @@ impl ConsensusEngine {
                 to,
                 epoch: message.node_group_epoch,
                 offset: message.offset,
+                is_indexing: message.is_indexing,
             });
         }
     }
@@ -219,19 +236,20 @@ impl ConsensusEngine {
         );
         match kind {
             MessageType::MsgHeartbeat if message.commit > self.raft.raft.raft_log.last_index() => {
-                // This node has lost entries that the leader believes it still has. Reject the message, because Raft
-                // aborts the process if the commit index is beyond the end of the log.
-                return Err(Malformed("a commit index beyond the log"));
+                // This node has lost entries that the leader believes it still has. Ignore the message, because Raft
+                // aborts the process if the commit index is beyond the end of the log. The leader corrects its record
+                // when it accepts this process.
+                return Ok(());
             }
             MessageType::MsgAppendResponse
                 if !rejected && message.index > self.raft.raft.raft_log.last_index() =>
             {
                 return Err(Malformed("an answer beyond the log"));
             }
-            // Drop the message, because too many messages are already waiting for disk writes. The leader will resend
-            // it.
-            MessageType::MsgAppend | MessageType::MsgSnapshot
-                if self.awaiting.len() >= MAX_MESSAGES_AWAITING_DISK =>
+            // Drop the message, because too much is already waiting for disk writes. The leader will resend it.
+            MessageType::MsgAppend | MessageType::MsgSnapshot if self.is_disk_behind() => return Ok(()),
+            MessageType::MsgRequestPreVote | MessageType::MsgRequestVote
+                if self.abstains((message.log_term, message.index)) =>
             {
                 return Ok(());
             }
@@ -250,10 +268,7 @@ impl ConsensusEngine {
                 }
             }
             MessageType::MsgRequestVoteResponse if !rejected => {
-                // Use the larger of the voter's `fence_ms` and this node's own, because voters that run older versions
-                // send 0.
-                let fence = envelope.fence_ms.max(self.timing.fence_ms);
-                let left = fence.saturating_sub(envelope.silence_ms);
+                let left = envelope.fence_ms.saturating_sub(envelope.silence_ms);
                 self.fences.retain(|_, (of_term, _)| *of_term == term);
                 self.fences.insert(envelope.from, (term, left));
             }
@@ -264,21 +279,39 @@ impl ConsensusEngine {
         let raft = &self.raft.raft;
         if leads && raft.term == term && raft.leader_id == envelope.from {
             let same = self.contact.term == term && self.contact.leader == envelope.from;
-            let answered = if same { self.contact.stamp } else { 0 };
-            let stamp = if self.note_fence(envelope.fence_ms) {
-                answered.max(envelope.stamp)
-            } else {
-                answered
+            self.note_fence(envelope.fence_ms);
+            let echo = (envelope.stamp, envelope.fence_ms.min(self.saved_fence_ms()));
+            let (stamp, fence_ms) = match same {
+                true => echo.max((self.contact.stamp, self.contact.fence_ms)),
+                false => echo,
             };
+            if stamp == envelope.stamp {
+                self.set_failover_time(envelope.failover_ms);
+            }
             self.status_due |= !same;
             self.contact = Contact {
                 term,
                 leader: envelope.from,
                 stamp,
+                fence_ms,
                 last_contact: self.clock.patient,
             };
         }
         Ok(())
+    }
+
+    /// Returns `true` if the number or size of the entries that wait for the disk has reached its limit.
+    fn is_disk_behind(&self) -> bool {
+        let unwritten = || self.raft.store().bytes_after(self.raft.raft.raft_log.persisted);
+        self.awaiting.len() >= MAX_MESSAGES_AWAITING_DISK || unwritten() >= self.log_budget()
+    }
+
+    /// Replies to the message that is being handled. `at` is its sender's address, which may not have been remembered.
+    pub(super) fn reply_at(&mut self, to: RaftId, at: &Endpoint, payload: Payload) {
+        match self.relays.is_handling() {
+            true => self.send(to, payload),
+            false => self.send_to(to, at, payload),
+        }
     }
 
     /// Sends a message directly to a member, without a relay.
@@ -327,6 +360,11 @@ impl ConsensusEngine {
             stamp: if leads { self.clock.eager } else { 0 },
             echo: self.contact.stamp,
             echo_term: self.contact.term,
+            echo_fence_ms: self.contact.fence_ms,
+            failover_ms: if leads { self.timing.failover_ms } else { 0 },
+            process: Some(self.own_process()),
+            feature_level: self.config.feature_level,
+            cluster_level: self.state.feature_level,
             silence_ms: if leads {
                 0
             } else {
@@ -345,7 +383,8 @@ impl ConsensusEngine {
 
     pub(super) fn send_raft(&mut self, message: Message) {
         let to = message.to;
-        if to == self.meta.raft_id {
+        let campaigns = message.get_msg_type() == MessageType::MsgRequestPreVote;
+        if to == self.meta.raft_id || (campaigns && self.abstains((message.log_term, message.index))) {
             return;
         }
         // Skip most heartbeats to learners (non-voters). They hear from the leader anyway, in the replies to their
@@ -389,6 +428,9 @@ impl ConsensusEngine {
             health: self.health,
             admitted: self.serving.had_lease(node_group_epoch),
             pass_on: false,
+            needed_failover_ms: self.pace.needed_ms,
+            last_term: self.raft.raft.raft_log.last_term(),
+            last_index: self.raft.raft.raft_log.last_index(),
         };
         if self.leadership.is_some() {
             self.handle_status(self.meta.raft_id, &status);
@@ -440,7 +482,7 @@ impl ConsensusEngine {
     ///
     /// If no leader is known, replies with another voter's address instead. This helps the sender and that voter find
     /// each other after their addresses have changed.
-    fn redirect_to_leader(&mut self, to: RaftId) {
+    fn redirect_to_leader(&mut self, to: RaftId, at: &Endpoint) {
         if !self.in_contact() {
             let candidate_voters: Vec<RaftId> = self
                 .state
@@ -467,8 +509,9 @@ impl ConsensusEngine {
             && let Some(endpoint) = self.endpoint_of(leader)
         {
             let endpoint = Some(codec::encode_endpoint(&endpoint));
-            self.send(
+            self.reply_at(
                 to,
+                at,
                 Payload::LeaderIs(proto::Peer {
                     raft_id: leader,
                     endpoint,
@@ -489,20 +532,16 @@ impl ConsensusEngine {
         // This reply may come from a leader that has just been replaced. The lease in it is still safe to use, because
         // a new leader waits for the old leader's leases to expire.
         let newer = grant.term > self.contact.term;
-        let stamp = if newer { 0 } else { self.contact.stamp };
+        let known = if newer { Contact::default() } else { self.contact };
         if newer || self.contact.leader == from {
             self.contact = Contact {
                 term: grant.term,
                 leader: from,
-                stamp,
                 last_contact: self.clock.patient,
+                ..known
             };
         }
-        if grant.serve {
-            self.serving
-                .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
-        }
-        self.view_stale |= self.serving.safe_up_to(grant.safe_index);
+        self.apply_grant(grant);
         if grant.has_down {
             let known = |members: &[RaftId]| -> Vec<NodeId> {
                 let nodes = members.iter().filter_map(|id| self.members.get(id).copied());

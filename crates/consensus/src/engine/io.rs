@@ -24,6 +24,42 @@ pub struct ConsensusConfig {
     pub random: u64,
     /// Interval between snapshots, in log entries. The log is compacted after each snapshot.
     pub snapshot_every: u64,
+    /// The highest feature level that this node understands.
+    pub feature_level: u32,
+}
+
+/// The limits that can change while the node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The memory that the whole server may use, in bytes. The state and the log get fractions of it.
+    pub memory_bytes: u64,
+    /// The longest failover time to which a slow network may lead, in milliseconds.
+    pub max_failover_ms: u64,
+}
+
+/// The reason why this node has stopped taking part in its cluster until it is restarted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HaltReason {
+    /// Another process runs as the same node. The value is its address.
+    #[error(
+        "this node was started from a copy of the directory of the node at {0}, which is still running. Stop one of \
+         them. To add a node, start it without a cluster-config-file"
+    )]
+    Copy(String),
+    /// The cluster uses features that this node does not understand.
+    #[error(
+        "the cluster uses feature level {cluster}, but this node supports only level {own}. Upgrade this node, or raise \
+         its cluster-feature-level"
+    )]
+    FeatureLevel {
+        /// The cluster's level.
+        cluster: u32,
+        /// This node's level.
+        own: u32,
+    },
+    /// A committed entry cannot be decoded.
+    #[error("the cluster's log contains an entry that this node cannot read ({0})")]
+    Unreadable(Malformed),
 }
 
 /// Identifier that matches a local proposal to its answer.
@@ -57,6 +93,8 @@ pub enum ConsensusInput {
     Profile(FailoverProfile),
     /// The server reports whether it is unable to answer clients.
     Stalled(bool),
+    /// Replaces the limits. Until the first such input, memory is unlimited and the failover time does not adapt.
+    Limits(Limits),
     /// CLUSTER MEET.
     Meet(BusAddress),
     /// Replaces the configured seeds.
@@ -76,6 +114,8 @@ pub enum ConsensusInput {
         epoch: u64,
         /// This node's replication offset.
         offset: u64,
+        /// True while this node is rebuilding search indexes.
+        is_indexing: bool,
     },
     /// This primary is shutting down and asks a replica to take over.
     Offer {
@@ -179,8 +219,16 @@ pub enum ConsensusEvent {
     },
     /// A message was rejected because it is malformed or comes from another cluster.
     Refused(Malformed),
-    /// The engine has halted on a log entry that this version cannot read. The node must be upgraded.
-    Halted(Malformed),
+    /// The engine has stopped, and ignores all further input.
+    Halted(HaltReason),
+    /// This node has told another process to halt. The text names the process and the reason.
+    Excluded(String),
+    /// A leader has accepted this process as the node that it claims to be.
+    Confirmed,
+    /// This node has learned that its files are older than what the cluster has seen of it.
+    Restored,
+    /// The failover time has adapted to this value, in milliseconds.
+    FailoverTime(u64),
     /// The nodes that the leader considers dead.
     Down(Vec<NodeId>),
     /// The replicas that hold their node group's data, according to the leader. Other replicas have no data yet.
@@ -205,6 +253,8 @@ pub enum ConsensusEvent {
         epoch: u64,
         /// The replica's replication offset.
         offset: u64,
+        /// True while the replica is rebuilding search indexes.
+        is_indexing: bool,
     },
 }
 
@@ -235,6 +285,8 @@ pub struct Restored {
     pub snapshot: Option<proto::Snapshot>,
     /// The log entries in index order, without gaps.
     pub entries: Vec<proto::LogEntry>,
+    /// Identifies the file that the state was read from. A copy of the file has another value.
+    pub file_id: u64,
 }
 
 /// Randomly generated IDs for a node's first start.
@@ -275,4 +327,12 @@ pub struct ConsensusStatus {
     pub refused: u64,
     /// Number of proposals awaiting an answer.
     pub pending: usize,
+    /// The failover time in use, in milliseconds. It is above the configured one if the network is slow.
+    pub failover_ms: u64,
+    /// True if a leader has accepted this process as the node that it claims to be.
+    pub is_confirmed: bool,
+    /// True if this node cannot apply committed entries, because it cannot write them to its log.
+    pub is_stale: bool,
+    /// The reason why the engine has stopped, if it has.
+    pub halted: Option<HaltReason>,
 }

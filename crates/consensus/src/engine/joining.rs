@@ -13,8 +13,8 @@ use holdfast_topology::{BusAddress, ClusterId, NodeGroupId, NodeId, RaftId};
 
 use super::proposals::ProposalOrigin;
 use super::{
-    ConsensusEngine, ConsensusEvent, Contact, Serving, founded, members_of, mix, raft_node, random_bytes,
-    random_id,
+    ConsensusEngine, ConsensusEvent, Contact, Pace, Serving, founded, members_of, mix, raft_node,
+    random_bytes, random_id,
 };
 use crate::codec::{self, Malformed};
 use crate::proto::{self, envelope::Payload};
@@ -234,7 +234,9 @@ impl ConsensusEngine {
             self.send_greeting(address.clone(), greeting, false);
         }
         if cluster == self.meta.cluster {
-            self.learned.insert(envelope.from, endpoint.clone());
+            if !self.may_be_copy(envelope) {
+                self.learned.insert(envelope.from, endpoint.clone());
+            }
             self.met(&address, node);
             return Ok(());
         }
@@ -462,6 +464,7 @@ impl ConsensusEngine {
             challenge,
             cluster: cluster.map_or_else(String::new, |cluster| cluster.to_string()),
             forwarded: false,
+            feature_level: self.config.feature_level,
         };
         self.send_to(0, &at, Payload::Join(request));
     }
@@ -519,6 +522,11 @@ impl ConsensusEngine {
         }
         let known = self.state.nodes.get(&newcomer.id);
         let is_known = known.is_some_and(|node| node.raft_id == newcomer.raft_id);
+        if !is_known && request.feature_level < self.state.feature_level {
+            let (own, cluster) = (request.feature_level, self.state.feature_level);
+            self.answer_join(&request, Err(Rejected::FeatureLevel { own, cluster }));
+            return Ok(());
+        }
         // Admit the new node only if it is reachable. To prove this, the node must echo a number that is sent to its
         // address.
         let challenge = mix(mix(self.config.random, self.meta.boot), newcomer.raft_id).max(1);
@@ -684,7 +692,7 @@ impl ConsensusEngine {
         meta.node_group = node_group;
         meta.floor = 0;
         // This cannot fail, because an invalid address would have been rejected when it was set.
-        let Ok((log, state)) = founded(&meta, &self.config.endpoint) else {
+        let Ok((log, state)) = founded(&meta, &self.config) else {
             return;
         };
         self.meta = meta;
@@ -706,6 +714,7 @@ impl ConsensusEngine {
         self.waiting.clear();
         self.leadership = None;
         self.fences.clear();
+        self.pace = Pace::default();
         self.health = 0;
         self.down.clear();
         self.readable = None;

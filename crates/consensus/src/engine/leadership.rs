@@ -19,6 +19,7 @@ use holdfast_topology::state::{ClusterEntry, ClusterState, FailoverKind, Node, N
 use holdfast_topology::{NodeGroupId, NodeId, RaftId};
 
 use super::ConsensusEvent;
+use super::identity::AcceptedProcess;
 use super::serving::Loss;
 use super::timing::Timing;
 use crate::{codec, proto};
@@ -43,7 +44,7 @@ pub(crate) struct Evidence {
     /// The config epoch in which the node was last granted a lease as a primary, or 0 if the node has had no lease
     /// since it started.
     admitted: u64,
-    /// Time at which the node was last granted a lease, and the value of its restart counter at that time.
+    /// Time by which all of the node's leases have expired, and the value of its restart counter at the last grant.
     granted: Option<(u64, u64)>,
 }
 
@@ -87,8 +88,11 @@ pub(crate) struct Leadership {
     /// The time at which each recent member joined. Such a member could not have sent a status earlier.
     joined: BTreeMap<RaftId, u64>,
     /// Maps each voter to the send time of the newest message that the voter has acknowledged. These times use the
-    /// clock `ConsensusClock::eager`, which never underestimates elapsed time.
-    acked: BTreeMap<RaftId, u64>,
+    /// clock `ConsensusClock::eager`, which never underestimates elapsed time. The second value is the fence time that
+    /// the voter has saved for that message.
+    acked: BTreeMap<RaftId, (u64, u64)>,
+    /// The process that this leader accepts as each member.
+    pub(super) processes: BTreeMap<RaftId, AcceptedProcess>,
     /// The node groups whose failover has been proposed. Each value is the group's epoch at the time of the proposal.
     /// The leader no longer grants leases to the primaries of these groups.
     failing: BTreeMap<NodeGroupId, u64>,
@@ -121,6 +125,7 @@ impl Leadership {
             evidence: BTreeMap::new(),
             joined: BTreeMap::new(),
             acked: BTreeMap::new(),
+            processes: BTreeMap::new(),
             failing: BTreeMap::new(),
             elections: BTreeMap::new(),
             // `health` is the version number of the lists `down` (dead nodes) and `readable` (replicas with data). Its
@@ -153,10 +158,15 @@ impl Leadership {
         applied.min().unwrap_or(0)
     }
 
-    /// Records that a voter acknowledged the message sent at `stamp`.
-    pub(crate) fn acknowledged(&mut self, voter: RaftId, stamp: u64) {
+    /// Records that a voter acknowledged the message sent at `stamp`, and has saved the fence time `fence_ms`.
+    pub(crate) fn acknowledged(&mut self, voter: RaftId, stamp: u64, fence_ms: u64) {
         let newest = self.acked.entry(voter).or_default();
-        *newest = stamp.max(*newest);
+        *newest = (stamp, fence_ms).max(*newest);
+    }
+
+    /// Returns the send time of the newest message that the voter has acknowledged, or 0 if there is none.
+    pub(crate) fn echo_of(&self, voter: RaftId) -> u64 {
+        self.acked.get(&voter).map_or(0, |(stamp, _)| *stamp)
     }
 
     /// Records that a member received a message from this leader. The time `at` is from `ConsensusClock::patient`.
@@ -166,11 +176,11 @@ impl Leadership {
         }
     }
 
-    /// Returns `true` if the voter has recently acknowledged a message from this leader. For a while after that, the
-    /// voter refuses to vote for another candidate. `now` must come from `ConsensusClock::eager`.
+    /// Returns `true` if the voter has recently acknowledged a message from this leader, and would make a new leader
+    /// wait for a lease that is granted now with `timing`. `now` must come from `ConsensusClock::eager`.
     pub(crate) fn has_recent_ack_from(&self, voter: RaftId, now: u64, timing: &Timing) -> bool {
-        let stamp = self.acked.get(&voter).copied().unwrap_or(0);
-        stamp > 0 && stamp + timing.leader_lease_ms > now
+        let (stamp, fence_ms) = self.acked.get(&voter).copied().unwrap_or_default();
+        stamp > 0 && stamp.saturating_add(timing.leader_lease_ms) > now && fence_ms >= timing.fence_ms
     }
 
     /// Records a node's status message. Returns `false` if a newer status from that node is already recorded.
@@ -238,10 +248,12 @@ impl Leadership {
         if evidence.cannot_receive(timing) || (evidence.is_stalled && is_replaceable()) {
             return false; // let the lease expire so that a replica can take over
         }
-        // A restarted primary must first apply the whole Raft log. With an outdated in-sync set, it could acknowledge a
-        // write that a replica lacks. With outdated slot states, it could create a key in a slot that it has already
-        // migrated.
-        if !evidence.has_data_of(node_group) && status.applied < state.index {
+        // A restarted primary must first apply all entries from before its restart. With an outdated in-sync set, it
+        // could acknowledge a write that a replica lacks. With outdated slot states, it could create a key in a slot
+        // that it has already migrated. Later entries do not count, because over a slow link it might never catch up.
+        let process = self.processes.get(&node.raft_id);
+        let restart_index = process.map_or(state.index, |process| process.accepted_index);
+        if !evidence.has_data_of(node_group) && status.applied < restart_index {
             return false;
         }
         if !evidence.has_data_of(node_group) && self.elect(state, node_group, now, timing) != Verdict::Resume
@@ -249,7 +261,9 @@ impl Leadership {
             return false;
         }
         if let Some(evidence) = self.evidence.get_mut(&node.raft_id) {
-            evidence.granted = Some((now, status.boot));
+            // An earlier lease may outlast this one, because the failover time can shrink.
+            let earlier = evidence.granted.map_or(0, |(over, _)| over);
+            evidence.granted = Some((earlier.max(now + timing.lease_over_ms), status.boot));
         }
         true
     }
@@ -324,11 +338,11 @@ impl Leadership {
     }
 
     /// Returns `true` if all of the node's leases have expired.
-    fn lease_expired(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
+    fn lease_expired(&self, raft_id: RaftId, now: u64) -> bool {
         let evidence = self.evidence.get(&raft_id);
         now >= self.fence_until
             && match evidence.and_then(|e| e.granted.map(|granted| (e.boot, granted))) {
-                Some((boot, (at, granted_boot))) => boot > granted_boot || now >= at + timing.lease_over_ms,
+                Some((boot, (over, granted_boot))) => boot > granted_boot || now >= over,
                 None => true,
             }
     }
@@ -340,7 +354,6 @@ impl Leadership {
         state: &ClusterState,
         losses: impl Iterator<Item = &'a Loss>,
         now: u64,
-        timing: &Timing,
     ) -> u64 {
         let open = losses
             .filter(|loss| match loss.old_owner {
@@ -349,7 +362,7 @@ impl Leadership {
                         .evidence
                         .get(&old_owner)
                         .is_some_and(|e| e.applied >= loss.index);
-                    !knows && !self.lease_expired(old_owner, now, timing)
+                    !knows && !self.lease_expired(old_owner, now)
                 }
                 None => now < self.fence_until,
             })
@@ -378,9 +391,9 @@ impl Leadership {
     }
 
     /// Returns `true` if the node was granted a lease that may still be valid.
-    pub(crate) fn may_serve(&self, raft_id: RaftId, now: u64, timing: &Timing) -> bool {
+    pub(crate) fn may_serve(&self, raft_id: RaftId, now: u64) -> bool {
         let granted = self.evidence.get(&raft_id).and_then(|evidence| evidence.granted);
-        granted.is_some_and(|(at, _)| now < at + timing.lease_ms)
+        granted.is_some_and(|(over, _)| now < over)
     }
 
     fn silent(&self, raft_id: RaftId, now: u64) -> u64 {
@@ -416,7 +429,7 @@ impl Leadership {
             {
                 false
             }
-            None => now >= self.fence_until && self.silent(raft_id, now) >= timing.tick_ms * 6,
+            None => now >= self.fence_until && self.silent(raft_id, now) >= timing.raft_tick_ms * 6,
         }
     }
 
@@ -483,7 +496,7 @@ impl Leadership {
             let Some(primary) = state.nodes.get(&node_group.primary) else {
                 continue;
             };
-            if node_group.replicas.is_empty() || !self.lease_expired(primary.raft_id, now, timing) {
+            if node_group.replicas.is_empty() || !self.lease_expired(primary.raft_id, now) {
                 continue;
             }
             let evidence = self.evidence.get(&primary.raft_id);

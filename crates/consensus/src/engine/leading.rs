@@ -12,11 +12,14 @@ use raft::{ProgressState, SnapshotStatus};
 use super::proposals::incarnation_of;
 use super::ready::member_changes;
 use super::voters::{self, Health};
-use super::{ConsensusEngine, codec, proto, timing};
+use super::{ConsensusEngine, Timing, codec, proto, timing};
 use crate::proto::envelope::Payload;
 
 /// Maximum number of queued membership changes.
 const MAX_WAITING: usize = 256;
+/// A proposal of this many bytes is dropped while unapplied entries fill the log's budget. Smaller ones, such as
+/// failovers, are always appended.
+const LARGE_PROPOSAL_BYTES: usize = 4096;
 /// A node that lags by more than this many log entries is not chosen as a voter.
 const MAX_VOTER_LAG_ENTRIES: u64 = 200;
 
@@ -28,13 +31,19 @@ impl ConsensusEngine {
             .is_some_and(|leadership| self.state.index >= leadership.start_index)
     }
 
-    /// Returns `true` if no other node can currently be the leader.
-    fn is_sole_leader(&self) -> bool {
-        let prs = self.raft.raft.prs();
-        self.leadership.as_ref().is_some_and(|leadership| {
-            let held = |voter: &RaftId| {
-                *voter == self.meta.raft_id
-                    || leadership.has_recent_ack_from(*voter, self.clock.eager, &self.timing)
+    /// Returns the timing of the longest lease that this node may grant now, or `None` if another node could be the
+    /// leader. The lease is shorter than the announced one until a majority has saved the announced fence time.
+    fn lease_timing(&self) -> Option<Timing> {
+        let (prs, leadership) = (self.raft.raft.prs(), self.leadership.as_ref()?);
+        let (configured_ms, step_ms) = self.failover_steps();
+        let shorter = |timing: &Timing| {
+            let failover_ms = configured_ms.max(timing.failover_ms - step_ms);
+            (failover_ms < timing.failover_ms).then(|| timing.stretched(failover_ms))
+        };
+        std::iter::successors(Some(self.timing), shorter).find(|timing| {
+            let held = |voter: &RaftId| match *voter == self.meta.raft_id {
+                true => self.saved_fence_ms() >= timing.fence_ms,
+                false => leadership.has_recent_ack_from(*voter, self.clock.eager, timing),
             };
             // `has_quorum` checks both the old and the new voter set during a membership change.
             prs.has_quorum(&prs.conf().voters().ids().iter().filter(held).collect())
@@ -61,7 +70,7 @@ impl ConsensusEngine {
         let (Some(leadership), Some(primary)) = (&self.leadership, primary) else {
             return;
         };
-        let is_served = leadership.may_serve(primary.raft_id, self.clock.patient, &self.timing);
+        let is_served = leadership.may_serve(primary.raft_id, self.clock.patient);
         if primary.id == self.meta.node || is_served {
             self.transfer_leadership();
         }
@@ -109,7 +118,7 @@ impl ConsensusEngine {
             // first entry until a follower has received a snapshot.
             self.resend_lost_snapshots();
         }
-        if !self.established() || !self.is_sole_leader() {
+        if !self.established() || self.lease_timing().is_none() {
             return;
         }
         let now = self.clock.patient;
@@ -141,13 +150,23 @@ impl ConsensusEngine {
             self.choose_voters();
         }
         self.propose_members();
+        self.raise_level();
     }
 
     pub(super) fn handle_status(&mut self, from: RaftId, status: &proto::Status) {
         if !self.established() {
             return;
         }
-        let alone = self.is_sole_leader();
+        let process = self.check_restart_counter(from);
+        if self
+            .members
+            .get(&from)
+            .is_some_and(|id| self.state.is_primary(*id))
+        {
+            self.need_failover_time(status.needed_failover_ms);
+        }
+        let lease_timing = self.lease_timing();
+        let alone = lease_timing.is_some();
         let now = self.clock.patient;
         let Some(node) = self.members.get(&from).and_then(|id| self.state.nodes.get(id)) else {
             if alone {
@@ -160,7 +179,7 @@ impl ConsensusEngine {
             }
             return;
         };
-        let Some(leadership) = &mut self.leadership else {
+        let (Some(leadership), Some(process)) = (&mut self.leadership, process) else {
             return;
         };
         if !leadership.record_status(from, now, status, &self.timing) {
@@ -173,7 +192,7 @@ impl ConsensusEngine {
         let serve = alone && leadership.grant(node, now, status, &self.state, required_index, &self.timing);
         let losses = self.serving.losses.iter();
         let safe_index = if alone {
-            leadership.safe_index(&self.state, losses, now, &self.timing)
+            leadership.safe_index(&self.state, losses, now)
         } else {
             0
         };
@@ -184,7 +203,8 @@ impl ConsensusEngine {
             boot: status.boot,
             serve,
             node_group_epoch: status.node_group_epoch,
-            lease_ms: self.timing.lease_ms,
+            lease_ms: lease_timing.map_or(0, |timing| timing.lease_ms),
+            process: if alone { process } else { 0 },
             safe_index,
             health: leadership.health,
             has_down: news,
@@ -206,7 +226,7 @@ impl ConsensusEngine {
             self.notify_safe_index(new_owner, boot, &grant);
         }
         if from == self.meta.raft_id {
-            self.apply_own_grant(&grant);
+            self.apply_grant(&grant);
         } else {
             self.send(from, Payload::Grant(grant));
         }
@@ -227,10 +247,16 @@ impl ConsensusEngine {
         self.send(new_owner, Payload::Grant(notification));
     }
 
-    fn apply_own_grant(&mut self, grant: &proto::Grant) {
-        if grant.serve {
-            self.serving
-                .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
+    /// Takes the lease and the safe index from a grant.
+    pub(super) fn apply_grant(&mut self, grant: &proto::Grant) {
+        // The time `sent` means nothing to another process, even if it has the same restart counter.
+        if grant.process == self.identity.process {
+            self.confirm(grant.applied);
+            self.measure_grant(grant);
+            if grant.serve {
+                self.serving
+                    .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
+            }
         }
         self.view_stale |= self.serving.safe_up_to(grant.safe_index);
     }
@@ -317,7 +343,9 @@ impl ConsensusEngine {
                 self.waiting.push_back((proposal, entry));
             }
             self.propose_members();
-        } else {
+        } else if proposal.encoded_len() < LARGE_PROPOSAL_BYTES
+            || self.raft.store().bytes_after(self.state.index) < self.log_budget()
+        {
             // Ignore the error: `propose` fails if too many entries are already pending.
             let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
         }

@@ -53,6 +53,23 @@ impl Log {
         self.bytes
     }
 
+    /// Returns the size of the entries after `index`, in bytes.
+    pub(crate) fn bytes_after(&self, index: u64) -> usize {
+        let newest = self.entries.iter().rev().take_while(|entry| entry.index > index);
+        newest.map(size).sum()
+    }
+
+    /// Returns the lowest index from which the entries up to `last` are at most `max_entries` and `max_bytes`.
+    pub(crate) fn start_of_tail(&self, last: u64, max_entries: usize, max_bytes: usize) -> u64 {
+        let mut bytes = 0;
+        let newest = self.entries.iter().rev().skip_while(|entry| entry.index > last);
+        let tail = newest.take(max_entries).take_while(|entry| {
+            bytes += size(entry);
+            bytes <= max_bytes
+        });
+        tail.last().map_or(last + 1, |entry| entry.index)
+    }
+
     /// Appends entries. Existing entries at or after the first new index are replaced. New entries that precede the
     /// start of the log are ignored.
     pub(crate) fn append(&mut self, entries: &[Entry]) {

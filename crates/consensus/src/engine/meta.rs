@@ -28,6 +28,8 @@ pub(super) struct NodeMetadata {
     /// Once a leader has been silent for this many milliseconds, all leases that it granted have expired. See the
     /// `fence` module.
     pub(super) fence_ms: u64,
+    /// Identifies the last log file that was known to be complete. See the `identity` module.
+    pub(super) file_id: u64,
 }
 
 impl ConsensusEngine {
@@ -77,6 +79,7 @@ impl ConsensusEngine {
             joining_unanswered: wanted.is_some_and(|wanted| !wanted.has_answered),
             floor: meta.floor,
             fence_ms: meta.fence_ms,
+            file_id: meta.file_id,
             peers: self
                 .learned
                 .iter()
@@ -118,5 +121,6 @@ pub(super) fn decode_meta(meta: &proto::NodeMeta) -> Result<NodeMetadata, Malfor
         joining: is_joining.then_some(joining),
         floor: meta.floor,
         fence_ms: meta.fence_ms,
+        file_id: meta.file_id,
     })
 }

@@ -11,19 +11,23 @@
 //! proposals.rs   pending proposals                        joining.rs     meeting and joining
 //! start.rs       node startup                             recovery.rs    recovery from a lost majority
 //! meta.rs        persistent node metadata                 fence.rs       expiry of earlier leaders' leases
-//! relay.rs       relaying through a third member
+//! relay.rs       relaying through a third member          pace.rs        adapts timeouts to the network
+//! identity.rs    restored nodes and copies                levels.rs      the feature level
 //! ```
 //!
 //! Must not know: sockets, files, threads, wall clocks.
 
 mod bus;
 mod fence;
+mod identity;
 mod io;
 mod joining;
 mod leadership;
 mod leading;
+mod levels;
 mod log;
 mod meta;
+mod pace;
 mod proposals;
 mod ready;
 mod recovery;
@@ -37,15 +41,17 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, FailoverProfile, View};
+use holdfast_topology::state::{
+    ClusterEntry, ClusterState, Endpoint, FailoverProfile, MAX_STATE_BYTES, View,
+};
 use holdfast_topology::{BusAddress, ClusterId, NodeId, RaftId};
 use raft::eraftpb::Message;
 use raft::{RawNode, StateRole};
 
 pub use holdfast_topology::election::DataPlaneReport;
 pub use io::{
-    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, Founding, Outgoing,
-    Persist, ProposeError, Restored, Token,
+    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, Founding, HaltReason,
+    Limits, Outgoing, Persist, ProposeError, Restored, Token,
 };
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
@@ -56,10 +62,12 @@ use crate::codec::{self, Malformed};
 use crate::proto;
 
 use fence::LeaseFence;
+use identity::Identity;
 use joining::Joining;
 use leadership::Leadership;
 use log::Log;
 use meta::{NodeMetadata, decode_meta};
+use pace::Pace;
 use proposals::Proposals;
 use relay::Relays;
 use serving::Serving;
@@ -72,6 +80,8 @@ struct Contact {
     term: u64,
     leader: RaftId,
     stamp: u64,
+    /// The part of the fence time that came with `stamp` that is on disk, in ms.
+    fence_ms: u64,
     /// Time of the last contact, measured by `ConsensusClock::patient`.
     last_contact: u64,
 }
@@ -86,7 +96,11 @@ struct Awaiting {
 /// One node's control plane.
 pub struct ConsensusEngine {
     config: ConsensusConfig,
+    limits: Limits,
+    /// The timing in use, which follows the network.
     timing: Timing,
+    pace: Pace,
+    identity: Identity,
     clock: ConsensusClock,
     meta: NodeMetadata,
     state: Arc<ClusterState>,
@@ -144,8 +158,7 @@ pub struct ConsensusEngine {
     unwritten_since: Option<u64>,
     /// `Some` while a snapshot from the leader is being written to disk. The value is the snapshot's log index.
     installed: Option<u64>,
-    /// True after encountering an unreadable entry. The engine halts rather than diverge from the other nodes.
-    halted: bool,
+    halted: Option<HaltReason>,
     /// The log index at which this node was removed from the cluster.
     gone: Option<u64>,
     health: u64,
@@ -190,10 +203,11 @@ impl ConsensusEngine {
                 joining: None,
                 floor: 0,
                 fence_ms: 0,
+                file_id: restored.file_id,
             },
         };
         let (log, state) = if fresh {
-            founded(&meta, &config.endpoint)?
+            founded(&meta, &config)?
         } else {
             restore(&restored, &meta)?
         };
@@ -205,7 +219,13 @@ impl ConsensusEngine {
             learned.insert(peer.raft_id, codec::decode_endpoint(peer.endpoint.as_ref())?);
         }
         let mut engine = Self {
+            limits: Limits {
+                memory_bytes: u64::MAX,
+                max_failover_ms: 0,
+            },
             timing,
+            pace: Pace::default(),
+            identity: Identity::new(random_id(mix(config.random, meta.boot), 5), restored.file_id),
             clock,
             raft: raft_node(&meta, log, state.index),
             members: members_of(&state),
@@ -243,7 +263,7 @@ impl ConsensusEngine {
             commit_unwritten: false,
             unwritten_since: None,
             installed: None,
-            halted: false,
+            halted: None,
             gone: None,
             health: 0,
             down: Vec::new(),
@@ -261,6 +281,7 @@ impl ConsensusEngine {
         engine.begin_raft();
         engine.pump();
         engine.forget_old_addresses();
+        engine.require_level(engine.state.feature_level);
         let out = engine.finish();
         Ok((engine, out))
     }
@@ -277,8 +298,12 @@ impl ConsensusEngine {
 
     /// Processes one input. `now_ms` is the monotonic time in milliseconds.
     pub fn step(&mut self, now_ms: u64, input: ConsensusInput) -> ConsensusOutput {
-        if self.halted {
-            return ConsensusOutput::default();
+        if self.halted.is_some() {
+            if let ConsensusInput::Propose { token, .. } = input {
+                let result = Err(ProposeError::Unknown);
+                self.out.events.push(ConsensusEvent::Answer { token, result });
+            }
+            return std::mem::take(&mut self.out);
         }
         self.clock
             .advance(now_ms, matches!(input, ConsensusInput::Tick), &self.timing);
@@ -297,6 +322,10 @@ impl ConsensusEngine {
             }
             ConsensusInput::Profile(profile) => self.profile = Some(profile),
             ConsensusInput::Stalled(is_stalled) => self.is_stalled = is_stalled,
+            ConsensusInput::Limits(limits) => {
+                self.limits = limits;
+                self.set_failover_time(self.timing.failover_ms);
+            }
             ConsensusInput::Meet(address) => self.meet(address),
             ConsensusInput::Seeds(seeds) => self.config.seeds = seeds,
             ConsensusInput::Reset { node, node_group } => self.reset_to_single_node(node, node_group),
@@ -306,7 +335,11 @@ impl ConsensusEngine {
                     self.announce_endpoint();
                 }
             }
-            ConsensusInput::ManualFailover { epoch, offset } => self.request_failover(epoch, offset),
+            ConsensusInput::ManualFailover {
+                epoch,
+                offset,
+                is_indexing,
+            } => self.request_failover(epoch, offset, is_indexing),
             ConsensusInput::Offer { to } => self.offer(to),
             ConsensusInput::StepDown => self.step_down(),
         }
@@ -324,8 +357,9 @@ impl ConsensusEngine {
         // Do not tick Raft while a received snapshot is still being written to disk. A tick could start an election,
         // and Raft would then search its log for entries that only the snapshot contains.
         if self.installed.is_none() && !self.is_superseded() {
-            self.raft.tick();
+            self.tick_raft();
         }
+        self.tick_pace();
         self.seed_election_timeout();
         if self.ticks.is_multiple_of(timing::HEARTBEAT_TICKS as u64) {
             self.status_due = true;
@@ -384,6 +418,10 @@ impl ConsensusEngine {
     /// Collects the output at the end of a step.
     fn finish(&mut self) -> ConsensusOutput {
         self.complete_introductions();
+        if self.halted.is_some() {
+            self.out.messages.clear();
+            self.status_due = false;
+        }
         if self.status_due {
             self.status_due = false;
             self.send_status();
@@ -413,6 +451,33 @@ impl ConsensusEngine {
             self.out.events.push(ConsensusEvent::Leader(leader));
         }
         std::mem::take(&mut self.out)
+    }
+
+    /// Stops taking part in the cluster for the rest of this process's life.
+    fn halt(&mut self, reason: HaltReason) {
+        if self.halted.is_none() {
+            self.serving.drop_lease();
+            self.proposals.abandon(&mut self.out);
+            self.out.events.push(ConsensusEvent::Halted(reason.clone()));
+            self.halted = Some(reason);
+        }
+    }
+
+    /// Returns the memory that the log, its snapshot and the variable part of the state use, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let log = self.raft.store();
+        log.bytes() + log.snapshot.data.len() + self.state.blob_bytes()
+    }
+
+    /// Returns the size up to which this node lets libraries and search definitions grow the state, in bytes. The minimum
+    /// has room for the largest dictionary.
+    fn state_budget(&self) -> usize {
+        (self.limits.memory_bytes / 8).clamp(4 << 20, MAX_STATE_BYTES as u64) as usize
+    }
+
+    /// Returns the size at which the log is compacted, in bytes.
+    fn log_budget(&self) -> usize {
+        self.state_budget() / 4
     }
 
     /// Returns this node's ID.
@@ -468,6 +533,9 @@ impl ConsensusEngine {
 
     /// Returns the leader, if one is known and has been in contact within the election timeout.
     pub fn leader(&self) -> Option<NodeId> {
+        if self.halted.is_some() {
+            return None;
+        }
         if self.leadership.is_some() {
             return Some(self.meta.node);
         }
@@ -493,7 +561,8 @@ impl ConsensusEngine {
     }
 
     fn in_contact(&self) -> bool {
-        let limit = self.timing.tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS) as u64;
+        let limit =
+            self.timing.raft_tick_ms * (timing::ELECTION_TICKS + timing::ELECTION_JITTER_TICKS) as u64;
         self.leadership.is_some()
             || (self.contact.term > 0 && self.clock.patient.saturating_sub(self.contact.last_contact) < limit)
     }
@@ -519,6 +588,10 @@ impl ConsensusEngine {
             in_contact: self.in_contact(),
             refused: self.refused,
             pending: self.proposals.len(),
+            failover_ms: self.timing.failover_ms,
+            is_confirmed: self.identity.is_confirmed && self.halted.is_none(),
+            is_stale: self.agreed > self.state.index && self.stuck(self.timing.stuck_ms),
+            halted: self.halted.clone(),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_topology::RaftId;
-use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, Rejected};
+use holdfast_topology::state::{Applied, ClusterEntry, ClusterState, MAX_STATE_BYTES, Rejected};
 
 use super::{ConsensusEngine, ConsensusEvent, ConsensusOutput, ProposeError, Token};
 use crate::codec;
@@ -17,7 +17,7 @@ const MAX_PENDING: usize = 4096;
 /// Maximum number of proposals in flight. It must stay well below 64, because [`holdfast_topology::state::Window`]
 /// can detect duplicates only among a node's last 64 proposals.
 const MAX_IN_FLIGHT: u64 = 32;
-/// Ticks after which a proposal is sent again.
+/// Raft ticks after which a proposal is sent again.
 const RESEND_TICKS: u64 = 8;
 
 /// The recipient of a proposal's answer.
@@ -55,6 +55,13 @@ impl Proposals {
         Self {
             next: boot << 32,
             pending: BTreeMap::new(),
+        }
+    }
+
+    /// Renumbers the pending proposals for a new restart counter. None of them may have been sent.
+    pub(super) fn renumber(&mut self, boot: u64) {
+        for pending in std::mem::replace(self, Self::new(boot)).pending.into_values() {
+            self.add_for(pending.purpose, pending.entry, pending.created_tick);
         }
     }
 
@@ -119,9 +126,9 @@ impl Proposals {
         };
         let gone: Vec<u64> = self
             .pending
-            .keys()
-            .copied()
-            .filter(|number| window.has(*number))
+            .iter()
+            .filter(|(number, pending)| pending.sent.is_some() && window.has(**number))
+            .map(|(number, _)| *number)
             .collect();
         for number in gone {
             if let Some(PendingProposal {
@@ -163,11 +170,11 @@ impl Proposals {
         window.any(|(_, pending)| pending.sent.is_none())
     }
 
-    fn due(&mut self, tick: u64) -> Vec<(u64, ClusterEntry)> {
+    fn due(&mut self, tick: u64, resend_ticks: u64) -> Vec<(u64, ClusterEntry)> {
         let first = self.pending.keys().next().copied().unwrap_or(0);
         let mut due = Vec::new();
         for (number, pending) in self.pending.range_mut(first..first + MAX_IN_FLIGHT) {
-            if pending.sent.is_none_or(|sent| tick >= sent + RESEND_TICKS) {
+            if pending.sent.is_none_or(|sent| tick >= sent + resend_ticks) {
                 pending.sent = Some(tick);
                 due.push((*number, pending.entry.clone()));
             }
@@ -190,6 +197,14 @@ impl Proposals {
 
 impl ConsensusEngine {
     pub(super) fn propose(&mut self, token: Token, entry: ClusterEntry) {
+        // Users and settings are exempt, because an administrator must be able to change them at any time.
+        let is_exempt = matches!(entry, ClusterEntry::Acl { .. } | ClusterEntry::Setting { .. });
+        let budget = self.state_budget();
+        if !is_exempt && budget < MAX_STATE_BYTES && self.state.blob_bytes_after_growth(&entry) > Some(budget)
+        {
+            let result = Err(Rejected::MemoryBudget(budget).into());
+            return self.out.events.push(ConsensusEvent::Answer { token, result });
+        }
         if !self.proposals.add(Some(token), entry, self.ticks) {
             self.out.events.push(ConsensusEvent::Answer {
                 token,
@@ -216,13 +231,15 @@ impl ConsensusEngine {
     pub(super) fn flush_proposals(&mut self) {
         let leader = self.contact.leader;
         let leads = self.established();
-        // Send no proposal until the restart counter `boot` is on disk, because proposal numbers are built from it.
-        // Otherwise, after a crash, the node could reuse a number and mistake an old answer for a new one.
-        let are_new = self.persisted_number > 0;
+        // Send no proposal until the restart counter `boot` is on disk and confirmed, because proposal numbers are built
+        // from it. Otherwise, after a crash or a restore, the node could reuse a number and mistake an old answer for a
+        // new one.
+        let are_new = self.persisted_number > 0 && self.identity.is_confirmed;
         if !are_new || self.joining.is_some() || !(leads || (leader != 0 && self.in_contact())) {
             return;
         }
-        for (number, entry) in self.proposals.due(self.ticks) {
+        let resend_ticks = RESEND_TICKS * self.timing.raft_tick_ms / self.timing.tick_ms;
+        for (number, entry) in self.proposals.due(self.ticks, resend_ticks) {
             let proposal = proto::Proposal {
                 origin: self.meta.raft_id,
                 number,
@@ -243,6 +260,10 @@ impl ConsensusEngine {
 
     /// Delivers the result of one of this node's proposals after it has been applied locally.
     pub(super) fn answer(&mut self, number: u64, result: Result<Applied, Rejected>) {
+        let is_sent = |pending: &PendingProposal| pending.sent.is_some();
+        if !self.proposals.pending.get(&number).is_some_and(is_sent) {
+            return;
+        }
         let Some(pending) = self.proposals.pending.remove(&number) else {
             return;
         };

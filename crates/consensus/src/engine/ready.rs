@@ -14,17 +14,15 @@ use raft::{Ready, StateRole};
 
 use super::leadership::Leadership;
 use super::{
-    Awaiting, ConsensusEngine, ConsensusEvent, Contact, Persist, decode_snapshot_state, members_of, mix,
-    timing, wire,
+    Awaiting, ConsensusEngine, ConsensusEvent, Contact, HaltReason, Persist, decode_snapshot_state,
+    members_of, mix, timing, wire,
 };
 use crate::codec::{self, Malformed};
 use crate::proto;
 
-/// Number of log entries that compaction keeps even though the snapshot includes them. A member that lags slightly can
+/// Maximum number of log entries that compaction keeps even though the snapshot includes them. A member that lags slightly can
 /// then catch up without receiving a snapshot.
 const RETAINED_ENTRIES: u64 = 256;
-/// Size limit of the in-memory log, in bytes. A larger log is compacted early.
-const MAX_LOG_BYTES: usize = 32 << 20;
 
 impl ConsensusEngine {
     /// Starts Raft after startup or a reset. A sole voter elects itself immediately.
@@ -208,6 +206,7 @@ impl ConsensusEngine {
                     term,
                     leader: raft.leader_id,
                     stamp: 0,
+                    fence_ms: 0,
                     last_contact: self.clock.patient,
                 };
                 self.status_due = true;
@@ -247,7 +246,7 @@ impl ConsensusEngine {
             return;
         };
         for entry in entries {
-            if self.gone.is_none() && !self.halted {
+            if self.gone.is_none() && self.halted.is_none() {
                 self.apply(&entry);
             }
         }
@@ -268,11 +267,7 @@ impl ConsensusEngine {
         }
         let (origin, number, change) = match decode_proposal(data) {
             Ok(proposal) => proposal,
-            Err(why) => {
-                self.halted = true;
-                self.out.events.push(ConsensusEvent::Halted(why));
-                return;
-            }
+            Err(why) => return self.halt(HaltReason::Unreadable(why)),
         };
         let conf = members.then(|| member_changes(state, &change));
         let result = state.apply_proposal(entry.index, origin, number, &change);
@@ -315,6 +310,7 @@ impl ConsensusEngine {
                     self.status_due = true;
                 }
                 ClusterChange::Slots { .. } | ClusterChange::Promoted { .. } => self.status_due = true,
+                ClusterChange::FeatureLevel(level) => self.require_level(*level),
                 ClusterChange::Moved(_)
                 | ClusterChange::Voters
                 | ClusterChange::Marks
@@ -350,7 +346,7 @@ impl ConsensusEngine {
         let applied = self.state.index;
         let begun = log.snapshot.get_metadata().index;
         let due = applied.saturating_sub(begun) >= self.config.snapshot_every.max(RETAINED_ENTRIES)
-            || (log.bytes() > MAX_LOG_BYTES && applied > begun);
+            || (log.bytes() > self.log_budget() && applied > begun);
         // The leader also takes a snapshot after a membership change. A new member would reject the older snapshot,
         // whose member list does not include that node.
         let may_lack_members = self.leadership.is_some() && applied > begun;
@@ -368,7 +364,7 @@ impl ConsensusEngine {
         metadata.term = term;
         metadata.set_conf_state(conf);
         snapshot.set_data(codec::encode_state(&self.state).encode_to_vec().into());
-        let keep_from = applied.saturating_sub(RETAINED_ENTRIES).max(1);
+        let keep_from = log.start_of_tail(applied, RETAINED_ENTRIES as usize, self.log_budget() / 2);
         let persist = Persist {
             snapshot: Some(wire::encode_snapshot(&snapshot)),
             compact_to: keep_from,

@@ -37,7 +37,7 @@ const MAX_ERA: u64 = 1 << 27;
 /// A recovery raises the era by a random step up to this size. If both sides of a partition recover, their eras then
 /// differ, and the higher one prevails.
 const MAX_ERA_STEP: u64 = 1000;
-/// Duration of a census, in ticks. It exceeds the longest election timeout, so a majority has time to elect a leader.
+/// Duration of a census, in Raft ticks. It exceeds the longest election timeout, so a majority has time to elect a leader.
 const CENSUS_TICKS: u64 = 30;
 /// Interval between the questions of a census, in ticks.
 const ASK_TICKS: u64 = 4;
@@ -81,7 +81,7 @@ impl ConsensusEngine {
             return;
         }
         census.ticks += 1;
-        if census.ticks < CENSUS_TICKS {
+        if census.ticks < CENSUS_TICKS * self.timing.raft_tick_ms / self.timing.tick_ms {
             if census.ticks % ASK_TICKS == 1 {
                 let others: Vec<RaftId> = self.members.keys().copied().filter(|id| *id != me).collect();
                 others
@@ -200,6 +200,7 @@ pub fn recover_alone(restored: Restored) -> Result<Restored, Malformed> {
         hard_state: Some(wire::encode_hard_state(&log.hard_state)),
         snapshot: Some(wire::encode_snapshot(&log.snapshot)),
         entries: Vec::new(),
+        file_id: restored.file_id,
     })
 }
 

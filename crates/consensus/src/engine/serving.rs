@@ -126,6 +126,7 @@ impl Serving {
                 | ClusterChange::Functions
                 | ClusterChange::Setting(_)
                 | ClusterChange::Definitions
+                | ClusterChange::FeatureLevel(_)
                 | ClusterChange::Former => {}
             }
         }
@@ -197,6 +198,11 @@ impl Serving {
             self.lease_until = until;
         }
         self.lease_until = self.lease_until.max(until);
+    }
+
+    /// Gives up the lease, and forgets that this node has held one.
+    pub(crate) fn drop_lease(&mut self) {
+        (self.lease_until, self.lease_epoch) = (0, 0);
     }
 
     /// Returns `true` if this node has held a primary's lease for `epoch` since it started.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_topology::state::{ClusterState, Endpoint, Newcomer};
+use holdfast_topology::state::{ClusterState, Newcomer};
 use holdfast_topology::{NodeId, RaftId, SlotSet};
 use raft::RawNode;
 
@@ -14,18 +14,22 @@ use super::{NodeMetadata, timing, wire};
 use crate::codec::{self, Malformed};
 use crate::proto;
 
-use super::io::Restored;
+use super::io::{ConsensusConfig, Restored};
 
 /// Creates the log and state of a single-node cluster.
-pub(super) fn founded(meta: &NodeMetadata, endpoint: &Endpoint) -> Result<(Log, ClusterState), Malformed> {
+pub(super) fn founded(
+    meta: &NodeMetadata,
+    config: &ConsensusConfig,
+) -> Result<(Log, ClusterState), Malformed> {
     let founder = Newcomer {
         id: meta.node,
         raft_id: meta.raft_id,
-        endpoint: endpoint.clone(),
+        endpoint: config.endpoint.clone(),
         node_group: meta.node_group,
         slots: SlotSet::new(),
     };
-    let state = ClusterState::founded(meta.cluster, founder).map_err(|_| Malformed("own address"))?;
+    let mut state = ClusterState::founded(meta.cluster, founder).map_err(|_| Malformed("own address"))?;
+    state.feature_level = config.feature_level;
     let message = proto::Snapshot {
         index: 1,
         term: 1,

@@ -26,6 +26,10 @@ pub(crate) const LEARNER_HEARTBEATS: u64 = 10;
 pub struct Timing {
     /// Interval at which the engine must be ticked.
     pub tick_ms: u64,
+    /// The failover time from which the fields below are derived.
+    pub failover_ms: u64,
+    /// Interval at which Raft is ticked. Election timeouts are multiples of it.
+    pub raft_tick_ms: u64,
     /// Length of a primary's lease. The primary requests a lease by sending a status message to the leader. The lease
     /// starts when that message is sent.
     pub lease_ms: u64,
@@ -59,6 +63,8 @@ impl Timing {
         let lease_over_ms = lease_ms * 11 / 10 + whole / 40;
         Self {
             tick_ms: whole / 40,
+            failover_ms: whole,
+            raft_tick_ms: whole / 40,
             lease_ms,
             leader_lease_ms,
             lease_over_ms,
@@ -67,6 +73,14 @@ impl Timing {
             snapshot_ms: whole * 5,
             stuck_ms: whole,
             proposal_ms: whole * 5,
+        }
+    }
+
+    /// Returns the parameters for another failover time. The engine is still ticked at the same interval.
+    pub(crate) fn stretched(&self, failover_ms: u64) -> Self {
+        Self {
+            tick_ms: self.tick_ms,
+            ..Self::new(failover_ms)
         }
     }
 }

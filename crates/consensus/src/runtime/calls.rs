@@ -43,9 +43,6 @@ pub enum BusCallError {
     /// The request or the response exceeds [`MAX_CALL_BYTES`].
     #[error("would have to transfer more than {} MiB", MAX_CALL_BYTES >> 20)]
     TooLarge,
-    /// The node runs an older version that does not support calls.
-    #[error("runs an older version of Holdfast")]
-    Unsupported,
 }
 
 /// The handle for requests to and from other nodes. The `cluster-calls` thread exits when the last clone is dropped.
@@ -194,7 +191,6 @@ fn call_error(status: Status) -> BusCallError {
         Code::DeadlineExceeded => BusCallError::TimedOut,
         Code::ResourceExhausted => BusCallError::Busy,
         Code::OutOfRange => BusCallError::TooLarge,
-        Code::Unimplemented => BusCallError::Unsupported,
         _ => BusCallError::Unreachable(chain_of_status(&status)),
     }
 }

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_threads::budget::MemoryCharge;
 use holdfast_topology::election::Verdict;
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverKind, FailoverProfile};
+use holdfast_topology::state::{
+    Applied, ClusterChange, ClusterEntry, Endpoint, FailoverKind, FailoverProfile,
+};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
@@ -16,8 +19,8 @@ use tokio::time::MissedTickBehavior;
 use super::bus;
 use super::handle::{DriverShared, MeetError};
 use crate::engine::{
-    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, NO_ANSWER, Persist,
-    ProposeError, Token,
+    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, Limits, NO_ANSWER,
+    Persist, ProposeError, Token,
 };
 use crate::proto;
 
@@ -32,7 +35,8 @@ pub(super) enum DriverCommand {
     Profile(FailoverProfile),
     Stalled(bool),
     Endpoint(Endpoint),
-    ManualFailover(u64, u64),
+    Limits(Limits),
+    ManualFailover(u64, u64, bool),
     Offer(NodeId),
     Seeds(Seeds),
     StepDown,
@@ -57,6 +61,8 @@ pub(super) struct Driver {
     /// `Some` while a CLUSTER RESET is in progress. The driver replies on this channel after it has published the new
     /// view.
     pub resetting: Option<oneshot::Sender<()>>,
+    /// Keeps the log and the state from counting toward `maxmemory`.
+    pub charge: MemoryCharge,
 }
 
 /// Maximum number of pending meet requests.
@@ -101,11 +107,7 @@ impl Driver {
                 // The `stop` future also completes when the cluster handle is dropped.
                 _ = &mut stop => return,
                 _ = ticks.tick() => {
-                    let status = self.engine.status();
-                    if status.in_contact && status.leader.is_some() {
-                        self.shared.contact_at.store(monotonic_ms(), Ordering::Relaxed);
-                    }
-                    *self.shared.status.lock() = status;
+                    self.publish_status();
                     ConsensusInput::Tick
                 }
                 number = self.written.recv() => match number {
@@ -125,6 +127,16 @@ impl Driver {
                 let _ = answer.send(());
             }
         }
+    }
+
+    fn publish_status(&self) {
+        let status = self.engine.status();
+        if status.is_stale || status.halted.is_some() {
+            self.shared.contact_at.store(0, Ordering::Relaxed);
+        } else if status.in_contact && status.leader.is_some() {
+            self.shared.contact_at.store(monotonic_ms(), Ordering::Relaxed);
+        }
+        *self.shared.status.lock() = status;
     }
 
     /// Converts a command to an engine input.
@@ -155,7 +167,12 @@ impl Driver {
             DriverCommand::Profile(profile) => ConsensusInput::Profile(profile),
             DriverCommand::Stalled(is_stalled) => ConsensusInput::Stalled(is_stalled),
             DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),
-            DriverCommand::ManualFailover(epoch, offset) => ConsensusInput::ManualFailover { epoch, offset },
+            DriverCommand::ManualFailover(epoch, offset, is_indexing) => ConsensusInput::ManualFailover {
+                epoch,
+                offset,
+                is_indexing,
+            },
+            DriverCommand::Limits(limits) => ConsensusInput::Limits(limits),
             DriverCommand::Offer(to) => ConsensusInput::Offer { to },
             DriverCommand::Seeds(seeds) => ConsensusInput::Seeds(seeds),
             DriverCommand::StepDown => ConsensusInput::StepDown,
@@ -169,6 +186,9 @@ impl Driver {
     }
 
     fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
+        if !output.persist.is_empty() || output.view.is_some() {
+            self.charge.set(self.engine.memory_bytes() as u64);
+        }
         for persist in output.persist {
             // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
             let _ = self.writer.send(persist);
@@ -243,13 +263,37 @@ impl Driver {
                     tracing::warn!("a message on the cluster bus was refused: {why}");
                 }
             }
-            ConsensusEvent::Halted(why) => tracing::error!(
-                "the cluster's log contains data that this version cannot read ({why}): upgrade this node"
+            ConsensusEvent::Halted(why) => {
+                self.publish_status();
+                tracing::error!("This node takes no part in the cluster: {why}");
+            }
+            ConsensusEvent::Excluded(why) => {
+                if self.shared.notices.due(why) {
+                    tracing::warn!("{why}, and was refused");
+                }
+            }
+            ConsensusEvent::Confirmed => self.publish_status(),
+            ConsensusEvent::Restored => tracing::warn!(
+                "This node's cluster-config-file is older than what the cluster has seen of this node. Catching up"
             ),
             ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
-            ConsensusEvent::Changed { .. }
-            | ConsensusEvent::ManualFailover { .. }
-            | ConsensusEvent::Offer { .. } => {}
+            ConsensusEvent::FailoverTime(ms) => {
+                if self
+                    .engine
+                    .leader()
+                    .is_none_or(|leader| leader == self.engine.node_id())
+                {
+                    tracing::info!(
+                        "The failover time is now {ms} ms, to suit the recent round trips and stalls"
+                    );
+                }
+            }
+            ConsensusEvent::Changed { changes, .. } => {
+                if let [ClusterChange::FeatureLevel(level)] = changes[..] {
+                    tracing::info!("The cluster's feature level is now {level}");
+                }
+            }
+            ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {}
         }
     }
 

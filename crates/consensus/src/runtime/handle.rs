@@ -15,13 +15,14 @@ use super::calls::BusCalls;
 use super::driver::DriverCommand;
 use super::peers::Peers;
 use super::publish::Publisher;
-use crate::engine::{ConsensusStatus, DataPlaneReport, ProposeError};
+use crate::engine::{ConsensusStatus, DataPlaneReport, Limits, ProposeError};
 
 /// State that the driver shares with other threads.
 pub(super) struct DriverShared {
     pub view: Arc<ViewCell>,
     pub lease_until: AtomicU64,
-    /// Time of the last contact with a leader, from `monotonic_ms`.
+    /// Time of the last contact with a leader, from `monotonic_ms`. 0 if there was none, or if the view can no longer
+    /// follow the leader.
     pub contact_at: AtomicU64,
     /// True if the view may be missing committed changes.
     pub is_behind: AtomicBool,
@@ -113,9 +114,13 @@ impl ClusterHandle {
         self.shared.lease_until.load(Ordering::SeqCst) > monotonic_ms()
     }
 
-    /// Returns the time since the last contact with a leader, in milliseconds.
+    /// Returns the time since the last contact with a leader, in milliseconds. Returns `u64::MAX` if there was none, or
+    /// if this node cannot apply what the leader sends.
     pub fn silent_ms(&self) -> u64 {
-        monotonic_ms().saturating_sub(self.shared.contact_at.load(Ordering::Relaxed))
+        match self.shared.contact_at.load(Ordering::Relaxed) {
+            0 => u64::MAX,
+            at => monotonic_ms().saturating_sub(at),
+        }
     }
 
     /// Returns `true` if there may be committed changes that the view does not show yet.
@@ -218,8 +223,15 @@ impl ClusterHandle {
 
     /// Asks this node's primary for a manual failover. `offset` is this node's replication offset. The request may be
     /// lost, so repeat it until the view shows the failover.
-    pub fn manual_failover(&self, epoch: u64, offset: u64) {
-        let _ = self.inputs.try_send(DriverCommand::ManualFailover(epoch, offset));
+    pub fn manual_failover(&self, epoch: u64, offset: u64, is_indexing: bool) {
+        let _ = self
+            .inputs
+            .try_send(DriverCommand::ManualFailover(epoch, offset, is_indexing));
+    }
+
+    /// Updates the limits. The request may be dropped, so repeat it periodically.
+    pub fn set_limits(&self, limits: Limits) {
+        let _ = self.inputs.try_send(DriverCommand::Limits(limits));
     }
 
     /// Sets the seed addresses that this node contacts while it is looking for a cluster. The request may be dropped.

@@ -161,6 +161,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         next_token: 0,
         meetings: Vec::new(),
         resetting: None,
+        charge: Default::default(),
     };
     let bus = bus::Parts {
         listeners: options.listen,

@@ -10,7 +10,9 @@
 //! Must not know: Raft.
 
 use std::io::{ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use crc::{CRC_32_ISCSI, Crc};
 use prost::Message;
@@ -152,6 +154,7 @@ impl DiskStore {
             hard_state: get::<proto::HardState>(&kept, HARD_STATE)?,
             snapshot: get::<proto::Snapshot>(&kept, SNAPSHOT)?,
             entries: Vec::new(),
+            file_id: file_id(&self.path).map_err(failed)?,
         };
         for record in log.iter().map_err(failed)? {
             let (index, bytes) = record.map_err(failed)?;
@@ -170,6 +173,17 @@ impl Store for DiskStore {
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
         self.guarded(|store| store.write_batch(batch))
     }
+}
+
+/// Returns a number that stays the same for the life of a file, and differs for a copy. It combines the inode number
+/// with the creation time, if the file system records one. The device number is left out, because it can change at boot.
+fn file_id(path: &Path) -> std::io::Result<u64> {
+    let file = std::fs::metadata(path)?;
+    let created = file
+        .created()
+        .ok()
+        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    Ok(file.ino().rotate_left(32) ^ created.unwrap_or_default().as_nanos() as u64)
 }
 
 /// The kind of content in a file, judged by its first bytes.
@@ -361,13 +375,25 @@ mod tests {
                 disk.write(batch).unwrap();
                 memory.write(batch).unwrap();
             }
-            let expected = memory.load().unwrap();
             let found = disk.load().unwrap();
+            let expected = Restored { file_id: found.file_id, ..memory.load().unwrap() };
             prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"));
             drop(disk);
             let found = DiskStore::open(&path).unwrap().load().unwrap();
             prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"));
         }
+    }
+
+    #[test]
+    fn a_copy_has_another_file_id_and_a_renamed_file_does_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| folder.path().join(name);
+        let id = |name| DiskStore::open(&path(name)).unwrap().load().unwrap().file_id;
+        let original = id("a");
+        std::fs::copy(path("a"), path("copy")).unwrap();
+        std::fs::rename(path("a"), path("b")).unwrap();
+        assert_eq!(id("b"), original);
+        assert_ne!(id("copy"), original);
     }
 
     #[test]

@@ -63,7 +63,10 @@ impl Store for MemoryStore {
 
 fn perform(disk: &mut Restored, persist: Persist) {
     if persist.reset {
-        *disk = Restored::default();
+        *disk = Restored {
+            file_id: disk.file_id,
+            ..Restored::default()
+        };
     }
     if persist.meta.is_some() {
         disk.meta = persist.meta;

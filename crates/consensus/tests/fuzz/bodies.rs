@@ -30,6 +30,7 @@ fn config(node: u8) -> ConsensusConfig {
         seeds: Default::default(),
         random: u64::from(node) + 7,
         snapshot_every: 300,
+        feature_level: holdfast_topology::NEWEST_FEATURE_LEVEL,
     }
 }
 
@@ -250,6 +251,7 @@ pub fn log(data: &[u8]) {
             more.and_then(Result::ok)
         })
         .collect(),
+        file_id: 0,
     };
     if let Ok(kept) = describe(&restored) {
         assert_eq!(kept.state.check(), Ok(()));

@@ -2,11 +2,12 @@
 //!
 //! Every command passes most of them, so each check is inlined. A check calls a separate function for any further work.
 
-use holdfast_commands::spec::Flags;
+use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{HashedKey, Locked};
+use holdfast_topology::Feature;
 
 use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};
@@ -136,6 +137,7 @@ fn route(
     frame: &Frame<'_>,
     keys: &[HashedKey<'_>],
 ) -> Checked {
+    feature_level(w, entry)?;
     let hash = keys
         .first()
         .filter(|_| matches!(entry.keys, KeyPlan::One(_)))
@@ -149,6 +151,17 @@ fn route(
         Err(Redirect::Ask(..)) if session.multi.is_some() && !entry.is(Flags::NOT_QUEUED) => Ok(()),
         routed => Ok(routed?),
     }
+}
+
+/// Refuses a command that some member of the cluster may not understand.
+#[inline(always)]
+fn feature_level(w: &mut Worker, entry: &CommandEntry) -> Checked {
+    if matches!(entry.spec.group, CommandGroup::Array)
+        && let Some(error) = check::missing_feature(w, Feature::Arrays)
+    {
+        return Err(Denial::Error(error.into()));
+    }
+    Ok(())
 }
 
 /// Delays PUBLISH while the queues of the cluster bus are full.
@@ -358,6 +371,7 @@ pub(super) fn script_slot(
     locked: &Locked<'_>,
 ) -> Checked {
     if w.router.is_some() {
+        feature_level(w, entry)?;
         let one_slot =
             !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
         check::from_script(

@@ -9,6 +9,7 @@ use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
+use holdfast_topology::Feature;
 use holdfast_topology::state::Route;
 
 use super::endpoint::ClientNetwork;
@@ -79,6 +80,20 @@ pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
             .is_some_and(|incoming_slots| incoming_slots.contains(slot))
     };
     view.is_primary() && (is_marked() || migrates())
+}
+
+/// Returns an error reply if the cluster's feature level does not have `feature`.
+#[cold]
+pub fn missing_feature(w: &mut Worker, feature: Feature) -> Option<String> {
+    let state = &w.router.as_mut()?.reader.view().state;
+    (!state.supports(feature)).then(|| {
+        format!(
+            "ERR This command needs feature level {}, but the cluster uses level {}. Upgrade all nodes, and check their \
+             cluster-feature-level",
+            feature.level(),
+            state.feature_level
+        )
+    })
 }
 
 /// Returns `true` if this node lags behind the committed cluster state. It may then not know a slot's current owner.

@@ -122,8 +122,8 @@ impl SlotRouting {
         }
     }
 
-    /// Returns `true` if this primary lost its lease less than `failover_time` ago. During that period, commands wait
-    /// instead of failing. Short gaps in the lease are normal after a Raft election or a promotion.
+    /// Returns `true` if this primary lost its lease less than the current failover time ago. During that period, commands
+    /// wait instead of failing. Short gaps in the lease are normal after a Raft election or a promotion.
     fn note_lease(&self, config: &Config, view: &View, down: bool) -> bool {
         if !down || self.is_up(config, view) {
             if self.down_since_ms.load(Ordering::Relaxed) != 0 {
@@ -142,7 +142,13 @@ impl SlotRouting {
             Ok(_) => now,
             Err(since) => since,
         };
-        now - since < failover_time(config).as_millis() as i64
+        now - since < self.failover_time(config).as_millis() as i64
+    }
+
+    /// Returns the failover time in use. It is above the configured one while the network or the nodes are slow.
+    #[cold]
+    pub fn failover_time(&self, config: &Config) -> Duration {
+        failover_time(config).max(Duration::from_millis(self.plane.group().failover_ms))
     }
 
     /// Updates the cached flag that says whether every slot has an owner in `view`.
@@ -198,7 +204,7 @@ impl SlotRouting {
     }
 }
 
-/// Returns the time from a primary's failure until its slots are writable again.
+/// Returns the configured time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
     let wanted = config.int(Param::ClusterFailoverTime);
     // Administrators of Redis expect a lower `cluster-node-timeout` to make failovers faster, so use that

@@ -80,6 +80,14 @@ pub struct GroupStatus {
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub is_log_failing: bool,
+    /// The failover time in use, in ms. It is above `cluster-failover-time` while the network or the nodes are slow.
+    pub failover_ms: u64,
+    /// The highest feature level that this node understands.
+    pub feature_level: u32,
+    /// True if a leader has checked that this process is not a copy of a running node.
+    pub is_confirmed: bool,
+    /// The reason why this node's view no longer follows the cluster, if a fault of this node is the cause.
+    pub fault: Option<String>,
     /// Messages sent on the bus.
     pub sent: u64,
     /// Messages received on the bus.
@@ -136,8 +144,12 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn set_stalled(&self, is_stalled: bool);
 
     /// Asks this node's primary for a manual failover. `offset` is this node's log offset. One call is not enough: the
-    /// caller must repeat the request for as long as it wants the failover.
-    fn manual_failover(&self, epoch: u64, offset: u64);
+    /// caller must repeat the request for as long as it wants the failover. `is_indexing` is true while this node is
+    /// rebuilding search indexes.
+    fn manual_failover(&self, epoch: u64, offset: u64, is_indexing: bool);
+
+    /// Sets the server's memory limit, in bytes, and the longest failover time, in ms.
+    fn set_limits(&self, memory_bytes: u64, max_failover_ms: u64);
 
     /// Sends a message to subscribers on all other nodes. If `sharded` is set, it goes only to the nodes that serve the
     /// same slots as this node. Delivery is not guaranteed.

@@ -298,16 +298,16 @@ impl Follower {
         }
     }
 
-    /// Wakes the replica thread after the server has loaded its data.
-    pub fn note_loaded(&self) {
+    /// Wakes the replica thread after the server has loaded its data, or when the cluster allows it to connect.
+    pub fn note_may_connect(&self) {
         let _not_between_look_and_wait = self.link.lock();
         self.changed.notify_all();
     }
 
-    /// Blocks until the server has loaded its data, the link is replaced, or the timeout `wait` expires.
+    /// Blocks until the server has loaded its data and may connect, the link is replaced, or the timeout `wait` expires.
     fn wait_for_load(&self, replication: &Replication, link: &Arc<PrimaryLink>, wait: Duration) {
         let mut current = self.link.lock();
-        if replication.engine.is_loading() && current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
+        if primary_link::must_wait(replication) && current.as_ref().is_some_and(|c| Arc::ptr_eq(c, link)) {
             self.changed.wait_for(&mut current, wait);
         }
     }

@@ -35,7 +35,7 @@ pub fn run(replication: &Arc<Replication>) {
         let Some(link) = follower.next_link(POLL_INTERVAL) else {
             continue;
         };
-        if replication.engine.is_loading() {
+        if must_wait(replication) {
             follower.wait_for_load(replication, &link, POLL_INTERVAL);
             continue;
         }
@@ -64,6 +64,12 @@ pub fn run(replication: &Arc<Replication>) {
         };
         follower.pause(&link, pace.failed(failure, rand::rng().random()));
     }
+}
+
+/// Returns `true` if the data is still loading, or if the cluster does not allow a connection yet.
+pub(super) fn must_wait(replication: &Replication) -> bool {
+    let hooks = replication.hooks.get().and_then(std::sync::Weak::upgrade);
+    replication.engine.is_loading() || hooks.is_some_and(|hooks| !hooks.may_connect())
 }
 
 /// Logs why a connection ended. The messages begin with the same text as in Redis, because monitoring alerts search for

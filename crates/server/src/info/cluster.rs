@@ -5,7 +5,7 @@ use holdfast_config::Config;
 use holdfast_topology::placement::single_points_of_failure;
 use holdfast_topology::state::View;
 
-use super::row::InfoUnit::{Flag, Number};
+use super::row::InfoUnit::{Flag, Milliseconds, Number};
 use super::row::{InfoLine, InfoLines, counter, gauge, text};
 use super::snapshot::Snapshot;
 
@@ -91,6 +91,9 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
         text("cluster_raft_last_write_status", log_status).help("Result of the last Raft log write."),
         gauge("cluster_raft_era", Number, view.state.era)
             .help("Rises with each recovery from a lost majority."),
+        gauge("cluster_failover_time_ms", Milliseconds, raft.failover_ms).help("Failover time in use."),
+        gauge("cluster_feature_level", Number, view.state.feature_level).help("Feature level in use."),
+        gauge("cluster_my_feature_level", Number, raft.feature_level).help("Feature level of this node."),
         gauge("cluster_raft_voters", Number, voters.len()).help("Nodes that vote in the Raft group."),
         text("cluster_raft_voter_ids", voters.join(",")).help("IDs of the voters."),
     ]);

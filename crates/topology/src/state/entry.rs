@@ -11,6 +11,7 @@ use super::former::Former;
 use super::lineage::{DataPosition, HistoryId};
 use super::migration::ReshardBatch;
 use super::node::{Endpoint, FailoverProfile};
+use super::patch::Piece;
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
 use crate::slots::SlotSet;
 
@@ -283,6 +284,20 @@ pub enum ClusterEntry {
         /// The new values by name. `None` deletes the definition.
         changes: BTreeMap<Bytes, Option<Bytes>>,
     },
+    /// Edits one search definition, for commands such as FT.DICTADD. Needs [`crate::Feature::DefinitionPatches`].
+    PatchDefinition {
+        /// The [`super::ClusterState::definitions_index`] of the old value.
+        based_on: u64,
+        /// The definition's name.
+        name: Bytes,
+        /// The parts of the new value.
+        pieces: Vec<Piece>,
+    },
+    /// Raises the cluster's feature level. The leader proposes this entry when all members understand the level.
+    RaiseLevel {
+        /// The new level.
+        level: u32,
+    },
 }
 
 /// A Raft membership change.
@@ -334,6 +349,8 @@ impl ClusterEntry {
             | ClusterEntry::Function { .. }
             | ClusterEntry::ReplaceFunctions { .. }
             | ClusterEntry::Setting { .. }
+            | ClusterEntry::PatchDefinition { .. }
+            | ClusterEntry::RaiseLevel { .. }
             | ClusterEntry::Definitions { .. } => None,
         }
     }

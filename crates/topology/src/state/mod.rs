@@ -6,6 +6,7 @@
 //! view.rs                         one node's view       invariants.rs  invariants after every entry
 //! former.rs                       roles and slots from a former Redis Cluster
 //! lineage.rs                      the replication histories of a node group
+//! patch.rs                        small edits of large definitions
 //! ```
 //!
 //! This module is pure and deterministic: the same entries produce the same state on every node.
@@ -21,6 +22,7 @@ mod migration;
 mod node;
 mod node_group;
 mod outcome;
+mod patch;
 mod view;
 
 #[cfg(any(test, feature = "testing"))]
@@ -41,9 +43,11 @@ pub use migration::{
 pub use node::{Endpoint, FailoverProfile, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};
+pub use patch::Piece;
 pub use view::{Route, View, ViewCell, ViewReader};
 
 use crate::ids::{ClusterId, MigrationId, NodeGroupId, NodeId, RaftId};
+use crate::level::{Feature, NEWEST_FEATURE_LEVEL};
 use crate::slots::{SLOTS, SlotSet};
 
 /// Maximum number of nodes in a cluster.
@@ -55,6 +59,9 @@ pub const MAX_BLOB_BYTES: usize = 16 << 20;
 pub const MAX_BLOBS: usize = 10_000;
 /// Maximum total size of all search definitions, in bytes.
 pub const MAX_DEFINITIONS_BYTES: usize = 64 << 20;
+/// Maximum total size of all users, libraries, settings and search definitions, in bytes. A snapshot of the state must
+/// fit into one bus message.
+pub const MAX_STATE_BYTES: usize = 128 << 20;
 
 /// A sliding window that records which of a node's proposals have been applied. It holds the highest proposal number
 /// and a bitmap of the last 64 numbers.
@@ -82,6 +89,8 @@ pub struct ClusterState {
     /// 0 until the first recovery from a lost majority. Each recovery raises it. A state with a higher era replaces a
     /// state with a lower one.
     pub era: u64,
+    /// The feature level, which all members understand. It never decreases.
+    pub feature_level: u32,
     /// The cluster's members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All node groups, including those without slots.
@@ -127,6 +136,7 @@ impl ClusterState {
             epoch: 0,
             lossy_failovers: 0,
             era: 0,
+            feature_level: 1,
             nodes: BTreeMap::new(),
             node_groups: BTreeMap::new(),
             open_slots: BTreeMap::new(),
@@ -153,6 +163,7 @@ impl ClusterState {
     /// Returns an error if the founder's address or slots are invalid.
     pub fn founded(cluster: ClusterId, founder: Newcomer) -> Result<Self, Rejected> {
         let mut state = Self::empty(cluster);
+        state.feature_level = NEWEST_FEATURE_LEVEL;
         let id = founder.id;
         state.apply(1, &ClusterEntry::NodeJoin(founder))?;
         state.apply(1, &ClusterEntry::SetVoters { voters: vec![id] })?;
@@ -255,6 +266,11 @@ impl ClusterState {
     /// Returns the node with this Raft ID.
     pub fn node_of_raft(&self, raft_id: RaftId) -> Option<&Node> {
         self.nodes.get(self.rafts.get(&raft_id)?)
+    }
+
+    /// Returns `true` if all members understand the feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.feature_level >= feature.level()
     }
 
     /// Iterates over the voters.

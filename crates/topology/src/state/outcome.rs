@@ -56,6 +56,8 @@ pub enum ClusterChange {
     Setting(String),
     /// Search definitions changed.
     Definitions,
+    /// The feature level rose to this value.
+    FeatureLevel(u32),
     /// The state of the conversion from Redis Cluster changed.
     Former,
 }
@@ -90,6 +92,23 @@ pub enum Rejected {
     /// A limit was exceeded.
     #[error("Limit reached: {0}")]
     Limit(&'static str),
+    /// The proposing node has too little memory for a larger state. The value is its budget, in bytes.
+    #[error(
+        "Limit reached: the cluster's users, functions, settings and search definitions can have at most {0} bytes, \
+         an eighth of this node's memory. Delete some, or raise maxmemory"
+    )]
+    MemoryBudget(usize),
+    /// A joining node does not understand the cluster's feature level.
+    #[error(
+        "The cluster uses feature level {cluster}, but the joining node supports only level {own}. Upgrade that node, \
+         or raise its cluster-feature-level"
+    )]
+    FeatureLevel {
+        /// The cluster's level.
+        cluster: u32,
+        /// The joining node's level.
+        own: u32,
+    },
     /// No slots were given.
     #[error("No slots")]
     NoSlots,

@@ -206,6 +206,15 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             based_on,
             changes: [(vec![name].into(), is_set.then(|| vec![name; 2].into()))].into(),
         }),
+        (0u64..3, 0u8..3, 0u32..3).prop_map(|(based_on, name, start)| ClusterEntry::PatchDefinition {
+            based_on,
+            name: vec![name].into(),
+            pieces: vec![
+                super::Piece::Kept { start, length: 1 },
+                super::Piece::Literal(vec![name].into()),
+            ],
+        }),
+        (1u32..4).prop_map(|level| ClusterEntry::RaiseLevel { level }),
         migration().prop_map(|id| ClusterEntry::MigrationCommit { id }),
         migration().prop_map(|id| ClusterEntry::MigrationCancel {
             id,

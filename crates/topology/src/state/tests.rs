@@ -429,3 +429,36 @@ fn definitions_beyond_a_limit_change_nothing() {
     assert_eq!(state.apply(15, &fifth), too_large);
     assert_eq!((state.definitions.len(), state.definitions_index), (4, 14));
 }
+
+#[test]
+fn a_full_state_refuses_growth_and_allows_deletion() {
+    let (mut state, large) = (cluster(), Bytes::from(vec![0; MAX_BLOB_BYTES - 1]));
+    let library = |name: u8, code: Option<&Bytes>| ClusterEntry::Function {
+        library: vec![name].into(),
+        code: code.cloned(),
+    };
+    for name in 0..8 {
+        state.apply(10, &library(name, Some(&large))).unwrap();
+    }
+    assert_eq!(state.blob_bytes(), MAX_STATE_BYTES);
+    let small = definitions(0, &[("a", Some(&Bytes::new()))]);
+    assert!(matches!(state.apply(11, &small), Err(Rejected::Limit(_))));
+    state.apply(12, &library(0, None)).unwrap();
+    state.apply(13, &small).unwrap();
+}
+
+#[test]
+fn an_edit_is_a_patch_only_if_all_members_understand_patches() {
+    let mut state = cluster();
+    let (old, new) = (Bytes::from(vec![1; 500]), Bytes::from(vec![1; 501]));
+    state.apply(10, &definitions(0, &[("a", Some(&old))])).unwrap();
+    let edit = |state: &ClusterState| state.definitions_entry([("a".into(), Some(new.clone()))].into());
+    state.feature_level = 1;
+    assert!(matches!(edit(&state), ClusterEntry::Definitions { .. }));
+    state.apply(11, &ClusterEntry::RaiseLevel { level: 2 }).unwrap();
+    let patch = edit(&state);
+    assert!(matches!(patch, ClusterEntry::PatchDefinition { .. }));
+    state.apply(12, &patch).unwrap();
+    assert!(state.definitions.values().eq([&new]));
+    assert_eq!(state.apply(13, &patch), Err(Rejected::DefinitionsChanged));
+}

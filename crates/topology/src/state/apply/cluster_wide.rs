@@ -4,10 +4,75 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{ClusterChange, ClusterState, Outcome, Rejected};
+use super::{ClusterChange, ClusterEntry, ClusterState, Outcome, Rejected};
+use crate::Feature;
+use crate::state::patch::{self, Piece};
 use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES};
 
 impl ClusterState {
+    /// Returns the total size of the users, libraries, settings and definitions, in bytes.
+    pub fn blob_bytes(&self) -> usize {
+        total(&self.acl) + total(&self.functions) + total(&self.settings) + total(&self.definitions)
+    }
+
+    /// Returns what [`Self::blob_bytes`] would be after `entry`, or `None` if the entry does not increase it.
+    pub fn blob_bytes_after_growth(&self, entry: &ClusterEntry) -> Option<usize> {
+        let replace = |name: &[u8], old: Option<&Bytes>, new: Option<&Bytes>| {
+            let size = |value: Option<&Bytes>| value.map_or(0, |value| name.len() + value.len());
+            (size(old), size(new))
+        };
+        let (old, new) = match entry {
+            ClusterEntry::Acl { user, rules } => replace(user, self.acl.get(user), rules.as_ref()),
+            ClusterEntry::Function { library, code } => {
+                replace(library, self.functions.get(library), code.as_ref())
+            }
+            ClusterEntry::ReplaceFunctions { libraries } => (total(&self.functions), total(libraries)),
+            ClusterEntry::Setting { name, value } => {
+                replace(name.as_bytes(), self.settings.get(name), value.as_ref())
+            }
+            ClusterEntry::Definitions { changes, .. } => changes
+                .iter()
+                .map(|(name, value)| replace(name, self.definitions.get(name), value.as_ref()))
+                .fold((0, 0), |sum, (old, new)| (sum.0 + old, sum.1 + new)),
+            ClusterEntry::PatchDefinition { name, pieces, .. } => {
+                (self.definitions.get(name)?.len(), patch::patched_len(pieces))
+            }
+            _ => return None,
+        };
+        (new > old).then(|| self.blob_bytes() + new - old)
+    }
+
+    /// Returns the entry that makes `changes` to this state's definitions. An edit of one definition becomes a patch if
+    /// the feature level allows it.
+    pub fn definitions_entry(&self, changes: BTreeMap<Bytes, Option<Bytes>>) -> ClusterEntry {
+        let based_on = self.definitions_index;
+        if self.supports(Feature::DefinitionPatches)
+            && changes.len() == 1
+            && let Some((name, Some(new))) = changes.first_key_value()
+            && let Some(old) = self.definitions.get(name)
+        {
+            return ClusterEntry::PatchDefinition {
+                based_on,
+                name: name.clone(),
+                pieces: patch::difference(old, new),
+            };
+        }
+        ClusterEntry::Definitions { based_on, changes }
+    }
+
+    pub(super) fn patch_definition(
+        &mut self,
+        index: u64,
+        based_on: u64,
+        name: &Bytes,
+        pieces: &[Piece],
+    ) -> Outcome {
+        let old = self.definitions.get(name);
+        let new = old.and_then(|old| patch::patched(old, pieces));
+        let new = new.ok_or(Rejected::DefinitionsChanged)?;
+        self.change_definitions(index, based_on, &[(name.clone(), Some(new))].into())
+    }
+
     pub(super) fn set_acl(&mut self, user: &Bytes, rules: Option<&Bytes>) -> Outcome {
         if self.acl.len() >= MAX_BLOBS && rules.is_some() && !self.acl.contains_key(user) {
             // Make room for the new user by dropping the record of a deleted user (one with empty rules).
@@ -77,15 +142,19 @@ impl ClusterState {
         }
         let size = |(name, value): (&Bytes, &Bytes)| name.len() + value.len();
         let changed = changes.keys().filter_map(|name| definitions.get_key_value(name));
-        if changed.map(size).sum::<usize>() > MAX_BLOB_BYTES
-            || definitions.iter().map(size).sum::<usize>() > MAX_DEFINITIONS_BYTES
-        {
+        if changed.map(size).sum::<usize>() > MAX_BLOB_BYTES || total(&definitions) > MAX_DEFINITIONS_BYTES {
             return Err(Rejected::Limit("bytes of search definitions"));
         }
         self.definitions = definitions;
         self.definitions_index = index;
         Ok(vec![ClusterChange::Definitions])
     }
+}
+
+/// Returns the size of all names and values, in bytes.
+fn total<K: AsRef<[u8]>>(map: &BTreeMap<K, Bytes>) -> usize {
+    let sizes = map.iter().map(|(name, value)| name.as_ref().len() + value.len());
+    sizes.sum()
 }
 
 /// Sets or deletes a value. Returns `true` if the map changed.

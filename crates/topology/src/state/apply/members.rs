@@ -113,6 +113,14 @@ impl ClusterState {
         Ok(changes)
     }
 
+    pub(super) fn raise_level(&mut self, level: u32) -> Vec<ClusterChange> {
+        if level <= self.feature_level {
+            return Vec::new();
+        }
+        self.feature_level = level;
+        vec![ClusterChange::FeatureLevel(level)]
+    }
+
     /// Adds a node group with the smallest free number. The caller must have checked that the ID is unused.
     pub(super) fn add_node_group(&mut self, id: crate::ids::NodeGroupId, primary: NodeId) {
         // Fast path: if the numbers in use are exactly 1 to n, the first free number is n + 1.

@@ -25,6 +25,11 @@ impl ClusterState {
     /// changes.
     pub fn apply(&mut self, index: u64, entry: &ClusterEntry) -> Result<Applied, Rejected> {
         self.index = self.index.max(index);
+        if self.blob_bytes_after_growth(entry) > Some(super::MAX_STATE_BYTES) {
+            return Err(Rejected::Limit(
+                "the cluster's users, functions, settings and search definitions can have at most 128 MiB",
+            ));
+        }
         let changes = match entry {
             ClusterEntry::Barrier => Ok(Vec::new()),
             ClusterEntry::NodeJoin(newcomer) => self.join(newcomer),
@@ -69,6 +74,12 @@ impl ClusterState {
             ClusterEntry::Definitions { based_on, changes } => {
                 self.change_definitions(index, *based_on, changes)
             }
+            ClusterEntry::PatchDefinition {
+                based_on,
+                name,
+                pieces,
+            } => self.patch_definition(index, *based_on, name, pieces),
+            ClusterEntry::RaiseLevel { level } => Ok(self.raise_level(*level)),
         }?;
         Ok(Applied { index, changes })
     }

@@ -1,0 +1,24 @@
+//! Feature levels. A cluster uses a feature only when all of its members understand it (ADR 0052).
+//!
+//! Must not know: how the members agree on a level.
+
+/// The highest feature level that this version understands.
+pub const NEWEST_FEATURE_LEVEL: u32 = 2;
+
+/// A Raft entry, log record, command or value type that nodes of a lower level do not understand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// The array type and its commands.
+    Arrays,
+    /// [`crate::state::ClusterEntry::PatchDefinition`].
+    DefinitionPatches,
+}
+
+impl Feature {
+    /// Returns the lowest feature level that has this feature.
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::Arrays | Self::DefinitionPatches => 2,
+        }
+    }
+}
