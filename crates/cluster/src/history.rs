@@ -22,8 +22,8 @@ const LOST_WRITES_SUFFIX: &str = ".lost-writes";
 pub(crate) struct DataOrigin {
     /// True if the files had any keys at startup.
     pub has_loaded_keys: AtomicBool,
-    /// True once this node has served or replicated its node group's data.
-    is_in_memory: AtomicBool,
+    /// The last known position, once this node has served or replicated its node group's data.
+    in_memory: Mutex<Option<DataPosition>>,
     /// The position of the data that was last saved because it has lost writes.
     saved: Mutex<Option<DataPosition>>,
 }
@@ -37,12 +37,17 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
     if cluster.persistence.loading.is_discarded() {
         return (DataSource::Empty, DataPosition::default());
     }
-    if cluster.plane().is_lease_valid() || cluster.replication.follower.is_whole() {
-        origin.is_in_memory.store(true, Ordering::Relaxed);
+    let mut in_memory = origin.in_memory.lock();
+    let current = position((cluster.replication.history().id(), engine.log.end_offset()));
+    let has_joined =
+        in_memory.is_some() || cluster.plane().is_lease_valid() || cluster.replication.follower.is_whole();
+    // A replica that has failed to apply a write takes a replication ID that no other node knows. It keeps reporting
+    // its earlier position, so that an empty primary does not erase it.
+    if has_joined && !cluster.replication.lacks_valid_data() {
+        *in_memory = Some(current);
     }
-    if origin.is_in_memory.load(Ordering::Relaxed) {
-        let id = cluster.replication.history().id();
-        return (DataSource::Memory, position((id, engine.log.end_offset())));
+    if let Some(position) = *in_memory {
+        return (DataSource::Memory, position);
     }
     // Report the position from the files, because the log gets a new replication ID at startup.
     let files = *cluster.persistence.loading.at_start.lock();
