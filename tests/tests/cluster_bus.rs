@@ -391,6 +391,10 @@ fn cluster_recovers_from_one_node_after_majority_loss() -> Result<()> {
     })?;
     wait_until("the node says why it is down", || {
         let info = nodes[0].text(&["CLUSTER", "INFO"])?;
+        ensure!(
+            info.lines().all(|line| line.matches(':').count() <= 1),
+            "redis-py cannot parse {info}"
+        );
         Ok(info.contains("cluster_fail_reason:2 of 3 voters are unreachable"))
     })?;
     let id = nodes[0].text(&["CLUSTER", "MYID"])?;

@@ -23,7 +23,9 @@ pub fn cluster_info(cluster: &Cluster, config: &Config, view: &View) -> Vec<Info
     let reason = cluster.down_reason(config, view);
     let state = if reason.is_none() { "ok" } else { "fail" };
     out.extend([text("cluster_state", state).help("State of the cluster: ok or fail.")]);
-    out.extend(reason.map(|why| text("cluster_fail_reason", why).help("Why the cluster is down.")));
+    out.extend(
+        reason.map(|why| text("cluster_fail_reason", as_value(&why)).help("Why the cluster is down.")),
+    );
     topology(cluster, view, &mut out);
     consensus(cluster, view, &mut out);
     durability(cluster, view, &mut out);
@@ -31,10 +33,14 @@ pub fn cluster_info(cluster: &Cluster, config: &Config, view: &View) -> Vec<Info
     out.0
 }
 
+/// Makes free text safe as a value. Clients split a line at every colon, and a value at every equals sign.
+fn as_value(text: &str) -> String {
+    text.replace(": ", " - ").replace([':', '='], "_")
+}
+
 fn placement(view: &View, out: &mut InfoLines) {
     let points = single_points_of_failure(&view.state);
-    // Clients split a line at every colon, and a value at every equals sign.
-    let warning = points.join("; ").replace([':', '='], "_");
+    let warning = as_value(&points.join("; "));
     out.extend([gauge("cluster_placement_at_risk", Flag, !points.is_empty())
         .help("Whether the loss of one node, host or zone would stop the cluster or a shard.")]);
     if !points.is_empty() {
