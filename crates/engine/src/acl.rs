@@ -69,18 +69,13 @@ impl Acl {
         self.users.default_is_open() && is_administrator(&self.users.default_account().user())
     }
 
-    /// Returns the password hashes of the enabled administrators. If there are none, returns those of the default user.
+    /// Returns the password hashes of the enabled administrators.
     pub fn administrator_passwords(&self) -> Vec<PasswordHash> {
         let users = self.users.all().into_iter().map(|account| account.user());
         let administrators = users.filter(|user| user.is_enabled() && is_administrator(user));
-        let hashes: Vec<_> = administrators
+        administrators
             .flat_map(|user| user.passwords().to_vec())
-            .collect();
-        let default = self.users.default_account().user();
-        if hashes.is_empty() && default.is_enabled() {
-            return default.passwords().to_vec();
-        }
-        hashes
+            .collect()
     }
 
     /// Sets the default user's password from `requirepass`.

@@ -233,7 +233,9 @@ impl Keyless {
         }
         let access = self.security.access.get();
         let is_refused = access.is_none_or(|access| access.admit_without_key(self.ip).is_err());
-        if is_refused && self.was_refused {
+        // A peer that has been silent has missed the first refusal.
+        let has_had_delay = self.was_refused || self.checked_at.elapsed() >= 3 * RECHECK_INTERVAL;
+        if is_refused && has_had_delay {
             return Err(io::Error::other("the bus now requires authentication"));
         }
         (self.checked_at, self.was_refused) = (Instant::now(), is_refused);
@@ -244,7 +246,6 @@ impl Keyless {
 impl AsyncRead for Admitted {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // A peer cannot avoid this check by staying silent, because it must answer the pings of HTTP/2.
         this.keyless.as_mut().map_or(Ok(()), Keyless::recheck)?;
         Pin::new(&mut this.stream)
             .poll_read(cx, buf)

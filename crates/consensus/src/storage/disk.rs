@@ -11,6 +11,7 @@
 
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -120,6 +121,10 @@ impl DiskStore {
                         DatabaseError::DatabaseAlreadyOpen => StoreError::InUse,
                         error => open_error(error),
                     })?;
+                // The state holds password hashes and the key of the bus. Some file systems have no modes.
+                if let Err(error) = std::fs::set_permissions(&self.path, PermissionsExt::from_mode(0o600)) {
+                    tracing::warn!("Other users may be able to read {}: {error}", self.path.display());
+                }
                 let write = database.begin_write().map_err(failed)?;
                 write.open_table(LOG).map_err(failed)?;
                 write.open_table(KEPT).map_err(failed)?;

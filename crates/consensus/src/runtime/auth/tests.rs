@@ -97,3 +97,15 @@ async fn connection_without_a_key_ends_when_the_bus_closes() {
         assert_eq!(accepted.read_u8().await.is_ok(), can_read);
     }
 }
+
+#[tokio::test]
+async fn silent_connection_without_a_key_is_useless_after_the_bus_has_closed() {
+    let is_open = Arc::new(AtomicBool::new(true));
+    let closing = node_with(Rules(&[], Arc::clone(&is_open)));
+    let (connected, accepted) = handshake(&node(&[], true), &closing).await;
+    let (mut connected, mut accepted) = (connected.unwrap(), accepted.unwrap());
+    is_open.store(false, Ordering::Relaxed);
+    accepted.keyless.as_mut().unwrap().checked_at -= 3 * RECHECK_INTERVAL;
+    send(&mut connected, b"1").await.unwrap();
+    assert!(accepted.read_u8().await.is_err());
+}
