@@ -446,3 +446,26 @@ fn client_text_cannot_forge_a_log_line() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn a_saved_library_loads_with_a_lower_memory_limit() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let with_limit = |limit| {
+        start(
+            &Options::new()
+                .dir(dir.path())
+                .directive("lua-memory-limit", limit),
+        )
+    };
+    let code = "#!lua name=big\nlocal s = 'x' for i = 1, 22 do s = s .. s end\n\
+                redis.register_function('size', function() return 1 end)";
+    let server = with_limit("64mb")?;
+    connect(&server)?.text(&["FUNCTION", "LOAD", code])?;
+    connect(&server)?.text(&["SAVE"])?;
+    drop(server);
+    let server = with_limit("2mb")?;
+    let mut client = connect(&server)?;
+    ensure!(client.call(&["FCALL", "size", "0"])? == Reply::Integer(1));
+    ensure!(client.call(&["FUNCTION", "LOAD", "REPLACE", code])?.is_error());
+    Ok(())
+}

@@ -10,8 +10,7 @@
 //! Must not know: Raft.
 
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 

@@ -283,7 +283,7 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
     let set = engine.scripts.libraries.get();
     local.vm.clear_functions();
     for library in set.iter() {
-        match load(engine, local, &library.code, true) {
+        match load(local, &library.code, true, 0) {
             Ok(functions) => local.vm.add_functions(functions),
             Err(error) => tracing::warn!(
                 library = %String::from_utf8_lossy(&library.name),
@@ -296,34 +296,38 @@ pub fn refresh(engine: &Engine, local: &mut Local) {
     local.libraries = set;
 }
 
-/// Runs a library's code on this thread.
-///
-/// # Errors
-/// See [`LibraryLoadError`].
-pub fn load(
-    engine: &Engine,
-    local: &Local,
-    code: &[u8],
-    quiet: bool,
-) -> Result<Vec<Registered>, LibraryLoadError> {
-    let limit = budget::limit(engine);
+/// Runs a library's code on this thread, with at most `limit` bytes. 0 means no limit.
+fn load(local: &Local, code: &[u8], quiet: bool, limit: usize) -> Result<Vec<Registered>, LibraryLoadError> {
     let header = library_header(code).map_err(|e| LibraryLoadError::Compile(e.to_string()))?;
     local
         .vm
         .load_library(header.body, limit, &mut LoadingHost { quiet })
 }
 
-/// Runs a library's code to discover its functions.
+/// Runs the code of a library that was accepted earlier, to discover its functions. `lua-memory-limit` does not apply,
+/// because it may be lower now, or lower on this node.
 ///
 /// # Errors
 /// Returns an error if the code is not a valid library.
 pub fn read_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
+    read_library_within(engine, code, 0)
+}
+
+/// Like [`read_library`], for a library that a client has sent.
+///
+/// # Errors
+/// Returns an error if the code is not a valid library, or exceeds `lua-memory-limit`.
+pub fn read_new_library(engine: &Engine, code: &[u8]) -> Result<Library, ServerError> {
+    read_library_within(engine, code, budget::limit(engine))
+}
+
+fn read_library_within(engine: &Engine, code: &[u8], limit: usize) -> Result<Library, ServerError> {
     let name = library_header(code)
         .map_err(|e| ServerError(format!("ERR {e}")))?
         .name
         .to_vec();
     let local = Local::take(&engine.scripts).map_err(ServerError)?;
-    let registered = load(engine, &local, code, false);
+    let registered = load(&local, code, false, limit);
     local.give_back();
     let function = |Registered {
                         name,

@@ -7,7 +7,8 @@ use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
-use holdfast_engine::scripting::libraries::Change;
+use holdfast_engine::scripting::libraries::{Change, Library};
+use holdfast_engine::scripting::run;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Source;
 use holdfast_engine::{READONLY, execute};
@@ -19,8 +20,6 @@ use crate::commands::{
     Action, Call, ServerCommand, ServerError, ServerResult, agreed, help, wrong_subcommand,
 };
 use crate::server::Server;
-
-pub(super) use holdfast_engine::scripting::run::read_library;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&FUNCTION, &DELETE, &FLUSH, &HELP, &KILL, &LIST, &LOAD, &STATS];
@@ -301,7 +300,7 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     }
     let code = args.get(last);
     if agreed::applies(call)? {
-        let library = read_library(&call.server.engine, code)?;
+        let library = read_library(call, code)?;
         return agreed::functions::load(call, library, replace, |error| format!("ERR {error}"));
     }
     let name = library_header(code)
@@ -312,7 +311,7 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let name = String::from_utf8_lossy(name);
         return Err(ServerError(format!("ERR Library '{name}' already exists")));
     }
-    let library = read_library(&call.server.engine, code)?;
+    let library = read_library(call, code)?;
     let mut change = begin_change(call, &server)?;
     change
         .set
@@ -323,6 +322,14 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     });
     call.w.reply.bulk(name);
     Ok(Flow::Continue)
+}
+
+/// Runs the code of a library to discover its functions. Only a library from a client has a memory limit.
+pub(super) fn read_library(call: &Call<'_, '_>, code: &[u8]) -> Result<Library, ServerError> {
+    match call.w.source {
+        Source::Mirror | Source::Replay => run::read_library(&call.server.engine, code),
+        Source::Clients => run::read_new_library(&call.server.engine, code),
+    }
 }
 
 /// Locks the function libraries for a change, and checks again that this server is not a replica. The role cannot

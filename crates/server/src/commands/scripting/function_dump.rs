@@ -121,7 +121,7 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             _ => return Err(ServerError::new("ERR given type is not a function")),
         }
         let code = read::string(&mut body).map_err(|_| ServerError::new("ERR Failed loading library"))?;
-        libraries.push(read_library(&call.server.engine, &code)?);
+        libraries.push(read_library(call, &code)?);
     }
     if agreed::applies(call)? {
         let words = |error| restore_error(error).0;
