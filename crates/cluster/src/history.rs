@@ -24,6 +24,8 @@ pub(crate) struct DataOrigin {
     pub has_loaded_keys: AtomicBool,
     /// The last known position, once this node has served or replicated its node group's data.
     in_memory: Mutex<Option<DataPosition>>,
+    /// True once this replica has reached the offset at which its primary's history began.
+    has_caught_up: AtomicBool,
     /// The position of the data that was last saved because it has lost writes.
     saved: Mutex<Option<DataPosition>>,
 }
@@ -38,7 +40,20 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
         return (DataSource::Empty, DataPosition::default());
     }
     let mut in_memory = origin.in_memory.lock();
-    let current = position((cluster.replication.history().id(), engine.log.end_offset()));
+    let (view, history) = (cluster.view(), cluster.replication.history());
+    let at_end = |id| position((id, engine.log.end_offset()));
+    // A new replication ID reaches the replicas before the cluster state. Until then, the previous one describes the data.
+    let is_recorded = |at: &DataPosition| {
+        view.my_node_group()
+            .is_some_and(|group| group.lineage.length(*at).is_some())
+    };
+    let ids = [Some(history.id()), history.second().map(|second| second.id)];
+    let current = ids
+        .into_iter()
+        .flatten()
+        .map(at_end)
+        .find(is_recorded)
+        .unwrap_or(at_end(history.id()));
     let has_joined =
         in_memory.is_some() || cluster.plane().is_lease_valid() || cluster.replication.follower.is_whole();
     // A replica that has failed to apply a write takes a replication ID that no other node knows. It keeps reporting
@@ -60,6 +75,26 @@ pub(crate) fn data(cluster: &Cluster) -> (DataSource, DataPosition) {
         DataSource::Snapshot
     };
     (source, position)
+}
+
+/// Returns `true` once this replica has everything that its primary had at the start of its history. A member of the
+/// in-sync set may have restarted from an old file, which a new primary cannot notice.
+pub(crate) fn has_caught_up(cluster: &Cluster, position: DataPosition) -> bool {
+    let view = cluster.view();
+    let has_reached_start = view.my_node_group().is_some_and(|group| {
+        let start = group
+            .lineage
+            .branches
+            .iter()
+            .map(|branch| branch.end.offset)
+            .max();
+        group.lineage.is_current(position.history) && position.offset >= start.unwrap_or(0)
+    });
+    cluster
+        .origin
+        .has_caught_up
+        .fetch_or(has_reached_start, Ordering::Relaxed)
+        || has_reached_start
 }
 
 /// Returns this node's settings that decide failovers.
@@ -114,7 +149,7 @@ fn position((id, offset): (ReplId, u64)) -> DataPosition {
 /// # Errors
 /// Returns a message for the log if the data must not be replaced yet.
 pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<(), String> {
-    let (view, (_, position)) = (cluster.view(), data(cluster));
+    let (view, (source, position)) = (cluster.view(), data(cluster));
     let Some(lineage) = view.my_node_group().map(|group| &group.lineage) else {
         return Ok(());
     };
@@ -123,7 +158,15 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
         return Err("the primary's history is not in this node's cluster state yet".to_owned());
     }
     let mut saved = cluster.origin.saved.lock();
-    if !lineage.has_lost_writes(position) || *saved == Some(position) {
+    // Files can have a replication ID that the cluster never recorded, for example after two restarts in a row.
+    let is_unknown = matches!(source, DataSource::Snapshot | DataSource::AppendOnlyFile)
+        && lineage.length(position).is_none();
+    let may_have_more = is_unknown
+        && lineage
+            .branches
+            .back()
+            .is_some_and(|branch| branch.is_lossy && position.offset > branch.end.offset);
+    if !(lineage.has_lost_writes(position) || may_have_more) || *saved == Some(position) {
         return Ok(());
     }
     let mut path = saving::path(&cluster.persistence);
@@ -137,8 +180,7 @@ pub(crate) fn before_full_sync(cluster: &Cluster, incoming: ReplId) -> Result<()
     })?;
     *saved = Some(position);
     tracing::warn!(
-        "This node has {} bytes of writes that its primary lacks. Its data was saved to {shown} before the full sync",
-        position.offset - lineage.length(position).unwrap_or(0)
+        "This node may have acknowledged writes that its primary lacks. Its data was saved to {shown} before the full sync"
     );
     Ok(())
 }

@@ -276,7 +276,7 @@ pub fn report(cluster: &Cluster) {
     let report = DataPlaneReport {
         source,
         position,
-        ready: whole,
+        ready: whole && (!follows || history::has_caught_up(cluster, position)),
         priority: priority(cluster),
     };
     cluster.plane().report(report, history::profile(cluster));

@@ -166,9 +166,11 @@ pub fn elect(
     {
         return Verdict::WaitFor(member.id);
     }
-    // A replica outside the in-sync set may be a little ahead of a recent copy, with writes that were not acknowledged.
+    // A replica may be a little ahead of a complete copy, with writes that were not acknowledged. That is harmless unless
+    // the copy is an old one, so only `min-in-sync-replicas` prefers an outage.
+    let is_trusted = best.is_complete() && !policy.needs_replica;
     let blocks = |other: &&Contender<'_>| {
-        other.length > best.length && (!best.is_recent() || (other.is_complete() && !best.is_complete()))
+        other.length > best.length && (!best.is_recent() || (other.is_complete() && !is_trusted))
     };
     if let Some(longer) = contenders.iter().find(blocks) {
         return Verdict::Blocked(longer.member.id);

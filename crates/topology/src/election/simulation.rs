@@ -355,3 +355,44 @@ fn a_bug_in_any_rule_is_found() {
         assert!(seed.is_some(), "{bug:?} was not found");
     }
 }
+
+#[test]
+fn a_longer_replica_that_cannot_be_promoted_blocks_an_outdated_primary() {
+    // Seed 0 has `min-in-sync-replicas 1`, and seed 2 does not.
+    for (seed, source, is_blocked) in [
+        (2, DataSource::Empty, true),
+        (2, DataSource::Snapshot, true),
+        (2, DataSource::AppendOnlyFile, false),
+        (0, DataSource::AppendOnlyFile, true),
+    ] {
+        let mut simulation = Simulation::new(seed, None);
+        let (fence, add, remove) = (simulation.group().fence(), vec![id(1)], Vec::new());
+        let (history, parent) = (7, DataPosition::default());
+        simulation.apply(ClusterEntry::History {
+            fence,
+            history,
+            parent,
+        });
+        simulation.apply(ClusterEntry::InSync { fence, add, remove });
+        let presence = |node| {
+            let (source, offset) =
+                [(source, 10), (DataSource::Memory, 20), (DataSource::Empty, 0)][member(node)];
+            Presence::Present(DataPlaneReport {
+                source,
+                position: DataPosition { history, offset },
+                ready: true,
+                priority: 0,
+            })
+        };
+        let expected = if is_blocked {
+            Verdict::Blocked(id(1))
+        } else {
+            Verdict::Resume
+        };
+        assert_eq!(
+            elect(&simulation.state, simulation.group(), presence, 0),
+            expected,
+            "{source:?}"
+        );
+    }
+}
