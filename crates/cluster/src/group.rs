@@ -9,7 +9,9 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use holdfast_config::Param;
-use holdfast_consensus::engine::{self, ConsensusEvent, DataPlaneReport, Founding, Limits, ProposeError};
+use holdfast_consensus::engine::{
+    self, ConsensusEvent, ConsensusLimits, DataPlaneReport, Founding, ProposeError,
+};
 use holdfast_consensus::runtime::{
     self, AnonymousTls, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
 };
@@ -339,7 +341,7 @@ impl ControlPlane for RaftControlPlane {
     }
 
     fn set_limits(&self, memory_bytes: u64, max_failover_ms: u64) {
-        self.handle.set_limits(Limits {
+        self.handle.set_limits(ConsensusLimits {
             memory_bytes,
             max_failover_ms,
         });

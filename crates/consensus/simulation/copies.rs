@@ -3,7 +3,7 @@
 //! With `is_buggy`, a scenario disables the protection that it tests, and must then fail for some seed.
 
 use bytes::Bytes;
-use holdfast_consensus::engine::{HaltReason, Limits, Restored};
+use holdfast_consensus::engine::{ConsensusLimits, HaltReason, Restored};
 use holdfast_consensus::storage::Store;
 use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
@@ -100,7 +100,7 @@ pub fn restore_a_node(seed: u64, is_buggy: bool) -> Result<(), String> {
 /// Returns a description of the check that failed.
 pub fn restore_a_voter(seed: u64, is_buggy: bool) -> Result<(), String> {
     let mut world = two_node_groups(seed)?;
-    world.set_limits(Limits {
+    world.set_limits(ConsensusLimits {
         max_failover_ms: 15_000,
         ..world.limits
     });

@@ -1,6 +1,6 @@
 //! Runs clusters on slow networks and overloaded machines, where leases and elections must adapt.
 
-use holdfast_consensus::engine::Limits;
+use holdfast_consensus::engine::ConsensusLimits;
 use rand::Rng;
 
 use super::scenes::{is_whole, two_node_groups};
@@ -26,7 +26,7 @@ fn adaptive_cluster(seed: u64) -> Result<World, String> {
         .machines
         .iter_mut()
         .for_each(|machine| machine.persists = true);
-    world.set_limits(Limits {
+    world.set_limits(ConsensusLimits {
         max_failover_ms: 15_000,
         ..world.limits
     });

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use holdfast_consensus::engine::{
-    ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport,
-    Founding, Limits, ProposeError, Token, recover_alone,
+    ConsensusConfig, ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput,
+    DataPlaneReport, Founding, ProposeError, Token, recover_alone,
 };
 use holdfast_consensus::proto::Envelope;
 use holdfast_consensus::proto::envelope::Payload;
@@ -160,7 +160,7 @@ pub struct World {
     /// The feature level of newly added machines.
     pub feature_level: u32,
     /// The limits of all nodes. Takes effect at the next start.
-    pub limits: Limits,
+    pub limits: ConsensusLimits,
     /// A deliberate bug that changes every message, to show that a check can fail.
     pub seeded_bug: Option<fn(&mut Envelope)>,
     pub disk_us: (u64, u64),
@@ -201,7 +201,7 @@ impl World {
             count_bytes: false,
             failover_ms: 1000,
             feature_level: NEWEST_FEATURE_LEVEL,
-            limits: Limits {
+            limits: ConsensusLimits {
                 memory_bytes: u64::MAX,
                 max_failover_ms: 0,
             },
@@ -402,7 +402,7 @@ impl World {
     }
 
     /// Sets the limits of all nodes.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: ConsensusLimits) {
         self.limits = limits;
         (0..self.machines.len()).for_each(|node| self.input(node, ConsensusInput::Limits(limits)));
     }

@@ -4,7 +4,7 @@
 #[allow(dead_code)]
 mod simulation;
 
-use holdfast_consensus::engine::{ConsensusInput, HaltReason, Limits};
+use holdfast_consensus::engine::{ConsensusInput, ConsensusLimits, HaltReason};
 use holdfast_consensus::storage::{MemoryStore, Store};
 use holdfast_topology::SlotSet;
 use holdfast_topology::state::{ClusterEntry, Rejected, Voting};
@@ -565,7 +565,7 @@ fn the_feature_level_rises_with_the_last_member_and_then_excludes_older_nodes() 
 fn the_log_and_the_state_stay_within_their_budgets() {
     const MIB: usize = 1 << 20;
     let mut world = formed(1, 3);
-    world.set_limits(Limits {
+    world.set_limits(ConsensusLimits {
         memory_bytes: 64 << 20,
         ..world.limits
     });

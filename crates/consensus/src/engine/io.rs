@@ -30,7 +30,7 @@ pub struct ConsensusConfig {
 
 /// The limits that can change while the node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct ConsensusLimits {
     /// The memory that the whole server may use, in bytes. The state and the log get fractions of it.
     pub memory_bytes: u64,
     /// The longest failover time to which a slow network may lead, in milliseconds.
@@ -94,7 +94,7 @@ pub enum ConsensusInput {
     /// The server reports whether it is unable to answer clients.
     Stalled(bool),
     /// Replaces the limits. Until the first such input, memory is unlimited and the failover time does not adapt.
-    Limits(Limits),
+    Limits(ConsensusLimits),
     /// CLUSTER MEET.
     Meet(BusAddress),
     /// Replaces the configured seeds.

@@ -101,7 +101,7 @@ pub(super) struct MeetTarget {
 /// A CLUSTER MEET whose nodes are in one cluster. The reply waits until all live members know both nodes, because the
 /// caller's next command may name the new node to any member.
 #[derive(Debug)]
-pub(super) struct Introduction {
+pub(super) struct UnconfirmedMeet {
     with: BusAddress,
     /// The node that this node's state may still lack.
     node: NodeId,
@@ -331,7 +331,7 @@ impl ConsensusEngine {
 
     fn met(&mut self, address: &BusAddress, node: NodeId) {
         if self.meeting.remove(address).is_some() {
-            self.introductions.push(Introduction {
+            self.introductions.push(UnconfirmedMeet {
                 with: address.clone(),
                 node,
                 index: None,

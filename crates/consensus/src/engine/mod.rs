@@ -50,8 +50,8 @@ use raft::{RawNode, StateRole};
 
 pub use holdfast_topology::election::DataPlaneReport;
 pub use io::{
-    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusOutput, ConsensusStatus, Founding, HaltReason,
-    Limits, Outgoing, Persist, ProposeError, Restored, Token,
+    ConsensusConfig, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, ConsensusStatus,
+    Founding, HaltReason, Outgoing, Persist, ProposeError, Restored, Token,
 };
 pub use joining::NO_ANSWER;
 pub use recovery::{StoredStateSummary, describe, recover_alone};
@@ -96,7 +96,7 @@ struct Awaiting {
 /// One node's control plane.
 pub struct ConsensusEngine {
     config: ConsensusConfig,
-    limits: Limits,
+    limits: ConsensusLimits,
     /// The timing in use, which follows the network.
     timing: Timing,
     pace: Pace,
@@ -137,7 +137,7 @@ pub struct ConsensusEngine {
     joining: Option<Joining>,
     meeting: BTreeMap<BusAddress, joining::MeetTarget>,
     /// The CLUSTER MEET requests whose nodes are in one cluster, but not yet known to all members.
-    introductions: Vec<joining::Introduction>,
+    introductions: Vec<joining::UnconfirmedMeet>,
     founder: bool,
     /// The address from which each member's latest message came.
     learned: BTreeMap<RaftId, Endpoint>,
@@ -219,7 +219,7 @@ impl ConsensusEngine {
             learned.insert(peer.raft_id, codec::decode_endpoint(peer.endpoint.as_ref())?);
         }
         let mut engine = Self {
-            limits: Limits {
+            limits: ConsensusLimits {
                 memory_bytes: u64::MAX,
                 max_failover_ms: 0,
             },

@@ -19,8 +19,8 @@ use tokio::time::MissedTickBehavior;
 use super::bus;
 use super::handle::{DriverShared, MeetError};
 use crate::engine::{
-    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusOutput, DataPlaneReport, Limits, NO_ANSWER,
-    Persist, ProposeError, Token,
+    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, DataPlaneReport,
+    NO_ANSWER, Persist, ProposeError, Token,
 };
 use crate::proto;
 
@@ -35,7 +35,7 @@ pub(super) enum DriverCommand {
     Profile(FailoverProfile),
     Stalled(bool),
     Endpoint(Endpoint),
-    Limits(Limits),
+    Limits(ConsensusLimits),
     ManualFailover(u64, u64, bool),
     Offer(NodeId),
     Seeds(Seeds),

@@ -15,7 +15,7 @@ use super::calls::BusCalls;
 use super::driver::DriverCommand;
 use super::peers::Peers;
 use super::publish::Publisher;
-use crate::engine::{ConsensusStatus, DataPlaneReport, Limits, ProposeError};
+use crate::engine::{ConsensusLimits, ConsensusStatus, DataPlaneReport, ProposeError};
 
 /// State that the driver shares with other threads.
 pub(super) struct DriverShared {
@@ -230,7 +230,7 @@ impl ClusterHandle {
     }
 
     /// Updates the limits. The request may be dropped, so repeat it periodically.
-    pub fn set_limits(&self, limits: Limits) {
+    pub fn set_limits(&self, limits: ConsensusLimits) {
         let _ = self.inputs.try_send(DriverCommand::Limits(limits));
     }
 
