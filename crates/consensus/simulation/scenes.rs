@@ -226,6 +226,23 @@ pub fn stall_primaries(seed: u64, is_reported: bool) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
+/// Hangs the disk of the leader, whose server then reports a stall. Another node must lead well within the failover
+/// time, because no failover can complete until then.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn hang_the_leaders_disk(seed: u64) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let leader = world.leader().ok_or("somebody leads")?;
+    world.fill_disk(leader);
+    world.input(leader, ConsensusInput::Stalled(true));
+    world.propose(leader, ClusterEntry::Barrier);
+    world.until(SECOND / 2, "another one leads", |world| {
+        world.leader().is_some_and(|now| now != leader)
+    })?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
 /// Builds a healthy cluster of three primaries with one replica each. No node knows its own address.
 fn three_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);

@@ -76,6 +76,13 @@ fn a_stalled_primary_is_replaced_only_if_a_replica_can_take_over() {
 }
 
 #[test]
+fn a_stalled_leader_with_a_hung_disk_hands_over_quickly() {
+    for seed in 1..=3 {
+        simulation::scenes::hang_the_leaders_disk(seed).unwrap();
+    }
+}
+
+#[test]
 fn nodes_that_return_with_each_others_addresses_find_each_other() {
     for seed in 1..=20 {
         if let Err(what) = simulation::scenes::swap_addresses(seed) {

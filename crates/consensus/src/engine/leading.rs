@@ -53,9 +53,14 @@ impl ConsensusEngine {
     /// Transfers leadership if this leader cannot write its Raft log. The other voters can still commit entries, but
     /// this node would be unable to apply them.
     pub(super) fn step_down_if_stuck(&mut self) {
+        // If the server is stalled too, the disk has been hanging for a while, and a failover is waiting for this leader.
+        let limit_ms = match self.is_stalled {
+            true => 2 * self.timing.tick_ms,
+            false => self.timing.stuck_ms,
+        };
         if self.leadership.is_none()
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
-            || !self.stuck(self.timing.stuck_ms)
+            || !self.stuck(limit_ms)
         {
             return;
         }
