@@ -247,7 +247,8 @@ fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
         }
         b.signal(Signal::SIGCONT)?;
         if is_aborted {
-            wait_for_link(&b)?;
+            // Ask the primary, because the replica reports the old link as up until it notices the disconnect.
+            assert_eq!(client.command("WAIT 1 20000")?, Reply::Integer(1));
         }
     }
     wait_for_link(&a)?;
