@@ -132,6 +132,34 @@ fn a_primary_that_returns_with_an_old_snapshot_waits_for_its_replica() -> Result
 }
 
 #[test]
+fn a_waiting_primary_gains_no_offset_by_saving_and_restarting() -> Result<()> {
+    let mut shard = Shard::start(&[])?;
+    shard.primary.text(&["SAVE"])?;
+    shard.primary.text(&["SET", "k", "second"])?;
+    shard.write_without_replica("1")?;
+    // The waiting primary gets this library from the cluster state. It is longer than the writes since the save.
+    let library = format!(
+        "#!lua name=long\nredis.register_function('f', function() return '{}' end)",
+        "x".repeat(10_000)
+    );
+    for _ in 0..2 {
+        shard.primary.restart()?;
+        wait_until("the library is committed", || {
+            Ok(!shard
+                .voter
+                .call(&["FUNCTION", "LOAD", "REPLACE", &library])?
+                .is_error())
+        })?;
+        wait_until("the primary has the library", || {
+            Ok(format!("{:?}", shard.primary.call(&["FUNCTION", "LIST"])?).contains("long"))
+        })?;
+        shard.primary.text(&["SAVE"])?;
+    }
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "second")
+}
+
+#[test]
 fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
     let mut shard = Shard::start(&[AOF])?;
     let (files, copy) = (shard.primary.dir().join("appendonlydir"), tempfile::tempdir()?);

@@ -3,7 +3,8 @@
 //!
 //! A primary also appends each change to the replication log. From there the change reaches the primary's files and any
 //! replicas outside the cluster. Replicas inside the cluster ignore these log entries, because they get their libraries
-//! from the cluster state.
+//! from the cluster state. A primary without a lease delays these entries, because its offset must not grow while an
+//! election may compare it with others.
 //!
 //! Must not know: what a library does.
 
@@ -36,6 +37,8 @@ pub struct LibrarySync {
     seen: Mutex<Option<(ClusterId, u64, u64)>>,
     /// True while this node's own libraries are being proposed to the cluster.
     adopting: AtomicBool,
+    /// True if the libraries changed while this primary had no lease, so its replication log lacks the change.
+    is_log_outdated: AtomicBool,
     remote: Mutex<RemoteChanges>,
 }
 
@@ -105,6 +108,15 @@ impl LibrarySync {
 pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     let state = &view.state;
     let mut seen = memory.seen.lock();
+    let has_lease = engine
+        .routing
+        .get()
+        .is_some_and(|routing| routing.plane().is_lease_valid());
+    if engine.role.is_replica() {
+        memory.is_log_outdated.store(false, Ordering::Relaxed);
+    } else if has_lease && memory.is_log_outdated.swap(false, Ordering::Relaxed) {
+        log_all(engine);
+    }
     let made_of = (state.cluster, state.functions_index);
     let current = engine.scripts.libraries.version();
     if state.functions_index == 0 {
@@ -171,11 +183,16 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
     change.commit(engine, || {
         // This check cannot race with a role change. The role changes only when a view is applied, and views are
         // applied one at a time.
-        if !engine.role.is_replica() && !log.is_empty() {
+        if engine.role.is_replica() || log.is_empty() {
+            return;
+        }
+        if has_lease {
             engine.log.append(LogRecord {
                 db: 0,
                 commands: &log,
             });
+        } else {
+            memory.is_log_outdated.store(true, Ordering::Relaxed);
         }
     });
     engine.log.notify();
@@ -185,6 +202,21 @@ pub(super) fn follow(engine: &Engine, memory: &LibrarySync, view: &View) {
         memory.note(&loaded, &deleted);
     }
     *seen = Some((made_of.0, made_of.1, engine.scripts.libraries.version()));
+}
+
+/// Appends commands to the replication log that replace all libraries with the current ones.
+fn log_all(engine: &Engine) {
+    let unchanging = engine.scripts.libraries.change();
+    let mut commands = Vec::new();
+    encode_command(&mut commands, &[b"FUNCTION", b"FLUSH"]);
+    for library in unchanging.set.iter() {
+        encode_command(&mut commands, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.code]);
+    }
+    engine.log.append(LogRecord {
+        db: 0,
+        commands: &commands,
+    });
+    engine.log.notify();
 }
 
 /// Compiles each library in `wanted`, unless this node already has that library with identical code.
