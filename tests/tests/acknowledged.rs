@@ -396,6 +396,44 @@ fn a_slow_read_on_a_replica_delays_no_writer_and_loses_no_write() -> Result<()> 
 }
 
 #[test]
+fn a_promoted_replica_that_fails_to_apply_a_stored_write_leaves_the_slots_to_another() -> Result<()> {
+    let _one = run_exclusively();
+    let mut setup = setup()
+        .directive("busy-reply-threshold", "10")
+        .directive("cluster-primary-wait-time", "forever");
+    setup.replicas = 2;
+    let mut cluster = Cluster::start(setup)?;
+    let (primary, replicas, key) = follower(&cluster)?;
+    let (faulty, healthy) = (replicas[0], replicas[1]);
+    let mut writer = connect_with_long_timeout(&cluster, primary)?;
+    let mut other = connect_with_long_timeout(&cluster, faulty)?;
+    ensure!(writer.command("CONFIG SET replica-lag-max 600000")? == Reply::ok());
+    ensure!(other.command("CONFIG SET replica-priority 1")? == Reply::ok());
+    // Only this replica has a string with the name of the list.
+    ensure!(other.command(&format!("DEBUG POPULATE 1 {{{key}}}"))? == Reply::ok());
+    let list = format!("{{{key}}}:0");
+    let mut reader = start_endless_read(&cluster, faulty, &key)?;
+    assert_eq!(writer.call(&["LPUSH", &list, "x"])?, Reply::Integer(1));
+    cluster.kill(primary);
+    let mut client = connect_with_long_timeout(&cluster, healthy)?;
+    // On a slow machine, the faulty replica counts as stalled, and the healthy one is promoted first.
+    wait_until("a replica is promoted", || {
+        let nodes = client.text(&["CLUSTER", "NODES"])?;
+        let is_primary = |node| {
+            nodes
+                .lines()
+                .any(|l| l.starts_with(cluster.id(node)) && l.contains("master"))
+        };
+        Ok(is_primary(faulty) || is_primary(healthy))
+    })?;
+    ensure!(other.command("SCRIPT KILL")? == Reply::ok() && reader.receive()?.is_error());
+    wait_until("the healthy replica serves the write", || {
+        Ok(client.call(&["LLEN", &list])? == Reply::Integer(1))
+    })
+    .with_context(|| cluster.logs())
+}
+
+#[test]
 fn a_replica_that_cannot_apply_a_write_synchronizes_again_even_after_a_restart() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = Cluster::start(setup())?;

@@ -4,6 +4,7 @@
 //! Must not know: how the leader chooses a primary.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use holdfast_config::{Param, ReplicationAcks};
 use holdfast_log::ReplId;
@@ -28,6 +29,8 @@ pub(crate) struct DataOrigin {
     has_caught_up: AtomicBool,
     /// The position of the data that was last saved because it has lost writes.
     saved: Mutex<Option<DataPosition>>,
+    /// The epoch of the last promotion that this node left to others, and when it began to wait.
+    declined: Mutex<Option<(u64, Instant)>>,
 }
 
 /// Returns the source and the position of this node's data.
@@ -95,6 +98,24 @@ pub(crate) fn has_caught_up(cluster: &Cluster, position: DataPosition) -> bool {
         .has_caught_up
         .fetch_or(has_reached_start, Ordering::Relaxed)
         || has_reached_start
+}
+
+/// Returns `true` while this promoted node must not serve, because it has failed to apply an acknowledged write that an
+/// in-sync replica has. The node then reports that it is not ready, so the leader promotes that replica.
+pub(crate) fn leaves_promotion_to_others(cluster: &Cluster, group: &NodeGroup) -> bool {
+    if !cluster.replication.lacks_valid_data() || group.in_sync.is_empty() {
+        return false;
+    }
+    let mut declined = cluster.origin.declined.lock();
+    declined.take_if(|(epoch, _)| *epoch != group.epoch);
+    let (_, since) = declined.get_or_insert_with(|| {
+        tracing::warn!(
+            "This node was promoted, but has failed to apply a write. It waits up to cluster-primary-wait-time for an \
+             in-sync replica to take over"
+        );
+        (group.epoch, Instant::now())
+    });
+    since.elapsed() < Duration::from_millis(cluster.engine.config.cluster_primary_wait_ms())
 }
 
 /// Returns this node's settings that decide failovers.

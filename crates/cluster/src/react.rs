@@ -123,6 +123,11 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         return;
     }
     // A replica first applies all that it has acknowledged.
+    let is_promoted = wanted == ConfiguredRole::Primary;
+    let _finished = is_promoted.then(|| replica::finish_applying(&cluster.replication));
+    if is_promoted && history::leaves_promotion_to_others(cluster, shard) {
+        return;
+    }
     let (mut all, _applied) = cluster.engine.lock_all_applied();
     let functions = cluster.engine.scripts.libraries.change();
     match wanted {
@@ -234,6 +239,11 @@ pub fn request_shard_unsubscribe(client: &Client) {
 /// longer owns. Called on every cron tick.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     on_view_change(cluster);
+    if cluster.engine.role.is_replica()
+        && let Some(view) = cluster.seen.lock().as_ref().filter(|view| view.is_primary())
+    {
+        update_role(cluster, None, view); // retry a promotion that this node has left to others
+    }
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
     fail_waiters_if_down(cluster);
     if cluster.routing.passed_over.swap(false, Ordering::AcqRel) {

@@ -150,6 +150,7 @@ impl Mirror<'_> {
             began: Instant::now(),
         });
         let taken = MutexGuard::unlocked(intake, || {
+            let _applying = self.replication.follower.applying.lock();
             let taken = parser.parse(&bytes[self.parsed..], |frame, raw| self.item(frame, raw));
             self.applier.flush();
             taken

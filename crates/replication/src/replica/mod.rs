@@ -28,6 +28,7 @@ use std::time::Duration;
 use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::scripting::libraries::Change;
+use holdfast_log::UnappliedPause;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
 use holdfast_topology::NodeId;
@@ -216,6 +217,8 @@ pub struct Follower {
     link: Mutex<Option<Arc<PrimaryLink>>>,
     changed: Condvar,
     has_thread: AtomicBool,
+    /// Held while a batch of the stream is applied and its failures are recorded.
+    applying: Mutex<()>,
     /// True if the data is a complete copy of a primary's data at some log offset.
     is_whole: AtomicBool,
     /// The database that is selected at the current end of the replication stream.
@@ -364,6 +367,15 @@ pub fn follow(
             tracing::error!(%error, "Cannot start the replication thread");
         }
     }
+}
+
+/// Waits until this replica has applied every write that it has acknowledged. [`Replication::lacks_valid_data`] then
+/// tells whether one of them failed. That holds for as long as the result is kept. The caller must hold no shard locks.
+pub fn finish_applying(replication: &Replication) -> UnappliedPause<'_> {
+    let pause = replication.engine.log.pause_unapplied();
+    pause.wait_until_applied();
+    drop(replication.follower.applying.lock());
+    pause
 }
 
 /// Makes this server a primary. Returns `false` if it already was one. Requires the same locks (`all`, `_functions`) as
