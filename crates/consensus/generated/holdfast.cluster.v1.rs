@@ -164,8 +164,11 @@ pub struct Process {
     /// the process started from a copy of the node's log file
     #[prost(bool, tag = "4")]
     pub has_copied_log: bool,
+    /// index of the last entry in its log
+    #[prost(uint64, tag = "5")]
+    pub last_index: u64,
 }
-/// The answer to a process whose messages are ignored. Without `min_boot` or `original`, the reason is the envelope's
+/// The answer to a process whose messages are ignored. Without one of the reasons below, the reason is the envelope's
 /// `cluster_level`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refusal {
@@ -179,6 +182,9 @@ pub struct Refusal {
     /// another process runs as the same node at this address
     #[prost(message, optional, tag = "4")]
     pub original: ::core::option::Option<Endpoint>,
+    /// an earlier process had more of the log, so the file is a copy
+    #[prost(bool, tag = "5")]
+    pub has_old_log: bool,
 }
 /// A message relayed through a third member because the direct link is down. The inner envelope identifies the original
 /// sender and the final recipient.
@@ -206,6 +212,8 @@ pub mod recovery {
         pub index: u64,
         #[prost(bool, tag = "3")]
         pub has_leader: bool,
+        #[prost(bool, tag = "4")]
+        pub abstains: bool,
     }
     /// Tells the receiver to become the only voter.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -357,7 +365,7 @@ pub struct Status {
     pub last_index: u64,
 }
 /// The leader's answer to a Status.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Grant {
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -394,6 +402,17 @@ pub struct Grant {
     /// the process that sent the Status; 0 if the leader has no lease of its own
     #[prost(fixed64, tag = "41")]
     pub process: u64,
+    /// only for voters: how much of the log each voter has on disk
+    #[prost(message, repeated, tag = "42")]
+    pub stored: ::prost::alloc::vec::Vec<StoredIndex>,
+}
+/// The highest committed index that a voter has acknowledged. Its log never again ends before this index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredIndex {
+    #[prost(fixed64, tag = "1")]
+    pub voter: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Propose {

@@ -3,8 +3,9 @@
 //! With `is_buggy`, a scenario disables the protection that it tests, and must then fail for some seed.
 
 use bytes::Bytes;
-use holdfast_consensus::engine::{ConsensusLimits, HaltReason, Restored};
+use holdfast_consensus::engine::{HaltReason, Restored};
 use holdfast_consensus::storage::Store;
+use holdfast_topology::NodeGroupId;
 use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
 
@@ -94,20 +95,22 @@ pub fn restore_a_node(seed: u64, is_buggy: bool) -> Result<(), String> {
 }
 
 /// Commits an entry on three of five voters. Two of them fail, and the third is restored from an older copy. The three
-/// running voters lack the entry, so they must not elect a leader.
+/// running voters lack the entry, so they must not elect a leader. The wait ends when the failed voters return, or with
+/// a takeover. With an odd seed, the copy is a volume snapshot, which only the other voters can recognize.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
 pub fn restore_a_voter(seed: u64, is_buggy: bool) -> Result<(), String> {
     let mut world = two_node_groups(seed)?;
-    world.set_limits(ConsensusLimits {
-        max_failover_ms: 15_000,
-        ..world.limits
-    });
     let leader = world.leader().ok_or("no leader")?;
     let [witness, restored, first, second] = [1, 2, 3, 4].map(|n| (leader + n) % 5);
     let mut copy = copy_of(&mut world, restored);
-    copy.file_id -= u64::from(is_buggy);
+    copy.file_id -= seed % 2;
+    if is_buggy {
+        world.seeded_bug = Some(|envelope| envelope.process.get_or_insert_default().last_index = u64::MAX);
+    }
+    commit(&mut world, leader, "seen by all")?;
+    world.run(SECOND / 5);
     world.isolate(&[first, second]);
     commit(&mut world, leader, "kept")?;
     world.kill(leader);
@@ -115,17 +118,116 @@ pub fn restore_a_voter(seed: u64, is_buggy: bool) -> Result<(), String> {
     restore(&mut world, restored, copy);
     world.start(restored);
     world.isolate(&[]);
-    world.run(5 * SECOND);
+    world.run(20 * SECOND);
     world.checks.violation.clone().map_or(Ok(()), Err)?;
+    let is_taken_over = seed % 4 >= 2;
+    if is_taken_over {
+        world.take_over(first);
+        world.until(3 * SECOND, "a leader after the takeover", |world| {
+            world.leader().is_some()
+        })?;
+    }
     world.start(leader);
     world.start(witness);
+    commit(&mut world, restored, "after")?;
+    let wanted = if is_taken_over { "after" } else { "kept" };
     world.until(5 * SECOND, "all nodes have the entry", |world| {
         (0..5).all(|n| {
             world
                 .engine(n)
-                .is_some_and(|engine| engine.state().settings.contains_key("kept"))
+                .is_some_and(|engine| engine.state().settings.contains_key(wanted))
         })
     })?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Restores all nodes from copies of different ages, some of which are volume snapshots. The cluster must serve again
+/// without an operator.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn restore_all_nodes(seed: u64) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let mut copies = Vec::new();
+    for node in 0..5 {
+        commit(&mut world, node, &format!("s{node}"))?;
+        let mut copy = copy_of(&mut world, node);
+        copy.file_id -= world.random.random_range(0..2);
+        copies.push(copy);
+    }
+    // The cluster goes back in time as a whole.
+    world.checks.off = true;
+    for (node, copy) in copies.into_iter().enumerate() {
+        restore(&mut world, node, copy);
+    }
+    (0..5).for_each(|node| world.start(node));
+    wait_until_healthy(&mut world)
+}
+
+/// Kills the leader, and starts a copy of a primary before a new leader has heard from that primary. The copy must be
+/// refused. With an odd seed, the copy is a volume snapshot.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn start_a_copy_during_an_election(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    world.run(SECOND);
+    let leader = world.leader().ok_or("no leader")?;
+    let original = usize::from(leader == 0);
+    let mut files = copy_of(&mut world, original);
+    files.file_id -= seed % 2;
+    if is_buggy {
+        world.seeded_bug = Some(|envelope| envelope.process.get_or_insert_default().is_unconfirmed = false);
+    }
+    let copy = world.add();
+    restore(&mut world, copy, files);
+    // The original misses the election, but is back before its lease has certainly expired.
+    world.isolate(&[original]);
+    world.kill(leader);
+    let micros = world.random.random_range(0..SECOND / 4);
+    world.run(micros);
+    world.start(copy);
+    world.run(SECOND / 2 - micros);
+    // The original cannot refuse the copy itself.
+    world.network.cut = [(copy, original)].into();
+    world.run(3 * SECOND);
+    let halted = |node| world.engine(node).and_then(|engine| engine.status().halted);
+    if halted(original).is_some() || !world.has_lease(original) {
+        return Err("the original was displaced".into());
+    }
+    // Only a leader that the copy reaches can refuse it.
+    if world.leader() != Some(original) && !matches!(halted(copy), Some(HaltReason::Copy(_))) {
+        return Err("the copy was not refused".into());
+    }
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Cuts off a primary without replicas, so that a copy takes its place. As soon as the copy has a lease, the leader dies
+/// and the original returns. The two must never have leases at the same time.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn return_during_an_election(seed: u64) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    let (node, node_group) = (world.id(4), NodeGroupId::from_bytes([4; 20]));
+    world.propose(4, ClusterEntry::Detach { node, node_group });
+    world.run(SECOND);
+    let (original, files, copy) = (1, copy_of(&mut world, 1), world.add());
+    restore(&mut world, copy, files);
+    world.isolate(&[original]);
+    world.start(copy);
+    world.until(5 * SECOND, "the copy has a lease", |world| world.has_lease(copy))?;
+    let leader = world.leader().ok_or("no leader")?;
+    world.kill(leader);
+    world.network.cut = [(copy, original), (original, copy)].into();
+    // A new leader hears from the original first.
+    world.network.cut.extend((0..5).map(|node| (copy, node)));
+    for _ in 0..3000 {
+        world.run(SECOND / 1000);
+        if world.has_lease(original) && world.has_lease(copy) {
+            return Err("two processes of one node have leases".into());
+        }
+    }
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 

@@ -663,6 +663,7 @@ impl World {
                 | ConsensusEvent::Excluded(_)
                 | ConsensusEvent::Confirmed
                 | ConsensusEvent::Restored
+                | ConsensusEvent::Abstaining
                 | ConsensusEvent::Readable(_)
                 | ConsensusEvent::JoinUnanswered { .. }
                 | ConsensusEvent::Offer { .. } => {}

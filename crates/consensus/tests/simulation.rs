@@ -158,6 +158,33 @@ fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
 }
 
 #[test]
+fn a_copy_that_starts_during_an_election_does_not_displace_its_original() {
+    check_with_seeded_bug(
+        20,
+        simulation::copies::start_a_copy_during_an_election,
+        "displaced",
+    );
+}
+
+#[test]
+fn a_replaced_original_gets_no_lease_beside_its_copy() {
+    for seed in 1..=10 {
+        assert_eq!(
+            simulation::copies::return_during_an_election(seed),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_cluster_that_is_restored_as_a_whole_serves_again() {
+    for seed in 1..=8 {
+        assert_eq!(simulation::copies::restore_all_nodes(seed), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
 fn a_slot_has_one_owner_while_leases_grow_and_shrink() {
     check_with_seeded_bug(8, simulation::slow::partition_while_leases_change, "both serve");
 }

@@ -63,11 +63,15 @@ impl ConsensusEngine {
             self.handle_own_id(envelope.process.unwrap_or_default(), &endpoint);
             return Ok(());
         }
-        if !self.accepts_process(&envelope, &endpoint) {
+        if !self.accepts_log(&envelope, &endpoint) {
+            return Ok(());
+        }
+        let may_be_copy = self.may_be_copy(&envelope, &endpoint);
+        if !self.accepts_process(&envelope, &endpoint, may_be_copy) {
             return Ok(());
         }
         // The leader has just checked the sender, but the other nodes cannot.
-        let may_be_copy = self.leadership.is_none() && self.may_be_copy(&envelope);
+        let may_be_copy = may_be_copy && self.leadership.is_none();
         let room = self.members.contains_key(&from) || self.learned.len() < 2 * MAX_NODES;
         // Learn the sender's address only from direct messages, not from relayed ones.
         if !self.relays.is_handling() && !may_be_copy {
@@ -101,6 +105,7 @@ impl ConsensusEngine {
             leadership.reached(from, self.clock.patient.saturating_sub(envelope.silence_ms));
         }
         match payload {
+            Payload::Raft(message) if may_be_copy && wire::is_about_votes(&message) => Ok(()),
             Payload::Raft(message) => self.receive_raft(&envelope, message),
             Payload::Status(status) => {
                 self.handle_status(from, &status);

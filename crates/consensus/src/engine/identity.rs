@@ -9,20 +9,27 @@
 //! otherwise, the known process keeps running   a copy: refused
 //! ```
 //!
+//! A new leader knows no process yet, and neither do the voters that elect it. They ignore a process that may be a copy
+//! until its original has had time to make itself heard.
+//!
 //! An old copy of the log lacks entries and votes that other nodes rely on. A node whose log file is a copy therefore
-//! *abstains* from elections until it has caught up with a leader, or knows the logs of all other voters.
+//! *abstains* from elections until it has caught up with a leader, or knows the logs of all other voters. The node
+//! recognizes a copy by the file's ID, or learns from another node that its log was once longer.
 //!
 //! Must not know: leases, data.
 
 use std::collections::BTreeMap;
 
-use holdfast_topology::state::Endpoint;
+use holdfast_topology::state::{ClusterEntry, ClusterState, Endpoint, Node};
 use holdfast_topology::{BusAddress, RaftId};
 
 use super::proposals::incarnation_of;
 use super::{ConsensusEngine, ConsensusEvent, HaltReason};
 use crate::codec::{self, Malformed};
 use crate::proto::{self, envelope::Payload};
+
+/// Interval at which a node reports that it abstains, in ticks.
+const ABSTENTION_REPORT_TICKS: u64 = 80;
 
 /// The identity of this process.
 #[derive(Debug)]
@@ -35,6 +42,10 @@ pub(super) struct Identity {
     file_id: u64,
     /// While the file is such a copy: the term and index of the last log entry of each voter that has reported them.
     logs: BTreeMap<RaftId, (u64, u64)>,
+    /// Time of the last message from each member's original process, on the `patient` clock.
+    originals: BTreeMap<RaftId, u64>,
+    /// The highest committed index that each voter is known to have had on disk.
+    stored: BTreeMap<RaftId, u64>,
 }
 
 /// The leader's record of the process that it accepts as a member.
@@ -58,8 +69,33 @@ impl Identity {
             is_confirmed: false,
             file_id,
             logs: BTreeMap::new(),
+            originals: BTreeMap::new(),
+            stored: BTreeMap::new(),
         }
     }
+
+    /// Forgets a node that has left the cluster.
+    pub(super) fn forget(&mut self, member: RaftId) {
+        self.originals.remove(&member);
+        self.stored.remove(&member);
+    }
+}
+
+/// Returns the highest restart counter of a member that the state records, or 0 if there is none.
+fn used_restart_counter(state: &ClusterState, node: &Node) -> u64 {
+    let led = state
+        .node_group_of(node.id)
+        .filter(|group| group.primary == node.id);
+    let proposed = state
+        .windows
+        .get(&node.raft_id)
+        .map(|window| incarnation_of(window.last));
+    proposed.max(led.map(|group| group.incarnation)).unwrap_or(0)
+}
+
+/// Returns `true` if every future leader can tell the process with the restart counter `boot` from earlier processes.
+pub(super) fn is_on_record(state: &ClusterState, node: &Node, boot: u64) -> bool {
+    boot == 1 || state.nodes.len() == 1 || used_restart_counter(state, node) >= boot
 }
 
 impl ConsensusEngine {
@@ -70,13 +106,93 @@ impl ConsensusEngine {
             boot: self.meta.boot,
             is_unconfirmed: !self.identity.is_confirmed,
             has_copied_log: self.has_copied_log(),
+            last_index: self.raft.raft.raft_log.last_index(),
         }
     }
 
-    /// Returns `true` if the sender's address must not be remembered, because the sender may be a copy of a running node.
-    /// Without a leader every address is remembered, because the nodes may have to find each other after a move.
-    pub(super) fn may_be_copy(&self, envelope: &proto::Envelope) -> bool {
-        envelope.process.is_some_and(|process| process.is_unconfirmed) && self.leader().is_some()
+    /// Returns `true` if the sender may be a copy of a running node. Its address and its votes must then be ignored. The
+    /// doubt ends if no leader and no original is heard for a while, because the nodes may have moved or been restored.
+    pub(super) fn may_be_copy(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+        let (process, now) = (envelope.process.unwrap_or_default(), self.clock.patient);
+        let Some(node) = self.member(envelope.from) else {
+            return false;
+        };
+        let is_restart = !process.has_copied_log && BusAddress::from(&node.endpoint) == at.into();
+        let is_replaced = process.boot < used_restart_counter(&self.state, node);
+        if !is_replaced && (is_restart || !process.is_unconfirmed) {
+            self.identity.originals.insert(envelope.from, now);
+            return false;
+        }
+        // A node that has lost its leader turns to all voters well within the fence time.
+        let heard = self.identity.originals.get(&envelope.from).copied().unwrap_or(0);
+        now < heard.max(self.contact.last_contact) + self.timing.fence_ms
+    }
+
+    fn member(&self, raft_id: RaftId) -> Option<&Node> {
+        self.state.nodes.get(self.members.get(&raft_id)?)
+    }
+
+    /// Returns `false` if the message must be ignored, because its sender has an old log and does not know it yet.
+    pub(super) fn accepts_log(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+        let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
+        let is_old = |node| {
+            process.boot <= used_restart_counter(&self.state, node)
+                || self
+                    .identity
+                    .stored
+                    .get(&from)
+                    .is_some_and(|index| process.last_index < *index)
+        };
+        if !process.is_unconfirmed || process.has_copied_log || !self.member(from).is_some_and(is_old) {
+            return true;
+        }
+        let refusal = proto::Refusal {
+            process: process.id,
+            has_old_log: true,
+            ..proto::Refusal::default()
+        };
+        self.reply_at(from, at, Payload::Refusal(refusal));
+        false
+    }
+
+    /// Returns how much of the committed log each voter has acknowledged to this leader.
+    pub(super) fn stored_indexes(&self) -> Vec<proto::StoredIndex> {
+        let raft = &self.raft.raft;
+        let stored = self.state.voters().filter_map(|node| {
+            let index = raft.prs().get(node.raft_id)?.matched.min(raft.raft_log.committed);
+            Some(proto::StoredIndex {
+                voter: node.raft_id,
+                index,
+            })
+        });
+        stored.collect()
+    }
+
+    /// Remembers the result of a leader's [`ConsensusEngine::stored_indexes`].
+    pub(super) fn note_stored(&mut self, stored: &[proto::StoredIndex]) {
+        for stored in stored
+            .iter()
+            .filter(|stored| self.members.contains_key(&stored.voter))
+        {
+            let known = self.identity.stored.entry(stored.voter).or_default();
+            *known = stored.index.max(*known);
+        }
+    }
+
+    pub(super) fn tick_identity(&mut self) {
+        if self.ticks.is_multiple_of(ABSTENTION_REPORT_TICKS) && self.leader().is_none() && self.lacks_logs()
+        {
+            self.out.events.push(ConsensusEvent::Abstaining);
+        }
+        // Any proposal records the restart counter, which a restarted primary needs for its first lease.
+        let primary = self
+            .member(self.meta.raft_id)
+            .filter(|node| self.state.is_primary(node.id));
+        if primary.is_some_and(|node| !is_on_record(&self.state, node, self.meta.boot))
+            && self.proposals.len() == 0
+        {
+            self.proposals.add(None, ClusterEntry::Barrier, self.ticks);
+        }
     }
 
     /// Handles a message whose sender has this node's own Raft ID. If the sender is this process, the message went to an
@@ -90,7 +206,12 @@ impl ConsensusEngine {
     }
 
     /// Returns `false` if this node leads and must ignore the message, because it accepts another process as the sender.
-    pub(super) fn accepts_process(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+    pub(super) fn accepts_process(
+        &mut self,
+        envelope: &proto::Envelope,
+        at: &Endpoint,
+        may_be_copy: bool,
+    ) -> bool {
         let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
         let Some(leadership) = self
             .leadership
@@ -109,8 +230,10 @@ impl ConsensusEngine {
             rival: None,
         };
         let Some(known) = leadership.processes.get_mut(&from) else {
-            leadership.processes.insert(from, newest);
-            return true;
+            if !may_be_copy {
+                leadership.processes.insert(from, newest);
+            }
+            return !may_be_copy;
         };
         if known.process.id == process.id {
             if process.boot < known.process.boot {
@@ -163,17 +286,7 @@ impl ConsensusEngine {
             true => self.own_process(),
             false => self.leadership.as_ref()?.processes.get(&from)?.process,
         };
-        let node = self.state.node_of_raft(from)?;
-        let led = self
-            .state
-            .node_group_of(node.id)
-            .filter(|group| group.primary == node.id);
-        let proposed = self
-            .state
-            .windows
-            .get(&from)
-            .map(|window| incarnation_of(window.last));
-        let used = proposed.max(led.map(|group| group.incarnation)).unwrap_or(0);
+        let used = used_restart_counter(&self.state, self.member(from)?);
         if process.boot > used || (process.boot == used && !process.is_unconfirmed) {
             return Some(process.id);
         }
@@ -182,7 +295,7 @@ impl ConsensusEngine {
             min_boot: used.saturating_add(1),
             // The status may have been delayed, and the process may have used its own counter in the meantime.
             only_if_unconfirmed: process.boot == used,
-            original: None,
+            ..proto::Refusal::default()
         };
         match from == self.meta.raft_id {
             true => self.raise_restart_counter(refusal.min_boot),
@@ -211,6 +324,13 @@ impl ConsensusEngine {
         if refusal.original.is_some() {
             let original = codec::decode_endpoint(refusal.original.as_ref())?;
             self.halt(HaltReason::Copy(format!("{}:{}", original.ip, original.port)));
+        } else if refusal.has_old_log {
+            // A confirmed process has received the answer to a delayed message.
+            if !self.identity.is_confirmed && !self.has_copied_log() {
+                self.meta.file_id = !self.identity.file_id;
+                self.persist_meta(false);
+                self.out.events.push(ConsensusEvent::Restored);
+            }
         } else if refusal.min_boot > u32::MAX.into() {
             return Err(Malformed("restart counter"));
         } else if refusal.min_boot > self.meta.boot
@@ -259,17 +379,18 @@ impl ConsensusEngine {
         }
     }
 
+    /// Returns `true` if this node abstains from all elections, because it does not know the log of some voter.
+    pub(super) fn lacks_logs(&self) -> bool {
+        self.abstains((u64::MAX, u64::MAX))
+    }
+
     /// Returns `true` if this node must not help to elect a candidate whose log ends with the given term and index.
     ///
-    /// Every entry that a copy has lost is in the log of another voter, so the newest of their logs is complete. The
-    /// node waits for missing voters only for the longest failover time, because they may never return.
+    /// Every entry that a copy has lost is in the log of another voter, so the newest of their logs is complete. If a
+    /// voter never returns, an operator must end the wait (see `recovery`).
     pub(super) fn abstains(&self, log: (u64, u64)) -> bool {
-        if !self.has_copied_log() {
-            return false;
-        }
-        let may_wait = self.clock.patient < self.limits.max_failover_ms.max(self.timing.failover_ms);
         let mut others = self.state.voters().filter(|node| node.id != self.meta.node);
-        may_wait
+        self.has_copied_log()
             && others.any(|node| {
                 self.identity
                     .logs

@@ -227,6 +227,8 @@ pub enum ConsensusEvent {
     Confirmed,
     /// This node has learned that its files are older than what the cluster has seen of it.
     Restored,
+    /// There is no leader, and this node does not vote because its log is a copy and some voters are missing.
+    Abstaining,
     /// The failover time has adapted to this value, in milliseconds.
     FailoverTime(u64),
     /// The nodes that the leader considers dead.

@@ -234,7 +234,7 @@ impl ConsensusEngine {
             self.send_greeting(address.clone(), greeting, false);
         }
         if cluster == self.meta.cluster {
-            if !self.may_be_copy(envelope) {
+            if !self.may_be_copy(envelope, endpoint) {
                 self.learned.insert(envelope.from, endpoint.clone());
             }
             self.met(&address, node);

@@ -19,7 +19,7 @@ use holdfast_topology::state::{ClusterEntry, ClusterState, FailoverKind, Node, N
 use holdfast_topology::{NodeGroupId, NodeId, RaftId};
 
 use super::ConsensusEvent;
-use super::identity::AcceptedProcess;
+use super::identity::{AcceptedProcess, is_on_record};
 use super::serving::Loss;
 use super::timing::Timing;
 use crate::{codec, proto};
@@ -254,6 +254,12 @@ impl Leadership {
         let process = self.processes.get(&node.raft_id);
         let restart_index = process.map_or(state.index, |process| process.accepted_index);
         if !evidence.has_data_of(node_group) && status.applied < restart_index {
+            return false;
+        }
+        // The earlier process may still run behind a partition. Its lease must have expired, and no later leader may
+        // grant it another.
+        let is_only_process = now >= self.fence_until && is_on_record(state, node, status.boot);
+        if !evidence.has_data_of(node_group) && !is_only_process {
             return false;
         }
         if !evidence.has_data_of(node_group) && self.elect(state, node_group, now, timing) != Verdict::Resume

@@ -184,6 +184,11 @@ impl ConsensusEngine {
             }
             return;
         };
+        let stored = if node.voter {
+            self.stored_indexes()
+        } else {
+            Vec::new()
+        };
         let (Some(leadership), Some(process)) = (&mut self.leadership, process) else {
             return;
         };
@@ -216,6 +221,7 @@ impl ConsensusEngine {
             down: if news { leadership.down.clone() } else { Vec::new() },
             applied: self.state.index,
             applied_by_all: self.applied_by_all,
+            stored,
             readable: if news {
                 leadership.readable.clone()
             } else {
@@ -263,6 +269,7 @@ impl ConsensusEngine {
                     .granted(grant.sent + grant.lease_ms, grant.node_group_epoch);
             }
         }
+        self.note_stored(&grant.stored);
         self.view_stale |= self.serving.safe_up_to(grant.safe_index);
     }
 

@@ -368,6 +368,7 @@ impl ConsensusEngine {
         self.step_down_if_stuck();
         self.lead();
         self.announce_profile();
+        self.tick_identity();
         self.tick_proposals();
         self.tick_joining();
         self.tick_census();

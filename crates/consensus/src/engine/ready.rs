@@ -302,7 +302,10 @@ impl ConsensusEngine {
                     // CLUSTER MEET waits until every member has reported that it knows the new node.
                     self.status_due = true;
                 }
-                ClusterChange::Left(_, raft_id) => drop(self.members.remove(raft_id)),
+                ClusterChange::Left(_, raft_id) => {
+                    self.members.remove(raft_id);
+                    self.identity.forget(*raft_id);
+                }
                 ClusterChange::Role(id) => {
                     // If this node has changed groups, mark its data as not ready, because the data still belongs to
                     // the previous group.

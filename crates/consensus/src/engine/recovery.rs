@@ -48,12 +48,12 @@ pub(super) struct Census {
     token: Token,
     /// Number of ticks for which no known node has had a leader.
     ticks: u64,
-    /// Term and index of the last log entry of each node that has answered.
-    log_ends: BTreeMap<RaftId, (u64, u64)>,
+    /// The answers, by sender.
+    log_ends: BTreeMap<RaftId, LogEnd>,
 }
 
 impl Census {
-    fn restart(&mut self) -> BTreeMap<RaftId, (u64, u64)> {
+    fn restart(&mut self) -> BTreeMap<RaftId, LogEnd> {
         self.ticks = 0;
         std::mem::take(&mut self.log_ends)
     }
@@ -91,17 +91,19 @@ impl ConsensusEngine {
             return;
         }
         let mut log_ends = census.restart();
-        log_ends.insert(me, (own.term, own.index));
-        if self
-            .raft
-            .raft
-            .prs()
-            .has_quorum(&log_ends.keys().copied().collect())
-        {
+        log_ends.insert(me, own);
+        let voting = log_ends
+            .iter()
+            .filter(|(_, end)| !end.abstains)
+            .map(|(id, _)| *id);
+        if self.raft.raft.prs().has_quorum(&voting.collect()) {
             return; // an election will restore the cluster without risk
         }
         // Break ties by ID, so that requests on several nodes choose the same node.
-        match log_ends.into_iter().max_by_key(|(id, end)| (*end, *id)) {
+        match log_ends
+            .into_iter()
+            .max_by_key(|(id, end)| (end.term, end.index, *id))
+        {
             Some((newest, _)) if newest != me => self.send_step(newest, Step::Lead(Lead {})),
             Some(_) | None => self.lead_alone(),
         }
@@ -121,7 +123,7 @@ impl ConsensusEngine {
         ) {
             (Step::Ask(_), _) => self.send_step(from, Step::LogEnd(self.log_end())),
             (Step::LogEnd(end), Some(census)) if end.has_leader => drop(census.restart()),
-            (Step::LogEnd(end), Some(census)) => drop(census.log_ends.insert(from, (end.term, end.index))),
+            (Step::LogEnd(end), Some(census)) => drop(census.log_ends.insert(from, end)),
             (Step::LogEnd(_), None) => {}
             (Step::Lead(_), _) => self.lead_alone(),
         }
@@ -157,6 +159,7 @@ impl ConsensusEngine {
             term: log.last_term(),
             index: log.last_index(),
             has_leader: self.leader().is_some(),
+            abstains: self.lacks_logs(),
         }
     }
 

@@ -185,6 +185,19 @@ pub(crate) fn is_answer_to_leader(message: &proto::RaftMessage) -> bool {
     )
 }
 
+/// Returns `true` if the message asks for a vote or answers such a request.
+pub(crate) fn is_about_votes(message: &proto::RaftMessage) -> bool {
+    matches!(
+        kind(message.kind),
+        Some(
+            MessageType::MsgRequestVote
+                | MessageType::MsgRequestVoteResponse
+                | MessageType::MsgRequestPreVote
+                | MessageType::MsgRequestPreVoteResponse
+        )
+    )
+}
+
 fn kind_number(kind: MessageType) -> Option<u32> {
     KINDS
         .iter()

@@ -276,6 +276,15 @@ impl Driver {
             ConsensusEvent::Restored => tracing::warn!(
                 "This node's cluster-config-file is older than what the cluster has seen of this node. Catching up"
             ),
+            ConsensusEvent::Abstaining => {
+                if self.shared.notices.due("abstaining") {
+                    tracing::warn!(
+                        "This node does not vote, because its cluster-config-file is a copy and may lack changes that \
+                         only the unreachable voters have. Start all voters. If some are lost, send CLUSTER FAILOVER \
+                         TAKEOVER to one node"
+                    );
+                }
+            }
             ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
             ConsensusEvent::FailoverTime(ms) => {
                 if self
