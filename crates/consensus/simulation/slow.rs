@@ -121,15 +121,36 @@ pub fn partition_while_leases_change(seed: u64, is_buggy: bool) -> Result<(), St
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
-/// Checks that one long stall of each node does not slow down a later failover.
+/// Injects an outage every five seconds. Depending on the seed, the leader is killed, or a primary stalls, is isolated or
+/// loses its link to the leader. The failover time must not grow.
 ///
 /// # Errors
 /// Returns a description of the check that failed.
-pub fn single_stalls(seed: u64) -> Result<(), String> {
+pub fn repeated_outages(seed: u64) -> Result<(), String> {
     let mut world = adaptive_cluster(seed)?;
-    for node in 0..5 {
-        world.pause(node, 2 * SECOND);
-        world.run(3 * SECOND);
+    for round in 0..10 {
+        let leader = world.leader().ok_or("no leader")?;
+        let primary = world.server_of(16383).ok_or("no primary")?;
+        let micros = world.random.random_range(SECOND / 5..2 * SECOND);
+        match seed % 4 {
+            0 => world.kill(leader),
+            1 => world.pause(primary, micros),
+            2 => world.isolate(&[primary]),
+            _ => world.network.cut = [(leader, primary), (primary, leader)].into(),
+        }
+        world.run(micros);
+        world.network.cut.clear();
+        if !world.alive(leader) {
+            world.start(leader);
+        }
+        world.run(5 * SECOND - micros);
+        let leader = world.leader().and_then(|node| world.engine(node));
+        let failover_ms = leader.ok_or("no leader")?.timing().failover_ms;
+        if failover_ms > 1000 {
+            return Err(format!(
+                "the failover time is {failover_ms} ms after round {round}"
+            ));
+        }
     }
     fail_over(&mut world, SECOND)
 }

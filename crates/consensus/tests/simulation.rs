@@ -198,8 +198,8 @@ fn timing_follows_the_network() {
 }
 
 #[test]
-fn single_stalls_do_not_slow_down_failovers() {
-    for seed in 1..=3 {
-        assert_eq!(simulation::slow::single_stalls(seed), Ok(()), "seed {seed}");
+fn repeated_outages_do_not_slow_down_failovers() {
+    for seed in 1..=6 {
+        assert_eq!(simulation::slow::repeated_outages(seed), Ok(()), "seed {seed}");
     }
 }

@@ -17,8 +17,10 @@ use crate::proto;
 const PERIOD_TICKS: u64 = 10;
 /// Number of periods that are remembered.
 const REMEMBERED_PERIODS: usize = 120;
-/// A delay counts only if it occurred in this many periods. A single outage therefore does not slow later failovers.
-const MIN_PERIODS: usize = 3;
+/// A delay counts only if it occurred in `MIN_PERIODS` of `WINDOW_PERIODS` consecutive periods. An outage affects one or
+/// two periods however long it lasts, so outages that are seconds apart do not slow later failovers.
+const MIN_PERIODS: usize = 4;
+const WINDOW_PERIODS: usize = 16;
 /// Interval at which the leader may halve the failover time, in ticks.
 const SHRINK_TICKS: u64 = 200;
 /// Number of terms that may pass without a working leader before each further term doubles the failover time.
@@ -27,7 +29,9 @@ const FREE_TERMS: u64 = 2;
 /// A node's measurements.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The failover time that the worst delay of each past period called for, oldest first, in ms.
+    /// The failover time that the worst delay of each period in the window called for, newest first, in ms.
+    window: VecDeque<u64>,
+    /// The failover time that the window called for at the end of each remembered period, newest first, in ms.
     periods: VecDeque<u64>,
     /// The failover time that the worst delay of the current period calls for, in ms.
     worst_ms: u64,
@@ -154,12 +158,13 @@ impl ConsensusEngine {
 
 impl Pace {
     fn end_period(&mut self) {
-        if self.periods.len() == REMEMBERED_PERIODS {
-            self.periods.pop_front();
-        }
-        self.periods.push_back(std::mem::take(&mut self.worst_ms));
-        let mut periods = Vec::from(self.periods.clone());
-        periods.sort_unstable_by_key(|ms| Reverse(*ms));
-        self.needed_ms = periods.get(MIN_PERIODS - 1).copied().unwrap_or(0);
+        self.window.push_front(std::mem::take(&mut self.worst_ms));
+        self.window.truncate(WINDOW_PERIODS);
+        let mut worst = Vec::from(self.window.clone());
+        worst.sort_unstable_by_key(|ms| Reverse(*ms));
+        self.periods
+            .push_front(worst.get(MIN_PERIODS - 1).copied().unwrap_or(0));
+        self.periods.truncate(REMEMBERED_PERIODS);
+        self.needed_ms = self.periods.iter().copied().max().unwrap_or(0);
     }
 }

@@ -36,6 +36,9 @@ pub(super) const MAX_QUEUED_MESSAGES: usize = 1024;
 /// Maximum number of open HTTP/2 streams per connection. Each request in progress uses one stream.
 const MAX_STREAMS: u32 = 128;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which an unanswered ping closes an inbound connection. It only frees resources, because the sender decides
+/// when to reconnect.
+const INBOUND_TIMEOUT: Duration = Duration::from_secs(15);
 const BACK_OFF: Duration = Duration::from_millis(50);
 const MAX_BACK_OFF: Duration = Duration::from_millis(500);
 /// Timeout after which an idle connection is closed.
@@ -128,7 +131,7 @@ impl PeerSender {
                 self.peers.forget_address(&self.address);
                 return;
             };
-            let reached = connect(&self.address, &self.security, KEEPALIVE_INTERVAL).await;
+            let reached = connect(&self.address, &self.security, &self.shared, KEEPALIVE_INTERVAL).await;
             if let Err(error) = &reached {
                 let (notice, why) = (self.notice(), chain(error));
                 if self.shared.notices.due(&format!("{notice}: {why}")) {
@@ -334,7 +337,7 @@ pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<
         let server = Server::builder()
             .max_concurrent_streams(MAX_STREAMS)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(KEEPALIVE_INTERVAL));
+            .http2_keepalive_timeout(Some(INBOUND_TIMEOUT));
         let admitted = accept::admitted(listener, parts.security.clone(), Arc::clone(&shared));
         tokio::spawn(async move {
             if let Err(error) = server.serve_with_incoming(service, admitted).await {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_topology::state::ViewCell;
 use holdfast_topology::{BusAddress, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -21,11 +20,12 @@ use super::answer::{Answerer, Answering, MAX_CALL_TIMEOUT};
 use super::auth::Security;
 use super::chunks::{self, MAX_CALL_BYTES};
 use super::connect::connect;
+use super::handle::DriverShared;
 use super::notices::{chain, chain_of_status};
 use crate::proto::CallChunk;
 use crate::proto::bus_client::BusClient;
 
-/// Interval between pings, and the time after which an unanswered ping closes the connection.
+/// Interval between pings, and the shortest time after which an unanswered ping closes the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why a call failed. Each message completes the sentence "The node ...".
@@ -94,7 +94,7 @@ impl BusCalls {
         &self.runtime
     }
 
-    pub(super) fn start(security: Security, view: Arc<ViewCell>) -> std::io::Result<Self> {
+    pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> std::io::Result<Self> {
         let runtime = holdfast_threads::runtime()
             .thread_name("cluster-query")
             .enable_all()
@@ -106,10 +106,10 @@ impl BusCalls {
             runtime.shutdown_background();
         })?;
         Ok(Self {
-            answering: Arc::new(Answering::new(Arc::clone(&view), handle.clone())),
+            answering: Arc::new(Answering::new(Arc::clone(&shared.view), handle.clone())),
             connections: Arc::new(CallConnections {
                 security,
-                view,
+                shared,
                 open: Mutex::default(),
             }),
             runtime: handle,
@@ -128,14 +128,14 @@ type SharedClient = Arc<OnceCell<BusClient<Channel>>>;
 /// The sending side of calls: one connection for each address.
 struct CallConnections {
     security: Security,
-    view: Arc<ViewCell>,
+    shared: Arc<DriverShared>,
     open: Mutex<BTreeMap<BusAddress, SharedClient>>,
 }
 
 impl CallConnections {
     async fn call(&self, node: NodeId, request: Bytes, deadline: Instant) -> Result<Vec<u8>, Status> {
         chunks::check_size(request.len())?;
-        let view = self.view.get();
+        let view = self.shared.view.get();
         let node = view.state.nodes.get(&node);
         let node = node.ok_or_else(|| Status::not_found("it has left the cluster"))?;
         let address = BusAddress::from(&node.endpoint);
@@ -172,7 +172,7 @@ impl CallConnections {
         if let Some(client) = open.get(address) {
             return Arc::clone(client);
         }
-        let view = self.view.get();
+        let view = self.shared.view.get();
         let nodes = || view.state.nodes.values();
         if open.len() >= view.state.nodes.len() {
             open.retain(|address, _| nodes().any(|node| BusAddress::from(&node.endpoint) == *address));
@@ -181,7 +181,7 @@ impl CallConnections {
     }
 
     async fn open(&self, address: &BusAddress) -> Result<BusClient<Channel>, Status> {
-        let connected = connect(address, &self.security, KEEPALIVE_INTERVAL).await;
+        let connected = connect(address, &self.security, &self.shared, KEEPALIVE_INTERVAL).await;
         connected.map_err(|error| Status::unavailable(chain(&error)))
     }
 }
