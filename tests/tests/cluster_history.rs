@@ -240,6 +240,24 @@ fn a_primary_whose_disk_hangs_is_replaced() -> Result<()> {
 }
 
 #[test]
+fn a_primary_says_why_writes_wait_while_most_disks_hang() -> Result<()> {
+    let shard = Shard::start(&[AOF, ("appendfsync", "always"), ("cluster-failover-time", "6000")])?;
+    let hang = |node: &Node| Failing::begin(node.server()?, "fsync,fdatasync", None, "delay_enter=20s");
+    let _hung = [hang(&shard.replica)?, hang(&shard.voter)?];
+    let mut writer = shard.primary.connect()?;
+    writer.send(&["SET", "other", "1"])?;
+    wait_until("the primary says why", || {
+        let info = shard.primary.text(&["CLUSTER", "INFO"])?;
+        Ok(info.contains("cluster_write_wait_reason:") && shard.primary.log().contains("Writes are waiting"))
+    })?;
+    shard
+        .primary
+        .text(&["CONFIG", "SET", "replication-acks", "none"])?;
+    ensure!(shard.primary.call(&["SET", "k", "second"])? == Reply::ok());
+    Ok(())
+}
+
+#[test]
 fn a_primary_with_an_endless_script_is_replaced() -> Result<()> {
     let shard = Shard::start(&[("busy-reply-threshold", "100")])?;
     let mut runner = shard.primary.connect()?;

@@ -363,6 +363,9 @@ pub struct Status {
     pub last_term: u64,
     #[prost(uint64, tag = "42")]
     pub last_index: u64,
+    /// a write to its Raft log has been pending for the failover time
+    #[prost(bool, tag = "43")]
+    pub is_disk_stuck: bool,
 }
 /// The leader's answer to a Status.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_consensus::engine::ConsensusInput;
+use holdfast_consensus::proto::envelope::Payload;
 use holdfast_topology::SlotSet;
 use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
@@ -239,6 +240,39 @@ pub fn hang_the_leaders_disk(seed: u64) -> Result<(), String> {
     world.propose(leader, ClusterEntry::Barrier);
     world.until(SECOND / 2, "another one leads", |world| {
         world.leader().is_some_and(|now| now != leader)
+    })?;
+    world.checks.violation.clone().map_or(Ok(()), Err)
+}
+
+/// Hangs the disks of three to five voters, and kills a replica. Nothing can be committed, but every primary must keep its
+/// lease. With `is_buggy`, the leader does not learn that the disks hang.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn hang_most_disks(seed: u64, is_buggy: bool) -> Result<(), String> {
+    let mut world = two_node_groups(seed)?;
+    if is_buggy {
+        world.seeded_bug = Some(|envelope| {
+            if let Some(Payload::Status(status)) = &mut envelope.payload {
+                status.is_disk_stuck = false;
+            }
+        });
+    }
+    let mut nodes: Vec<usize> = (0..5).collect();
+    nodes.shuffle(&mut world.random);
+    for node in &nodes[..3 + seed as usize % 3] {
+        world.fill_disk(*node);
+    }
+    let replica = if world.leader() == Some(2) { 3 } else { 2 };
+    world.kill(replica);
+    if let Ok(micros) = world.until(15 * SECOND, "an outage", |world| !all_served(world)) {
+        return Err(format!("a slot is not served after {} ms", micros / 1000));
+    }
+    (0..5).for_each(|node| world.free_disk(node));
+    world.start(replica);
+    world.run(SECOND);
+    world.until(10 * SECOND, "the cluster recovered", |world| {
+        all_served(world) && is_whole(world)
     })?;
     world.checks.violation.clone().map_or(Ok(()), Err)
 }

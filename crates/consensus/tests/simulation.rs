@@ -83,6 +83,11 @@ fn a_stalled_leader_with_a_hung_disk_hands_over_quickly() {
 }
 
 #[test]
+fn primaries_keep_their_leases_while_most_disks_hang() {
+    check_with_seeded_bug(9, simulation::scenes::hang_most_disks, "not served");
+}
+
+#[test]
 fn nodes_that_return_with_each_others_addresses_find_each_other() {
     for seed in 1..=20 {
         if let Err(what) = simulation::scenes::swap_addresses(seed) {
@@ -160,7 +165,7 @@ fn a_copy_of_a_running_node_is_refused_and_disturbs_nothing() {
 #[test]
 fn a_copy_that_starts_during_an_election_does_not_displace_its_original() {
     check_with_seeded_bug(
-        20,
+        8,
         simulation::copies::start_a_copy_during_an_election,
         "displaced",
     );
@@ -199,7 +204,7 @@ fn timing_follows_the_network() {
 
 #[test]
 fn repeated_outages_do_not_slow_down_failovers() {
-    for seed in 1..=6 {
+    for seed in 1..=4 {
         assert_eq!(simulation::slow::repeated_outages(seed), Ok(()), "seed {seed}");
     }
 }

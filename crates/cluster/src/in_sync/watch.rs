@@ -26,6 +26,12 @@ use super::rule::{Due, InSyncLimits, Replica, Rule};
 use super::{connected, declines_promotion};
 use crate::{Cluster, history};
 
+/// Writes count as blocked once they have waited this long for the removal of a replica, in ms.
+const BLOCKED_AFTER_MS: u64 = 2000;
+/// Explains blocked writes in the log and in INFO.
+const BLOCKED_REASON: &str = "a replica does not acknowledge and its removal from the in-sync set is not committed. Most \
+    voters are unreachable or their disks hang. Repair them or set replication-acks to none";
+
 /// Tracks the replicas that must acknowledge a write before the client gets its reply.
 #[derive(Debug, Default)]
 pub struct Watch(Mutex<Inner>);
@@ -39,6 +45,10 @@ struct Inner {
     rule: Rule,
     /// True while a proposal is in flight.
     is_proposing: bool,
+    /// The time since which writes have been waiting for the removal of a replica, from `monotonic_ms`.
+    removing_since_ms: Option<u64>,
+    /// True once that wait has lasted for [`BLOCKED_AFTER_MS`].
+    is_blocked: bool,
     /// True if `replication-acks` is `in-sync`.
     holds_replies: bool,
     /// The value of `min-in-sync-replicas`.
@@ -72,6 +82,11 @@ impl Watch {
     /// Returns the number of replicas that are always slow.
     pub fn slow(&self) -> usize {
         self.0.lock().rule.slow().count()
+    }
+
+    /// Returns the reason why writes get no replies, if they wait for a replica that cannot be removed.
+    pub fn blocked_reason(&self) -> Option<&'static str> {
+        self.0.lock().is_blocked.then_some(BLOCKED_REASON)
     }
 
     /// Returns the offset that a replica has acknowledged. Returns `Some` only for replicas that are in the in-sync set
@@ -201,6 +216,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     inner.follow(cluster, &view);
     inner.publish(cluster);
     inner.rule.note_answered(cluster.engine.log.extent().end);
+    inner.note_removals(cluster, &due.remove);
     if inner.on_time().count() < inner.least {
         cluster.engine.gate.disconnect_waiting();
     }
@@ -331,6 +347,24 @@ impl Inner {
             cluster.engine.log.last_change_offset(),
         );
         self.rule.step(clock_ms, end, limits, &replicas)
+    }
+
+    /// Updates `is_blocked` from the replicas whose removal is due, and logs when it becomes true.
+    fn note_removals(&mut self, cluster: &Cluster, due: &[NodeId]) {
+        let (now_ms, end) = (
+            holdfast_topology::monotonic_ms(),
+            cluster.engine.log.last_change_offset(),
+        );
+        let delays_writes = |awaited: &Awaited| awaited.received < end && due.contains(&awaited.node);
+        let is_waiting = self.holds_replies && self.awaited.iter().any(delays_writes);
+        self.removing_since_ms = is_waiting.then(|| self.removing_since_ms.unwrap_or(now_ms));
+        let is_blocked = self
+            .removing_since_ms
+            .is_some_and(|since| now_ms >= since + BLOCKED_AFTER_MS);
+        if is_blocked && !self.is_blocked {
+            tracing::warn!("Writes are waiting, because {BLOCKED_REASON}");
+        }
+        self.is_blocked = is_blocked;
     }
 
     /// Returns the awaited replicas, except for the overdue members.

@@ -429,6 +429,7 @@ impl ConsensusEngine {
                 0
             },
             stalled: self.is_stalled || self.stuck(self.timing.replace_voter_ms),
+            is_disk_stuck: self.stuck(self.timing.stuck_ms),
             priority: self.report.priority,
             health: self.health,
             admitted: self.serving.had_lease(node_group_epoch),

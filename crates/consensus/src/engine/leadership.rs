@@ -41,6 +41,8 @@ pub(crate) struct Evidence {
     report: DataPlaneReport,
     /// True if the node cannot answer clients, or cannot write its Raft log.
     is_stalled: bool,
+    /// True if the node's disk delays its Raft log. The node reports this long before it counts as stalled.
+    is_disk_stuck: bool,
     /// The config epoch in which the node was last granted a lease as a primary, or 0 if the node has had no lease
     /// since it started.
     admitted: u64,
@@ -208,6 +210,7 @@ impl Leadership {
             epoch: status.node_group_epoch,
             report: codec::decode_report(status),
             is_stalled: status.stalled,
+            is_disk_stuck: status.is_disk_stuck,
             admitted: if status.admitted {
                 status.node_group_epoch
             } else {
@@ -284,6 +287,7 @@ impl Leadership {
         election::elect(state, node_group, presence, now.saturating_sub(since))
     }
 
+    /// Returns the replica that can replace a running primary. There is none while the voters cannot commit a failover.
     fn in_sync_successor(
         &self,
         state: &ClusterState,
@@ -291,6 +295,13 @@ impl Leadership {
         now: u64,
         timing: &Timing,
     ) -> Option<NodeId> {
+        let can_write = |node: &&Node| {
+            let is_stuck = self.evidence.get(&node.raft_id).is_some_and(|e| e.is_disk_stuck);
+            !is_stuck && !self.presumed_dead(node.raft_id, now, timing)
+        };
+        if 2 * state.voters().filter(can_write).count() <= state.voters().count() {
+            return None;
+        }
         election::in_sync_successor(node_group, |id| self.presence(state, id, now, timing))
     }
 

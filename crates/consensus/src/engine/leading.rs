@@ -52,13 +52,18 @@ impl ConsensusEngine {
 
     /// Transfers leadership if this leader cannot write its Raft log. The other voters can still commit entries, but
     /// this node would be unable to apply them.
+    ///
+    /// The other voters must have committed an entry without this node. If their disks hang too, they cannot store their
+    /// votes, and all leases would expire for lack of a leader.
     pub(super) fn step_down_if_stuck(&mut self) {
         // If the server is stalled too, the disk has been hanging for a while, and a failover is waiting for this leader.
         let limit_ms = match self.is_stalled {
             true => 2 * self.timing.tick_ms,
             false => self.timing.stuck_ms,
         };
+        let log = &self.raft.raft.raft_log;
         if self.leadership.is_none()
+            || log.committed <= log.persisted
             || !self.ticks.is_multiple_of(timing::ELECTION_TICKS as u64)
             || !self.stuck(limit_ms)
         {

@@ -124,4 +124,6 @@ fn durability(cluster: &Cluster, view: &View, out: &mut InfoLines) {
     out.extend(
         stall.map(|why| text("cluster_stall_reason", why).help("Why this node is unable to answer clients.")),
     );
+    let blocked = cluster.in_sync.blocked_reason();
+    out.extend(blocked.map(|why| text("cluster_write_wait_reason", why).help("Why writes get no replies.")));
 }
