@@ -7,7 +7,8 @@
 //!
 //! The invariant is that every value seen by a client is on the disks of the primary and of all in-sync replicas. The
 //! committed state determines which nodes have these roles. Odd seeds use `min-in-sync-replicas 1`, with which a
-//! primary must never remove its last member. A replica that declines promotion must leave the set otherwise.
+//! primary must never remove its last member. A replica that declines promotion must leave the set otherwise. A
+//! replica that has caught up must be back at once, unless it keeps falling behind.
 //!
 //! Set `SIMULATION_SEEDS=10000` for a long run.
 
@@ -47,6 +48,8 @@ enum SeededBug {
     RemovesLastMember,
     KeepsDecliningReplica,
     PromotesBeforeApplying,
+    DelaysEveryReturn,
+    ForgetsRelapses,
 }
 
 #[derive(Default)]
@@ -79,6 +82,62 @@ struct ModelPrimary {
     replies: Vec<usize>,
     /// The number and content of the pending proposal. The number is the tick at which the proposal was created.
     proposal: Option<(u64, Due)>,
+    conduct: [Conduct; NODES],
+}
+
+/// What the simulation has seen of a replica under one primary, independently of the rule's own records.
+#[derive(Default)]
+struct Conduct {
+    /// True if the primary waited for the replica after the last step.
+    is_awaited: bool,
+    /// True if the replica was awaited and on time after the last step.
+    is_kept: bool,
+    /// True if the replica was also a member.
+    is_kept_member: bool,
+    /// The ticks at which the replica stopped being kept, each with `true` if it was a member that fell behind.
+    falls: Vec<(u64, bool)>,
+    /// True if the replica has ever been slow or declined promotion, which are other reasons to leave the set.
+    is_exempt: bool,
+}
+
+impl ModelPrimary {
+    /// Checks when replicas return to the in-sync set. `due` is the result of the rule's step at `tick`.
+    fn check_returns(&mut self, tick: u64, end: u64, replicas: &[Replica], due: &Due) -> Result<(), String> {
+        const LAG_TICKS: u64 = MAX_LAG_MS / TICK_MS;
+        let is_late = |node| due.remove.contains(&node) || self.rule.overdue().contains(&node);
+        let is_needed = replicas
+            .iter()
+            .all(|other| !other.is_member || is_late(other.node));
+        for replica in replicas {
+            let Replica { node, is_member, .. } = *replica;
+            let conduct = &mut self.conduct[(0..NODES).find(|number| id(*number) == node).unwrap()];
+            let is_awaited = is_member || self.rule.candidates().any(|candidate| candidate == node);
+            let is_kept = is_awaited && !is_late(node);
+            conduct.is_exempt |= replica.declines_promotion || self.rule.slow().any(|slow| slow == node);
+            if conduct.is_kept && !is_kept {
+                conduct.falls.push((tick, conduct.is_kept_member && is_member));
+            }
+            let was_awaited = std::mem::replace(&mut conduct.is_awaited, is_awaited);
+            (conduct.is_kept, conduct.is_kept_member) = (is_kept, is_kept && is_member);
+            if conduct.is_exempt || was_awaited || is_member {
+                continue;
+            }
+            match conduct.falls[..] {
+                [_] if !is_awaited && is_needed && replica.acked == end && end > 0 => {
+                    return Err(format!("tick {tick}: a replica has caught up, but is not back"));
+                }
+                [.., (first, true), (second, true)]
+                    if is_awaited && second < first + 10 * LAG_TICKS && tick < second + 2 * LAG_TICKS =>
+                {
+                    return Err(format!(
+                        "tick {tick}: a replica keeps falling behind, but is back at once"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
 }
 
 struct ModelProposal {
@@ -357,7 +416,24 @@ impl NodeGroupSimulation {
                 self.least
             },
         };
-        let due = primary.rule.step(self.tick * TICK_MS, end, limits, &replicas);
+        let mut shown = replicas.clone();
+        for (replica, other) in shown.iter_mut().zip((0..NODES).filter(|other| *other != me)) {
+            let conduct = &primary.conduct[other];
+            let has_just_left = conduct.falls.last().is_some_and(|(at, _)| self.tick < at + 50);
+            replica.is_connected &=
+                !(self.bug == Some(DelaysEveryReturn) && has_just_left && !conduct.is_awaited);
+        }
+        if self.bug == Some(ForgetsRelapses) && primary.rule.candidates().next().is_none() {
+            // The rule drops its records of the replicas that it is not shown.
+            let members: Vec<_> = replicas
+                .iter()
+                .filter(|replica| replica.is_member)
+                .copied()
+                .collect();
+            primary.rule.step(self.tick * TICK_MS, end, limits, &members);
+        }
+        let due = primary.rule.step(self.tick * TICK_MS, end, limits, &shown);
+        primary.check_returns(self.tick, end, &replicas, &due)?;
         let stays =
             |other: &usize| node_group.in_sync.contains(&id(*other)) && !due.remove.contains(&id(*other));
         let staying: Vec<usize> = (0..NODES).filter(stays).collect();
@@ -492,6 +568,8 @@ fn a_bug_in_any_rule_is_found() {
         RemovesLastMember,
         KeepsDecliningReplica,
         PromotesBeforeApplying,
+        DelaysEveryReturn,
+        ForgetsRelapses,
     ] {
         let seed = (0..10_000).find(|seed| NodeGroupSimulation::new(*seed, Some(bug)).run().is_err());
         println!("{bug:?}: found by seed {seed:?}");
