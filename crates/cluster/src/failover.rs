@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{in_sync, react};
-use crate::{Cluster, reshard, spread};
+use crate::{Cluster, spread};
 
 /// Interval between failover requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -178,9 +178,7 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, index_time: Durat
     let begin = Instant::now();
     let (halfway, mut until) = (begin + time / 2, begin + time);
     // A replica keeps acknowledging until it has left the in-sync set, so that no client of the primary has to wait.
-    while (!reshard::stop_batching(cluster) || in_sync::is_awaited(cluster, &cluster.view()))
-        && Instant::now() < halfway
-    {
+    while in_sync::is_awaited(cluster, &cluster.view()) && Instant::now() < halfway {
         std::thread::sleep(REQUEST_INTERVAL);
     }
     let view = cluster.view();
@@ -279,12 +277,6 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     }) else {
         return;
     };
-    // During resharding, some slots are marked as MIGRATING or IMPORTING before they start to move. A new primary would
-    // mistake these marks for real migrations. Ignore the failover request until the marks are cleared. The replica
-    // will send the request again.
-    if !reshard::stop_batching(cluster) && running.is_none() {
-        return;
-    }
     let now = running.get_or_insert_with(|| {
         tracing::warn!("Manual failover requested by replica {}.", request.to);
         cluster.replication.failover.set_log_frozen(true);

@@ -10,7 +10,7 @@
 //! form       automatic cluster formation                  convert  conversion from a Redis Cluster
 //! wide       cluster-wide users, functions, settings      search   queries and search definitions
 //! migration  moves slots with their keys                  strays   removes keys of lost slots
-//! down_reason why this node is not serving                reshard  batches CLUSTER SETSLOT changes
+//! down_reason why this node is not serving
 //! bus_access which peers may use the bus
 //! ```
 //!
@@ -29,7 +29,6 @@ mod history;
 pub mod in_sync;
 pub mod migration;
 pub mod react;
-pub mod reshard;
 mod search;
 pub mod slots;
 pub mod spread;
@@ -88,8 +87,6 @@ pub struct Cluster {
     strays: Mutex<strays::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
-    /// Key-by-key slot migrations.
-    reshard: reshard::Resharding,
     /// The scan position at which CLUSTER GETKEYSINSLOT last found keys. The next call for that slot starts there.
     pub slot_cursor: slots::SlotCursor,
     /// Maps each node that recently left the cluster to the time when it will be forgotten, in monotonic ms.
@@ -157,7 +154,6 @@ impl Cluster {
             lost: Mutex::default(),
             strays: Mutex::default(),
             migrations: migration::Migrations::default(),
-            reshard: reshard::Resharding::default(),
             slot_cursor: slots::SlotCursor::default(),
             departed: Mutex::default(),
             in_sync: in_sync::watch::Watch::default(),

@@ -27,7 +27,7 @@ use holdfast_topology::election::DataPlaneReport;
 use holdfast_topology::state::{Route, View};
 use holdfast_topology::{SLOTS, SlotSet};
 
-use super::{history, in_sync, migration, reshard, strays, wide};
+use super::{history, in_sync, migration, strays, wide};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -100,7 +100,6 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     redirect_waiters(cluster);
     in_sync::watch::refresh(cluster);
     migration::follow(cluster);
-    reshard::note_view(cluster, &view);
 }
 
 /// Starts replicating from the node group's primary, or stops replicating if this node is the primary.

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
-use super::{ApplySetting, Cluster, convert, form, group, history, in_sync, react, reshard};
+use super::{ApplySetting, Cluster, convert, form, group, history, in_sync, react};
 
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -81,7 +81,6 @@ pub fn start(
         .search
         .get_or_init(|| SearchNode::start(search, &cluster.routing, &cluster.key_moves, calls));
     *cluster.conversion.lock() = conversion.map(Arc::new);
-    cluster.routing.reserved.set_unconfirmed(true);
     react::set_limits(&cluster);
     form::warn(&cluster);
     follow(&cluster, changed)?;
@@ -153,7 +152,6 @@ fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
         let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
             return; // cron also applies the view, only later
         };
-        runtime.spawn(reshard::commit_in_background(Arc::clone(&cluster)));
         runtime.block_on(async {
             let mut member_key = MemberKey::new(&cluster);
             let manual_failover = &cluster.manual_failover;

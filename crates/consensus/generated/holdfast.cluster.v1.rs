@@ -560,7 +560,7 @@ pub struct Profile {
 pub struct Entry {
     #[prost(
         oneof = "entry::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41, 70, 71"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 50, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 27, 40, 41, 70, 71"
     )]
     pub kind: ::core::option::Option<entry::Kind>,
 }
@@ -746,21 +746,6 @@ pub mod entry {
         #[prost(string, tag = "1")]
         pub node: ::prost::alloc::string::String,
     }
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Reshard {
-        #[prost(message, optional, tag = "1")]
-        pub own: ::core::option::Option<super::Fence>,
-        #[prost(message, optional, tag = "2")]
-        pub partner: ::core::option::Option<super::Fence>,
-        #[prost(bool, tag = "3")]
-        pub is_source: bool,
-        #[prost(uint32, repeated, tag = "4")]
-        pub reserve: ::prost::alloc::vec::Vec<u32>,
-        #[prost(uint32, repeated, tag = "5")]
-        pub release: ::prost::alloc::vec::Vec<u32>,
-        #[prost(uint32, repeated, tag = "6")]
-        pub finish: ::prost::alloc::vec::Vec<u32>,
-    }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Definitions {
         #[prost(uint64, tag = "1")]
@@ -846,8 +831,6 @@ pub mod entry {
         GiveUp(GiveUp),
         #[prost(message, tag = "25")]
         TakeSlots(AssignSlots),
-        #[prost(message, tag = "26")]
-        Reshard(Reshard),
         #[prost(message, tag = "27")]
         Definitions(Definitions),
         #[prost(message, tag = "40")]

@@ -1,7 +1,7 @@
 //! Protobuf encoding of log entries.
 
 use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverKind, Piece, ReshardBatch, ReshardPair};
+use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverKind, Piece};
 
 use super::{
     Malformed, decode_endpoint, decode_fence, decode_former, decode_newcomer, decode_profile, decode_slots,
@@ -53,14 +53,6 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
         ClusterEntry::MarkImporting { slot, importer } => Kind::MarkImporting(message::Mark {
             slot: (*slot).into(),
             node: text(*importer),
-        }),
-        ClusterEntry::Reshard(batch) => Kind::Reshard(message::Reshard {
-            own: Some(encode_fence(batch.pair.own)),
-            partner: Some(encode_fence(batch.pair.partner)),
-            is_source: batch.pair.is_source,
-            reserve: encode_slots(&batch.reserve),
-            release: encode_slots(&batch.release),
-            finish: encode_slots(&batch.finish),
         }),
         ClusterEntry::SwapReplicas { one, other } => Kind::SwapReplicas(message::SwapReplicas {
             one: one.to_string(),
@@ -247,16 +239,6 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                 slot: slot(m.slot)?,
                 importer: optional(&m.node, node_id)?,
             },
-            Kind::Reshard(m) => ClusterEntry::Reshard(ReshardBatch {
-                pair: ReshardPair {
-                    own: decode_fence(m.own.as_ref())?,
-                    partner: decode_fence(m.partner.as_ref())?,
-                    is_source: m.is_source,
-                },
-                reserve: decode_slots(&m.reserve)?,
-                release: decode_slots(&m.release)?,
-                finish: decode_slots(&m.finish)?,
-            }),
             Kind::SwapReplicas(m) => ClusterEntry::SwapReplicas {
                 one: node_id(&m.one)?,
                 other: node_id(&m.other)?,

@@ -70,10 +70,7 @@ pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
         return false;
     };
     let view = router.reader.view();
-    let is_marked = || {
-        matches!(view.route(slot), Route::Elsewhere { importing: true, .. })
-            && !cluster.reserved.contains(view, slot)
-    };
+    let is_marked = || matches!(view.route(slot), Route::Elsewhere { importing: true, .. });
     let migrates = || {
         cluster
             .incoming_slots()
@@ -322,29 +319,13 @@ fn decide<'f>(
         for key in keys {
             let key: &'f [u8] = frame.arg(key.index as usize);
             let hash = known.unwrap_or_else(|| engine.keyspace.hash(key));
-            // A slot is "reserved" if it was marked MIGRATING before its migration started. The target has no keys yet,
-            // so an ASK redirect would be wrong. To prevent the redirect, treat every key as present.
-            let is_reserved = || view.group_owns(hash.slot) && cluster.reserved.contains(view, hash.slot);
-            routing.add(key, hash.slot, || is_reserved() || key_lookup.exists(key, hash))?;
+            routing.add(key, hash.slot, || key_lookup.exists(key, hash))?;
         }
     }
-    routing.note_reservation(|slot| cluster.reserved.contains(view, slot));
     *open = routing.depends_on_keys();
     let mut rules = cluster.rules(&engine.config, view);
     rules.down &= !ignores_changes;
     if let Err(redirect) = routing.decide(session.client_mode(), &rules) {
-        if matches!(redirect, Redirect::Ask(..) | Redirect::Unstable)
-            && !rules.down
-            && by != RoutedFor::Script
-        {
-            // Redirect the client only if the slot is certain to stay MIGRATING. Otherwise make the client wait.
-            // Resharding marks some slots as MIGRATING in advance, and may remove such a mark again. Any key that a
-            // redirected client had created on the target would then be lost.
-            let is_source = routing.slot().is_some_and(|slot| view.group_owns(slot));
-            if is_source && (cluster.reserved.is_unconfirmed() || !reader.is_current()) {
-                return Err(Redirect::Wait);
-            }
-        }
         if matches!(redirect, Redirect::Ask(..)) {
             // Delay the ASK reply until the replicas have all writes so far, including the deletion of the migrated
             // key. Otherwise a failover could bring the key back after the client was redirected.

@@ -6,7 +6,6 @@ pub mod check;
 pub mod endpoint;
 pub mod import;
 pub mod plane;
-pub mod reserved;
 pub mod route;
 pub mod router;
 pub mod slot_pause;
@@ -23,7 +22,6 @@ use holdfast_topology::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use parking_lot::{Mutex, RwLock};
 
 use plane::ControlPlane;
-use reserved::ReservedMarks;
 use route::RoutingRules;
 use slot_pause::SlotPause;
 
@@ -45,9 +43,6 @@ pub struct SlotRouting {
     pub passed_over: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
-    /// The slots that this node has marked MIGRATING or IMPORTING before receiving CLUSTER SETSLOT for them. Marking
-    /// slots in advance speeds up resharding.
-    pub reserved: ReservedMarks,
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
     has_coming: AtomicBool,
@@ -68,7 +63,6 @@ impl SlotRouting {
             down_since_ms: AtomicI64::new(0),
             passed_over: AtomicBool::new(false),
             slot_pause: Arc::default(),
-            reserved: ReservedMarks::default(),
             incoming_slots: RwLock::default(),
             has_coming: AtomicBool::new(false),
             hidden_as_of: Mutex::default(),

@@ -123,9 +123,6 @@ pub struct Routing<'v, 'k> {
     pubsub: bool,
     /// True if the key argument is really a CLUSTERSCAN cursor, not a stored key.
     cursor: bool,
-    /// True if the slot is *reserved*: it is already marked as MIGRATING or IMPORTING, but its CLUSTER SETSLOT command
-    /// has not arrived yet. Nodes mark slots in advance to speed up resharding.
-    is_reserved: bool,
 }
 
 impl<'v, 'k> Routing<'v, 'k> {
@@ -143,7 +140,6 @@ impl<'v, 'k> Routing<'v, 'k> {
             migrate: false,
             pubsub: false,
             cursor: false,
-            is_reserved: false,
         }
     }
 
@@ -197,31 +193,6 @@ impl<'v, 'k> Routing<'v, 'k> {
         self.slot.is_some_and(|(_, route)| is_open(route)) && !self.pubsub && !self.cursor
     }
 
-    /// Records whether the slot is reserved, which means that its migration was prepared in advance but has not
-    /// started. `is_reserved` is called only if the slot is MIGRATING or IMPORTING.
-    pub fn note_reservation(&mut self, is_reserved: impl FnOnce(u16) -> bool) {
-        self.is_reserved = self
-            .slot
-            .is_some_and(|(slot, route)| is_open(route) && is_reserved(slot));
-    }
-
-    /// Returns `true` if the command may run on a slot that this node is importing. Normally, ASKING is sufficient.
-    ///
-    /// A reserved slot is marked IMPORTING before its migration starts, and has stricter rules.
-    ///
-    /// For a reserved slot, ASKING is accepted only if the source has marked the slot as MIGRATING to this node.
-    /// Refusing that case would be wrong: after a failover or restart, the source no longer knows that the slot is only
-    /// reserved, and redirects clients here.
-    ///
-    /// RESTORE-ASKING is always refused, because the source may already have cancelled the migration.
-    fn may_import(&self, slot: u16, client_mode: ClientMode) -> bool {
-        if !self.is_reserved {
-            return client_mode.asking || self.implies_asking;
-        }
-        let marks = self.view.state.marks(slot);
-        client_mode.asking && !self.implies_asking && marks.migrating_to == marks.importing
-    }
-
     /// Decides whether the command may run on this node.
     ///
     /// # Errors
@@ -257,7 +228,7 @@ impl<'v, 'k> Routing<'v, 'k> {
                 }
                 return Err(Redirect::Ask(slot, address(target)));
             }
-            Route::Elsewhere { importing: true, .. } if self.may_import(slot, client_mode) => {
+            Route::Elsewhere { importing: true, .. } if client_mode.asking || self.implies_asking => {
                 return if self.several && self.missing {
                     Err(Redirect::Unstable)
                 } else {

@@ -13,7 +13,6 @@ use holdfast_topology::{NodeGroupId, NodeId, SlotSet};
 use super::*;
 
 mod leaving;
-mod reserved;
 
 /// `a` and `{a}x` are in slot 15495, `b` in 3300.
 const A: u16 = 15_495;

@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::former::Former;
 use super::lineage::{DataPosition, HistoryId};
-use super::migration::ReshardBatch;
 use super::node::{Endpoint, FailoverProfile};
 use super::patch::Piece;
 use crate::ids::{MigrationId, NodeGroupId, NodeId, RaftId};
@@ -142,8 +141,6 @@ pub enum ClusterEntry {
         /// The primary that imports the slot. It must not be the slot's owner. `None` clears the IMPORTING state.
         importer: Option<NodeId>,
     },
-    /// Applies the CLUSTER SETSLOT changes of many slots at once.
-    Reshard(ReshardBatch),
     /// Atomically sets up a cluster that has no assigned slots: divides all slots among the primaries and attaches
     /// their replicas (`cluster-initial-primaries`).
     Layout {
@@ -331,7 +328,6 @@ impl ClusterEntry {
             | ClusterEntry::MoveSlots { .. }
             | ClusterEntry::MarkMigrating { .. }
             | ClusterEntry::MarkImporting { .. }
-            | ClusterEntry::Reshard(_)
             | ClusterEntry::Layout { .. }
             | ClusterEntry::Former { .. }
             | ClusterEntry::GiveUp { .. }

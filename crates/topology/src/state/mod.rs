@@ -37,9 +37,7 @@ use bytes::Bytes;
 pub use entry::{ClusterEntry, FailoverKind, Fence, MemberChange, Newcomer};
 pub use former::{Former, FormerCluster};
 pub use lineage::{Branch, DataPosition, Handover, HistoryId, Lineage, MAX_BRANCHES};
-pub use migration::{
-    MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS, ReshardBatch, ReshardPair,
-};
+pub use migration::{MAX_MIGRATIONS, Migration, MigrationPhase, OpenSlot, REMEMBERED_MIGRATIONS};
 pub use node::{Endpoint, FailoverProfile, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 pub use node_group::NodeGroup;
 pub use outcome::{Applied, ClusterChange, Rejected};

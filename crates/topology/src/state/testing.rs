@@ -126,27 +126,6 @@ pub fn any_entry() -> impl Strategy<Value = ClusterEntry> {
             .prop_map(|(to, slots, fences)| ClusterEntry::MoveSlots { to, slots, fences }),
         (0u16..9, option()).prop_map(|(slot, to)| ClusterEntry::MarkMigrating { slot, to }),
         (0u16..9, option()).prop_map(|(slot, importer)| ClusterEntry::MarkImporting { slot, importer }),
-        (
-            fences(),
-            fences(),
-            any::<bool>(),
-            any_slots(),
-            any_slots(),
-            any_slots()
-        )
-            .prop_map(|(own, partner, is_source, reserve, release, finish)| {
-                let pair = super::ReshardPair {
-                    own,
-                    partner,
-                    is_source,
-                };
-                ClusterEntry::Reshard(super::ReshardBatch {
-                    pair,
-                    reserve,
-                    release,
-                    finish,
-                })
-            }),
         (n(), n()).prop_map(|(node, primary)| ClusterEntry::SetReplica { node, primary }),
         (n(), n()).prop_map(|(one, other)| ClusterEntry::SwapReplicas { one, other }),
         (n(), 1u8..9).prop_map(|(node, n)| ClusterEntry::Detach {

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use holdfast_cluster::reshard::ReshardWait;
 use holdfast_cluster::{Cluster, react};
 use holdfast_commands::args::Args;
 use holdfast_engine::registry::CommandEntry;
@@ -140,19 +139,6 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR a transaction that changes the cluster may contain only CLUSTER subcommands",
         ));
     }
-    let may_wait = call.locked.is_none() && tokio::runtime::Handle::try_current().is_ok();
-    if may_wait && reshard_wait(cluster, call.entry, args).is_some() {
-        let (entry, frame, db, proto) = (
-            call.entry,
-            args.frame().to_owned(),
-            call.session.db,
-            call.session.proto,
-        );
-        let network = ClientNetwork::of(&call.session.client);
-        return call.reply_later(async move {
-            run_queued_subcommand(&server, (entry, Some(handler), &frame), db, network, proto).await
-        });
-    }
     let mut ask = ClusterCall {
         server: &server,
         cluster,
@@ -181,19 +167,6 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         reply.into_inner()
     })
-}
-
-/// Returns the condition that the subcommand must wait for, or `None` if it can run now. During resharding, SETSLOT can
-/// reply before its change is committed. A subcommand such as CLUSTER NODES must then wait for that commit.
-fn reshard_wait(cluster: &Cluster, entry: &CommandEntry, args: Args<'_>) -> Option<ReshardWait> {
-    match entry.short_name() {
-        "nodes" | "shards" | "slots" => ReshardWait::for_owners(cluster),
-        "setslot" if !args.get(3).eq_ignore_ascii_case(b"stable") => {
-            ReshardWait::for_owner(cluster, admin::slot(args.get(2)).ok()?)
-        }
-        _ if is_administrative(entry) => ReshardWait::for_everything(cluster),
-        _ => None,
-    }
 }
 
 /// Runs the job synchronously. Used in tests that have no async runtime.
@@ -296,13 +269,6 @@ async fn run_queued_subcommand(
     network: ClientNetwork,
     proto: Proto,
 ) -> Vec<u8> {
-    if let Some(cluster) = server.cluster.get()
-        && let Some(wait) = frame
-            .frame()
-            .and_then(|frame| reshard_wait(cluster, entry, Args::new(&frame)))
-    {
-        wait.finish(cluster).await;
-    }
     let mut reply = Reply::new(Vec::new(), proto);
     let then = match (server.cluster.get(), handler, frame.frame()) {
         (Some(cluster), Some(handler), Some(frame)) => handler(&mut ClusterCall {

@@ -1,13 +1,12 @@
-//! CLUSTER SETSLOT, which moves a slot key by key.
+//! CLUSTER SETSLOT, which moves a slot key by key. Each change is committed before the client gets its reply.
 //!
-//! Must not know: how the commits of a reshard are batched.
+//! Must not know: how keys are moved.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::reshard::{self, SlotMark};
-use holdfast_cluster::slots;
+use holdfast_cluster::{react, slots};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_topology::state::{ClusterEntry, Fence};
 use holdfast_topology::{NodeId, SlotSet};
@@ -83,31 +82,27 @@ fn primary(ask: &ClusterCall<'_, '_>, node: NodeId) -> Result<NodeId, ServerErro
     }
 }
 
-fn migrating(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+fn migrating(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     if !ask.owns(slot) {
         return Err(error(format_args!("I'm not the owner of hash slot {slot}")));
     }
-    let to = partner(ask, name)?;
-    Ok(set_mark(ask, slot, SlotMark::MigratingTo(to)))
+    let to = Some(partner(ask, name)?);
+    Ok(propose(ask, vec![ClusterEntry::MarkMigrating { slot, to }]))
 }
 
-fn importing(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
+fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     if ask.owns(slot) {
         return Err(error(format_args!("I'm already the owner of hash slot {slot}")));
     }
     partner(ask, name)?;
-    Ok(set_mark(ask, slot, SlotMark::Importing))
-}
-
-fn set_mark(ask: &mut ClusterCall<'_, '_>, slot: u16, mark: SlotMark) -> ClusterReply {
-    if reshard::use_reserved_mark(ask.cluster, slot, mark) {
-        return ok(ask);
-    }
-    let cluster = Arc::clone(ask.cluster);
-    ClusterReply::Later(Box::pin(async move {
-        reshard::commit_mark(&cluster, slot, mark).await?;
-        Ok("OK".to_owned())
-    }))
+    let (cluster, importer) = (Arc::clone(ask.cluster), Some(ask.view.me));
+    Ok(ClusterReply::Later(Box::pin(async move {
+        // If this node owned the slot in the past, it may still have old keys in it. `clear_lost` deletes them, but
+        // only if the node has already noticed that it lost the slot. So apply the latest view first.
+        react::on_view_change(&cluster);
+        react::clear_lost(&cluster, slot).await;
+        agree(&cluster, ClusterEntry::MarkImporting { slot, importer }).await
+    })))
 }
 
 fn stable(ask: &mut ClusterCall<'_, '_>, slot: u16) -> ClusterReply {
@@ -141,9 +136,6 @@ fn give(ask: &mut ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
                 "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
             )));
         }
-    }
-    if reshard::defer_assignment(ask.cluster, &ask.view, slot, to) {
-        return Ok(ok(ask));
     }
     let state = &ask.view.state;
     let owner = state.owner(slot).map(|node_group| node_group.primary);

@@ -155,9 +155,6 @@ fn marks(ask: &ClusterCall<'_, '_>, me: &Node) -> Vec<String> {
     };
     let mut marks = Vec::new();
     for (slot, open) in &state.open_slots {
-        if ask.cluster.routing.reserved.contains(&ask.view, *slot) {
-            continue;
-        }
         let owner = state.owner(*slot).map(|node_group| node_group.id);
         if owner == Some(me.node_group)
             && let Some(target) = open.migrating_to.and_then(primary)

@@ -277,24 +277,7 @@ fn check_and_serialize(
     }
     let mut dumps = pack(plan, &plan.keys, locked, w);
     dumps.retain(|dump| dump.payload.is_some());
-    if !plan.copy
-        && dumps
-            .first()
-            .is_some_and(|dump| is_reserved(&w.engine, &dump.key))
-    {
-        return Err(MigrateError::Reserved);
-    }
     Ok(dumps)
-}
-
-/// Returns `true` if the key's slot is reserved for an upcoming migration. To speed up resharding, a reserved slot is
-/// set to MIGRATING before its CLUSTER SETSLOT arrives. The node sends no ASK redirects for such a slot yet. If a key
-/// were moved now, clients could not find it.
-fn is_reserved(engine: &Engine, key: &[u8]) -> bool {
-    engine.routing.get().is_some_and(|cluster| {
-        let (view, slot) = (cluster.view(), engine.keyspace.hash(key).slot);
-        view.group_owns(slot) && cluster.reserved.contains(&view, slot)
-    })
 }
 
 /// Serializes the current values of the keys. Their shards must be locked.
@@ -548,6 +531,4 @@ enum MigrateError {
     Here,
     #[error("ERR the slot of the keys now belongs to another node")]
     Elsewhere,
-    #[error("TRYAGAIN The slot is reserved by a reshard and is not migrating yet")]
-    Reserved,
 }

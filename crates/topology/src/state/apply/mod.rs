@@ -9,7 +9,6 @@ mod layout;
 mod members;
 mod migrations;
 mod node_groups;
-mod reshard;
 mod slots;
 
 use super::{Applied, ClusterChange, ClusterEntry, ClusterState, Fence, Node, NodeGroup, Rejected};
@@ -42,7 +41,6 @@ impl ClusterState {
             ClusterEntry::MoveSlots { to, slots, fences } => self.move_slots(*to, slots, fences),
             ClusterEntry::MarkMigrating { slot, to } => self.mark_migrating(*slot, *to),
             ClusterEntry::MarkImporting { slot, importer } => self.mark_importing(*slot, *importer),
-            ClusterEntry::Reshard(batch) => self.reshard(batch),
             ClusterEntry::Layout { node_groups } => self.lay_out(node_groups),
             ClusterEntry::Former { node, former, others } => self.report_former_role(*node, former, others),
             ClusterEntry::GiveUp { node } => self.give_up(*node),
@@ -103,12 +101,8 @@ impl ClusterState {
         }
         // Reject these entries if a newer proposal from the same node was applied first. An outdated `InSync` entry
         // could mark a replica as in sync although the primary has stopped waiting for it. An outdated `History` entry
-        // could replace a newer history. An outdated `Reshard` entry could clear a slot's MIGRATING or IMPORTING state
-        // during a migration.
-        let is_ordered = matches!(
-            entry,
-            ClusterEntry::InSync { .. } | ClusterEntry::History { .. } | ClusterEntry::Reshard(_)
-        );
+        // could replace a newer history.
+        let is_ordered = matches!(entry, ClusterEntry::InSync { .. } | ClusterEntry::History { .. });
         if number < window.last && is_ordered {
             return Err(Rejected::Overtaken);
         }

@@ -118,7 +118,7 @@ impl ClusterState {
         Ok(self.mark(slot, |mark| mark.importing = importing))
     }
 
-    pub(super) fn mark(&mut self, slot: u16, change: impl FnOnce(&mut OpenSlot)) -> Vec<ClusterChange> {
+    fn mark(&mut self, slot: u16, change: impl FnOnce(&mut OpenSlot)) -> Vec<ClusterChange> {
         let before = self.open_slots.get(&slot).copied().unwrap_or_default();
         let mut after = before;
         change(&mut after);
