@@ -309,6 +309,67 @@ fn only_selected_settings_are_cluster_wide() -> Result<()> {
 }
 
 #[test]
+fn config_set_changes_all_directives_or_none() -> Result<()> {
+    let mut nodes = nodes::start(3, &[])?;
+    nodes[0].text(&["ACL", "SETUSER", "default", "-monitor"])?;
+    wait_until("all nodes vote", || {
+        Ok(nodes[0].text(&["CLUSTER", "INFO"])?.contains("raft_voters:3"))
+    })?;
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let state = |node: &Node| -> Result<_> {
+        let get = |name| node.call(&["CONFIG", "GET", name]);
+        Ok([
+            get("maxmemory")?,
+            get("maxmemory-policy")?,
+            get("min-replicas-max-lag")?,
+            node.call(&["ACL", "LIST"])?,
+        ])
+    };
+    let before = state(&nodes[0])?;
+
+    let text = error(
+        &nodes[0],
+        &words("CONFIG SET maxmemory-policy allkeys-lru bind 192.0.2.1"),
+    )?;
+    ensure!(text.contains("'bind') - set it in a separate command"), "{text}");
+
+    let set = words(
+        "CONFIG SET maxmemory 300mb maxmemory-policy allkeys-lru min-replicas-max-lag 7 requirepass pw",
+    );
+    nodes[1..].iter_mut().for_each(Node::kill);
+    let text = error(&nodes[0], &set)?;
+    ensure!(
+        text.starts_with("CLUSTERDOWN CONFIG SET changed nothing"),
+        "{text}"
+    );
+    assert_eq!(state(&nodes[0])?, before);
+    // Nothing changes when the majority returns either. A later commit shows that earlier proposals have been applied.
+    nodes[1..].iter_mut().try_for_each(Node::restart)?;
+    wait_until("the cluster commits", || {
+        Ok(!nodes[0]
+            .call(&words("CONFIG SET busy-reply-threshold 4000"))?
+            .is_error())
+    })?;
+    assert_eq!(state(&nodes[0])?, before);
+
+    assert_eq!(nodes[0].text(&set)?, "OK");
+    everywhere(&nodes, &["PING"], Reply::is_error)?;
+    for (number, node) in nodes.iter().enumerate() {
+        let mut client = node.connect()?;
+        assert_eq!(client.command("AUTH pw")?, Reply::ok());
+        let values = client
+            .command("CONFIG GET maxmemory maxmemory-policy")?
+            .lines()
+            .concat();
+        ensure!(
+            values.contains("allkeys-lru") && values.contains("314572800") == (number == 0),
+            "{values}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn the_raft_log_evicts_no_keys() -> Result<()> {
     let nodes = nodes::start(3, &[("maxmemory", "32mb"), ("maxmemory-policy", "allkeys-lru")])?;
     let node = &nodes[0];

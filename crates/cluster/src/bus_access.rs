@@ -136,10 +136,8 @@ impl MemberKey {
         {
             return;
         }
-        let proposed = cluster.plane().propose(ClusterEntry::Setting {
-            name: MEMBER_KEY.to_owned(),
-            value: Some(rand::random::<[u8; 32]>().to_vec().into()),
-        });
+        let entry = ClusterEntry::setting(MEMBER_KEY, rand::random::<[u8; 32]>().to_vec());
+        let proposed = cluster.plane().propose(entry);
         // A failed proposal is repeated by a later call.
         self.proposal = Some(tokio::spawn(async move { drop(proposed.await) }));
     }

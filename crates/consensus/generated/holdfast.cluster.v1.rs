@@ -709,6 +709,13 @@ pub mod entry {
         #[prost(message, repeated, tag = "1")]
         pub libraries: ::prost::alloc::vec::Vec<super::Pair>,
     }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Settings {
+        #[prost(message, repeated, tag = "1")]
+        pub values: ::prost::alloc::vec::Vec<super::Pair>,
+        #[prost(bytes = "bytes", optional, tag = "2")]
+        pub default_user: ::core::option::Option<::prost::bytes::Bytes>,
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct LaidOut {
         #[prost(string, tag = "1")]
@@ -822,7 +829,7 @@ pub mod entry {
         #[prost(message, tag = "20")]
         ReplaceFunctions(ReplaceFunctions),
         #[prost(message, tag = "21")]
-        Setting(Named),
+        Settings(Settings),
         #[prost(message, tag = "22")]
         Layout(Layout),
         #[prost(message, tag = "23")]

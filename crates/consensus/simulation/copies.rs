@@ -2,7 +2,6 @@
 //!
 //! With `is_buggy`, a scenario disables the protection that it tests, and must then fail for some seed.
 
-use bytes::Bytes;
 use holdfast_consensus::engine::{HaltReason, Restored};
 use holdfast_consensus::storage::Store;
 use holdfast_topology::NodeGroupId;
@@ -32,8 +31,7 @@ fn restore(world: &mut World, node: usize, copy: Restored) {
 
 /// Commits a setting through `node`.
 fn commit(world: &mut World, node: usize, name: &str) -> Result<(), String> {
-    let (name, value) = (name.to_owned(), Some(Bytes::from_static(b"1")));
-    let token = world.propose(node, ClusterEntry::Setting { name, value });
+    let token = world.propose(node, ClusterEntry::setting(name, "1"));
     let is_committed = |world: &World| matches!(world.answers.get(&token), Some(Ok(_)));
     world
         .until(5 * SECOND, "a proposal is committed", is_committed)

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use holdfast_topology::state::ClusterEntry;
 use holdfast_topology::{NodeGroupId, NodeId};
 use rand::Rng;
@@ -75,10 +74,7 @@ pub(super) fn check_undisturbed(
     ends: &[usize],
 ) -> Result<(), String> {
     let (before, leader, end) = (primaries(world, 0), world.leader(), world.now + pause_duration);
-    let entry = |n: usize| ClusterEntry::Setting {
-        name: format!("s{n}"),
-        value: Some(Bytes::from_static(b"1")),
-    };
+    let entry = |n: usize| ClusterEntry::setting(format!("s{n}"), "1");
     while world.now < end {
         // The nodes at both ends of the broken link must still be able to commit a proposal and learn its result.
         let proposals: Vec<_> = ends

@@ -1,6 +1,5 @@
 //! Scripted scenarios, each of which exercises one specific event.
 
-use bytes::Bytes;
 use holdfast_consensus::engine::ConsensusInput;
 use holdfast_consensus::proto::envelope::Payload;
 use holdfast_topology::SlotSet;
@@ -175,10 +174,7 @@ pub fn fill_the_leaders_disk(seed: u64) -> Result<(), String> {
     let leader = world.leader().ok_or("somebody leads")?;
     world.fill_disk(leader);
     // Propose an entry, because the leader notices that its disk is full only when it tries to write.
-    let entry = ClusterEntry::Setting {
-        name: "a".into(),
-        value: Some(Bytes::from_static(b"1")),
-    };
+    let entry = ClusterEntry::setting("a", "1");
     world.propose(leader, entry);
     world.until(5 * SECOND, "another one leads", |world| {
         world.leader().is_some_and(|now| now != leader)

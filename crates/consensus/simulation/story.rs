@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use holdfast_consensus::engine::{ProposeError, Token};
 use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, MigrationPhase};
 use holdfast_topology::{MigrationId, NodeGroupId, SlotSet};
@@ -126,14 +125,7 @@ impl RandomScenario {
             .is_some_and(|engine| engine.state().assigned() > 0);
         if member {
             let name = format!("s{}", self.settings.len());
-            let value = Some(Bytes::from_static(b"1"));
-            let token = self.world.propose(
-                node,
-                ClusterEntry::Setting {
-                    name: name.clone(),
-                    value,
-                },
-            );
+            let token = self.world.propose(node, ClusterEntry::setting(&name, "1"));
             self.settings.insert(token, name);
             self.definitions.append(&mut self.world, node);
         }

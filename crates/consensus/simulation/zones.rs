@@ -1,6 +1,5 @@
 //! Scenarios for nine nodes in three zones, in which whole zones fail.
 
-use bytes::Bytes;
 use holdfast_topology::state::ClusterEntry;
 use rand::Rng;
 use rand::seq::SliceRandom;
@@ -172,6 +171,5 @@ fn cut(world: &mut World, these: &[usize], those: &[usize]) {
 }
 
 fn write(world: &mut World, node: usize, name: &str) {
-    let (name, value) = (name.to_owned(), Some(Bytes::from_static(b"1")));
-    world.propose(node, ClusterEntry::Setting { name, value });
+    world.propose(node, ClusterEntry::setting(name, "1"));
 }

@@ -302,13 +302,10 @@ fn a_primary_is_replaced_also_if_too_many_proposals_wait_at_that_moment() {
     }
     let leader = world.leader().unwrap();
     world.kill(0);
-    let mut number = 0;
     for _ in 0..3000 {
         world.run(500);
         while world.engine(leader).unwrap().status().pending < 4096 {
-            number += 1;
-            let name = format!("s{number}");
-            world.propose(leader, ClusterEntry::Setting { name, value: None });
+            world.propose(leader, ClusterEntry::setting("a", "1"));
         }
     }
     world
@@ -484,8 +481,7 @@ fn repeated_proposal_from_a_node_with_full_disk_is_one_entry() {
     let asks = (leader + 1) % 3;
     world.fill_disk(asks);
     let before = last_index(&world, leader);
-    let name = "a".to_owned();
-    world.propose(asks, ClusterEntry::Setting { name, value: None });
+    world.propose(asks, ClusterEntry::setting("a", "1"));
     world.run(4 * SECOND);
     assert_eq!(last_index(&world, leader), before + 1);
 }

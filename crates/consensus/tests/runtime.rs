@@ -8,7 +8,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use holdfast_consensus::engine::{ConsensusConfig, ConsensusEvent, DataPlaneReport, Founding, ProposeError};
 use holdfast_consensus::runtime::{
     AnonymousTls, BusAccess, BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security,
@@ -267,10 +266,7 @@ fn nodes_meet_fail_over_and_come_back() {
     );
     assert_eq!(busy, Err(ProposeError::Rejected(Rejected::SlotBusy(0))));
 
-    let setting = ClusterEntry::Setting {
-        name: "maxmemory".into(),
-        value: Some(Bytes::from_static(b"100mb")),
-    };
+    let setting = ClusterEntry::setting("maxmemory", "100mb");
     nodes.propose(1, setting).unwrap();
     let dead = nodes.handles[0].take().unwrap();
     dead.stop();

@@ -147,9 +147,15 @@ pub(crate) fn encode_entry(entry: &ClusterEntry) -> proto::Entry {
                 })
                 .collect(),
         }),
-        ClusterEntry::Setting { name, value } => Kind::Setting(message::Named {
-            name: name.clone().into_bytes().into(),
-            value: value.clone(),
+        ClusterEntry::Settings { values, default_user } => Kind::Settings(message::Settings {
+            values: values
+                .iter()
+                .map(|(name, value)| Pair {
+                    name: name.clone().into(),
+                    value: value.clone(),
+                })
+                .collect(),
+            default_user: default_user.clone(),
         }),
         ClusterEntry::Definitions { based_on, changes } => Kind::Definitions(message::Definitions {
             based_on: *based_on,
@@ -324,11 +330,17 @@ pub(crate) fn decode_entry(entry: &proto::Entry) -> Result<ClusterEntry, Malform
                     .map(|pair| (pair.name.clone(), pair.value.clone()))
                     .collect(),
             },
-            Kind::Setting(m) => ClusterEntry::Setting {
-                name: std::str::from_utf8(&m.name)
-                    .map_err(|_| Malformed("name of a setting"))?
-                    .to_owned(),
-                value: m.value.clone(),
+            Kind::Settings(m) => ClusterEntry::Settings {
+                values: m
+                    .values
+                    .iter()
+                    .map(|pair| {
+                        let name =
+                            std::str::from_utf8(&pair.name).map_err(|_| Malformed("name of a setting"))?;
+                        Ok((name.to_owned(), pair.value.clone()))
+                    })
+                    .collect::<Result<_, Malformed>>()?,
+                default_user: m.default_user.clone(),
             },
             Kind::PatchDefinition(m) => ClusterEntry::PatchDefinition {
                 based_on: m.based_on,

@@ -131,10 +131,7 @@ fn cluster_with_history(count: u8) -> Nodes {
             node: ids[1],
             primary: ids[0],
         },
-        ClusterEntry::Setting {
-            name: "a".into(),
-            value: Some(vec![b'v'; 40].into()),
-        },
+        ClusterEntry::setting("a", vec![b'v'; 40]),
     ];
     for (token, entry) in (1..).zip(entries) {
         nodes.input(0, ConsensusInput::Propose { token, entry });

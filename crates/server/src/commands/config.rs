@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use holdfast_acl::Account;
-use holdfast_cluster::wide::settings;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -160,24 +159,12 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let pairs: Vec<(&[u8], &[u8])> = args.pairs(2).collect();
     let server = Arc::clone(call.server);
     let local = call.session.client.is_local();
-    let concerns_all = |name: &[u8]| settings::find(name).is_some();
-    let password = |name: &[u8]| Param::find(name) == Some(Param::Requirepass);
-    if server.cluster.get().is_some()
-        && pairs.iter().any(|(name, _)| concerns_all(name) || password(name))
+    if pairs
+        .iter()
+        .any(|(name, _)| agreed::settings::may_be_cluster_wide(name))
         && agreed::applies(call)?
     {
-        server
-            .engine
-            .config
-            .check(&pairs, local)
-            .map_err(ServerError::new)?;
-        let (wide, own): (Vec<_>, Vec<_>) = pairs.iter().copied().partition(|(name, _)| concerns_all(name));
-        set_locally(&server, &own, local, true)?;
-        call.w.refresh();
-        let named =
-            |(name, value): (&[u8], &[u8])| Some((settings::find(name)?.name().to_owned(), value.to_vec()));
-        let wide = wide.into_iter().filter_map(named).collect();
-        return agreed::settings::set(call, wide, own.iter().any(|(name, _)| password(name)));
+        return agreed::settings::set(call, &pairs);
     }
     // A snapshot cannot start inside EXEC, because it needs the shard locks that EXEC holds.
     let may_snapshot = call.locked.is_none();
@@ -188,7 +175,7 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 /// Sets directives on this node atomically.
-fn set_locally(
+pub(super) fn set_locally(
     server: &Arc<Server>,
     pairs: &[(&[u8], &[u8])],
     local: bool,
@@ -231,6 +218,15 @@ fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8],
     params.into_iter().map(value).collect()
 }
 
+/// Returns `true` if a valid value of this directive can fail to take effect.
+pub(super) fn can_fail(param: Param) -> bool {
+    use Param::{Appendonly, Bind, Dir, EncryptionKeyFile, Maxclients, OomScoreAdj, OomScoreAdjValues, Port};
+    matches!(
+        param,
+        Appendonly | Bind | Dir | EncryptionKeyFile | Maxclients | OomScoreAdj | OomScoreAdjValues | Port
+    ) || holdfast_wire::tls::is_tls_param(param)
+}
+
 /// Applies the changed directives whose effects can fail. For example, `appendonly yes` may fail to start the AOF. If
 /// this function fails, CONFIG SET keeps the old configuration.
 fn apply_fallible(
@@ -238,7 +234,7 @@ fn apply_fallible(
     changed: &[Param],
     may_snapshot: bool,
 ) -> Result<(), (Param, String)> {
-    for &param in changed {
+    for &param in changed.iter().filter(|param| can_fail(**param)) {
         match param {
             Param::Maxclients => startup::allow_clients(&server.engine.config).map_err(|e| (param, e))?,
             Param::Dir => change_dir(server).map_err(|e| (param, e))?,
@@ -269,7 +265,7 @@ fn apply_fallible(
                 return Err((param, text.to_owned()));
             }
             Param::Port | Param::Bind => rebind(server, param)?,
-            _ => {} // the other directives need no action or cannot fail
+            _ => {}
         }
     }
     Ok(())
@@ -337,7 +333,10 @@ fn apply(server: &Server, param: Param) {
             .persistence
             .loading
             .set_key_delay(server.engine.config.int(param)),
-        Param::Requirepass => server.engine.acl.apply_requirepass(&server.engine.config),
+        // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
+        Param::Requirepass if !agreed::users::is_default_cluster_wide(server) => {
+            server.engine.acl.apply_requirepass(&server.engine.config)
+        }
         Param::AcllogMaxLen => {
             let most = usize::try_from(server.engine.config.int(param)).unwrap_or(0);
             server.engine.acl.log.lock().trim(most);

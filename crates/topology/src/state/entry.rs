@@ -266,12 +266,12 @@ pub enum ClusterEntry {
         /// Library code by name.
         libraries: BTreeMap<Bytes, Bytes>,
     },
-    /// Sets or clears a configuration value for the whole cluster.
-    Setting {
-        /// The directive's name.
-        name: String,
-        /// The value, or `None` to let each node use its own configuration.
-        value: Option<Bytes>,
+    /// Atomically sets configuration values for the whole cluster (CONFIG SET).
+    Settings {
+        /// The values by the names of their directives.
+        values: BTreeMap<String, Bytes>,
+        /// New rules for the user `default`, as in [`ClusterEntry::Acl`]. `requirepass` changes that user's password.
+        default_user: Option<Bytes>,
     },
     /// Atomically sets and deletes search definitions, for commands such as FT.CREATE.
     Definitions {
@@ -309,6 +309,14 @@ pub enum MemberChange<'a> {
 }
 
 impl ClusterEntry {
+    /// Returns the entry that changes one setting.
+    pub fn setting(name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        Self::Settings {
+            values: [(name.into(), value.into())].into(),
+            default_user: None,
+        }
+    }
+
     /// Returns `true` if the entry changes Raft membership and so must be proposed as a configuration change.
     pub fn changes_members(&self) -> bool {
         self.member_change().is_some()
@@ -344,7 +352,7 @@ impl ClusterEntry {
             | ClusterEntry::Acl { .. }
             | ClusterEntry::Function { .. }
             | ClusterEntry::ReplaceFunctions { .. }
-            | ClusterEntry::Setting { .. }
+            | ClusterEntry::Settings { .. }
             | ClusterEntry::PatchDefinition { .. }
             | ClusterEntry::RaiseLevel { .. }
             | ClusterEntry::Definitions { .. } => None,

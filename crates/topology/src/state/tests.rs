@@ -287,12 +287,23 @@ fn a_primary_that_becomes_a_replica_brings_its_replicas() {
 }
 
 #[test]
+fn rejected_settings_change_nothing() {
+    let mut state = cluster();
+    let (small, large) = (Bytes::from("1"), Bytes::from(vec![0; super::MAX_BLOB_BYTES]));
+    for (second, rules) in [(&large, &small), (&small, &large)] {
+        let entry = ClusterEntry::Settings {
+            values: [("a".into(), small.clone()), ("b".into(), second.clone())].into(),
+            default_user: Some(rules.clone()),
+        };
+        assert!(state.apply(20, &entry).is_err());
+        assert!(state.settings.is_empty() && state.acl.is_empty());
+    }
+}
+
+#[test]
 fn duplicate_proposal_is_applied_once() {
     let mut state = cluster();
-    let set = |value: &'static str| ClusterEntry::Setting {
-        name: "maxmemory-policy".into(),
-        value: Some(Bytes::from_static(value.as_bytes())),
-    };
+    let set = |value: &'static str| ClusterEntry::setting("maxmemory-policy", value);
     assert!(state.apply_proposal(20, 1, 7, &set("a")).is_ok());
     assert!(state.apply_proposal(21, 1, 9, &set("b")).is_ok());
     assert_eq!(

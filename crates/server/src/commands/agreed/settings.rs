@@ -1,30 +1,100 @@
-//! CONFIG SET for cluster-wide directives.
+//! CONFIG SET with cluster-wide directives. One Raft entry holds all of them. The command's local directives are set
+//! only after that entry is committed, because some effects cannot be undone: a lower `maxmemory` evicts keys.
 //!
 //! Must not know: what the directives do.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use holdfast_cluster::wide::settings;
+use holdfast_config::{Param, SetError};
+use holdfast_engine::routing::plane::PlaneError;
 use holdfast_topology::state::ClusterEntry;
 
-use super::{Answer, later, propose, users};
-use crate::commands::{Call, ServerResult};
+use super::{Answer, Outcome, follow, later, users};
+use crate::commands::{Call, ServerError, ServerResult, config};
+use crate::server::Server;
 
-/// Sets directives on all nodes. The caller must have validated the values. `default_changed` is `true` if the password
-/// of the `default` user has also changed.
-pub(in super::super) fn set(
-    call: &mut Call<'_, '_>,
-    wide: Vec<(String, Vec<u8>)>,
-    default_changed: bool,
-) -> ServerResult {
-    let server = Arc::clone(call.server);
+/// Returns `true` if setting this directive can change other nodes.
+pub(in super::super) fn may_be_cluster_wide(name: &[u8]) -> bool {
+    settings::find(name).is_some() || Param::find(name) == Some(Param::Requirepass)
+}
+
+/// Sets all directives or none of them.
+pub(in super::super) fn set(call: &mut Call<'_, '_>, pairs: &[(&[u8], &[u8])]) -> ServerResult {
+    let (server, is_local_client) = (Arc::clone(call.server), call.session.client.is_local());
+    server
+        .engine
+        .config
+        .check(pairs, is_local_client)
+        .map_err(ServerError::new)?;
+    let (mut values, mut local) = (BTreeMap::new(), Vec::new());
+    for (name, value) in pairs {
+        let value = Bytes::copy_from_slice(value);
+        match settings::find(name) {
+            Some(param) => drop(values.insert(param.name().to_owned(), value)),
+            None => local.push((name.to_vec(), value)),
+        }
+    }
     later(call, async move {
-        for (name, value) in wide {
-            let value = Some(value.into());
-            propose(&server, ClusterEntry::Setting { name, value }).await?;
-        }
-        if default_changed {
-            users::propagate_default_user(&server).await?;
-        }
-        Ok(Answer::Ok)
+        let local: Vec<_> = local
+            .iter()
+            .map(|(name, value)| (&name[..], &value[..]))
+            .collect();
+        commit_and_set(&server, values, &local, is_local_client).await
     })
+}
+
+async fn commit_and_set(
+    server: &Arc<Server>,
+    values: BTreeMap<String, Bytes>,
+    local: &[(&[u8], &[u8])],
+    is_local_client: bool,
+) -> Outcome {
+    let password = local
+        .iter()
+        .find(|(name, _)| Param::find(name) == Some(Param::Requirepass));
+    let default_user = password
+        .filter(|_| users::is_default_cluster_wide(server))
+        .map(|(_, password)| users::default_rules_with_password(server, password))
+        .transpose()?;
+    if !values.is_empty() || default_user.is_some() {
+        // A committed entry cannot be taken back, so nothing after the commit may fail.
+        if let Some((name, _)) = local
+            .iter()
+            .find(|(name, _)| Param::find(name).is_some_and(config::can_fail))
+        {
+            let reason = "set it in a separate command, because it can fail after cluster-wide directives have changed";
+            return Err(SetError::failed(name, reason).to_string());
+        }
+        commit(server, ClusterEntry::Settings { values, default_user }).await?;
+    }
+    config::set_locally(server, local, is_local_client, true).map_err(|error| error.0)?;
+    Ok(Answer::Ok)
+}
+
+/// Commits the entry and applies it on this node.
+async fn commit(server: &Server, entry: ClusterEntry) -> Result<(), String> {
+    let Some(cluster) = server.cluster.get() else {
+        return Ok(());
+    };
+    // A proposal that times out can still be committed when the majority returns. Let that be an empty one.
+    if let Err(error) = cluster.plane().propose(ClusterEntry::Barrier).await {
+        return Err(match error {
+            PlaneError::Unknown(reason) => format!("CLUSTERDOWN CONFIG SET changed nothing: {reason}"),
+            error => error.to_string(),
+        });
+    }
+    if let Err(error) = cluster.plane().propose(entry).await {
+        return Err(match error {
+            PlaneError::Unknown(_) => format!(
+                "{error}. The cluster-wide directives may still change, all together. The others are unchanged. \
+                 Repeat the command"
+            ),
+            error => error.to_string(),
+        });
+    }
+    follow(server).await;
+    Ok(())
 }

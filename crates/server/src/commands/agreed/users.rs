@@ -75,19 +75,26 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
     Ok(Answer::Ok)
 }
 
-/// Propagates a `requirepass` change to all nodes. This happens only if the `default` user is stored in the cluster
-/// state. Otherwise the password stays local to this node.
-///
-/// # Errors
-/// Returns the error reply if the proposal fails.
-pub(super) async fn propagate_default_user(server: &Arc<Server>) -> Result<(), String> {
-    let name = b"default";
-    let is_wide = |cluster: &Arc<holdfast_cluster::Cluster>| cluster.view().state.acl.contains_key(&name[..]);
-    if !server.cluster.get().is_some_and(is_wide) {
-        return Ok(());
-    }
-    let user = server.engine.acl.users.default_account().user();
-    propose(server, put(name, &user)).await
+/// Returns `true` if the `default` user is stored in the cluster state. `requirepass` then changes that user on all
+/// nodes. Otherwise the password is local to this node.
+pub(in super::super) fn is_default_cluster_wide(server: &Server) -> bool {
+    let cluster = server.cluster.get();
+    cluster.is_some_and(|cluster| cluster.view().state.acl.contains_key(&b"default"[..]))
+}
+
+/// Returns the rules that the `default` user has once `requirepass` is set to `password`.
+pub(super) fn default_rules_with_password(server: &Server, password: &[u8]) -> Result<bytes::Bytes, String> {
+    let rule = match password {
+        [] => b"nopass".to_vec(),
+        password => [b">", password].concat(),
+    };
+    let rules = [&b"resetpass"[..], &rule];
+    let user = server
+        .engine
+        .acl
+        .users
+        .after(b"default", rules, &defaults(&server.engine.config));
+    Ok(user.map_err(|error| format!("ERR {error}"))?.text().into())
 }
 
 fn put(name: &[u8], user: &User) -> ClusterEntry {

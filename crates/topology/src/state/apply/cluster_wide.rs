@@ -9,6 +9,8 @@ use crate::Feature;
 use crate::state::patch::{self, Piece};
 use crate::state::{MAX_BLOB_BYTES, MAX_BLOBS, MAX_DEFINITIONS_BYTES};
 
+static DEFAULT_USER: Bytes = Bytes::from_static(b"default");
+
 impl ClusterState {
     /// Returns the total size of the users, libraries, settings and definitions, in bytes.
     pub fn blob_bytes(&self) -> usize {
@@ -21,19 +23,26 @@ impl ClusterState {
             let size = |value: Option<&Bytes>| value.map_or(0, |value| name.len() + value.len());
             (size(old), size(new))
         };
+        let add = |sum: (usize, usize), (old, new): (usize, usize)| (sum.0 + old, sum.1 + new);
         let (old, new) = match entry {
             ClusterEntry::Acl { user, rules } => replace(user, self.acl.get(user), rules.as_ref()),
             ClusterEntry::Function { library, code } => {
                 replace(library, self.functions.get(library), code.as_ref())
             }
             ClusterEntry::ReplaceFunctions { libraries } => (total(&self.functions), total(libraries)),
-            ClusterEntry::Setting { name, value } => {
-                replace(name.as_bytes(), self.settings.get(name), value.as_ref())
-            }
+            ClusterEntry::Settings { values, default_user } => values
+                .iter()
+                .map(|(name, value)| replace(name.as_bytes(), self.settings.get(name), Some(value)))
+                .chain(
+                    default_user
+                        .iter()
+                        .map(|rules| replace(&DEFAULT_USER, self.acl.get(&DEFAULT_USER), Some(rules))),
+                )
+                .fold((0, 0), add),
             ClusterEntry::Definitions { changes, .. } => changes
                 .iter()
                 .map(|(name, value)| replace(name, self.definitions.get(name), value.as_ref()))
-                .fold((0, 0), |sum, (old, new)| (sum.0 + old, sum.1 + new)),
+                .fold((0, 0), add),
             ClusterEntry::PatchDefinition { name, pieces, .. } => {
                 (self.definitions.get(name)?.len(), patch::patched_len(pieces))
             }
@@ -112,13 +121,22 @@ impl ClusterState {
         Ok(vec![ClusterChange::Functions])
     }
 
-    pub(super) fn set_setting(&mut self, name: &str, value: Option<&Bytes>) -> Outcome {
-        let changed = set(&mut self.settings, &name.to_owned(), value)?;
-        Ok(if changed {
-            vec![ClusterChange::Setting(name.to_owned())]
-        } else {
-            Vec::new()
-        })
+    pub(super) fn set_settings(
+        &mut self,
+        values: &BTreeMap<String, Bytes>,
+        default_user: Option<&Bytes>,
+    ) -> Outcome {
+        let (mut settings, mut changes) = (self.settings.clone(), Vec::new());
+        for (name, value) in values {
+            if set(&mut settings, name, Some(value))? {
+                changes.push(ClusterChange::Setting(name.clone()));
+            }
+        }
+        if default_user.is_some() {
+            changes.extend(self.set_acl(&DEFAULT_USER, default_user)?);
+        }
+        self.settings = settings;
+        Ok(changes)
     }
 
     pub(super) fn change_definitions(

@@ -68,7 +68,9 @@ impl ClusterState {
             ClusterEntry::Acl { user, rules } => self.set_acl(user, rules.as_ref()),
             ClusterEntry::Function { library, code } => self.set_function(index, library, code.as_ref()),
             ClusterEntry::ReplaceFunctions { libraries } => self.replace_functions(index, libraries),
-            ClusterEntry::Setting { name, value } => self.set_setting(name, value.as_ref()),
+            ClusterEntry::Settings { values, default_user } => {
+                self.set_settings(values, default_user.as_ref())
+            }
             ClusterEntry::Definitions { based_on, changes } => {
                 self.change_definitions(index, *based_on, changes)
             }
