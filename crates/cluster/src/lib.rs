@@ -39,6 +39,7 @@ mod bus_access;
 mod down_reason;
 mod seeds;
 mod start;
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod wide;
 

@@ -12,6 +12,7 @@ pub mod leftovers;
 pub mod loading;
 pub mod saving;
 pub mod snapshots;
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod writable;
 

@@ -29,7 +29,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::server::Server;
 
 /// Error reply for a SHUTDOWN that failed or was aborted.
-pub const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
 /// Polling interval while waiting for replicas to catch up.
 const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(2);

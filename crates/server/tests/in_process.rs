@@ -28,7 +28,8 @@ static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;
 /// A server without sockets.
 struct InProcess {
     server: Arc<Server>,
-    worker: Worker,
+    /// Runs the tasks that commands start.
+    runtime: tokio::runtime::Runtime,
     links: BTreeMap<u32, Link>,
 }
 
@@ -69,10 +70,10 @@ impl InProcess {
         std::thread::spawn(move || run_periodic_jobs(&cron, WORKERS + 1));
         let reclaimer = Arc::clone(&server);
         std::thread::spawn(move || reclaim::run(&reclaimer.engine.reclaim, &garbage, |_| ()));
-        let worker = Worker::new(Arc::clone(&server.engine), 0);
+        Worker::install(Worker::new(Arc::clone(&server.engine), 0));
         Ok(InProcess {
             server,
-            worker,
+            runtime: holdfast_threads::runtime().enable_all().build()?,
             links: BTreeMap::new(),
         })
     }
@@ -189,7 +190,8 @@ impl Endpoint for InProcess {
         let buffered = link.backlog.len();
         encode_command(args, &mut link.backlog);
         link.session.client.count_received(link.backlog.len() - buffered);
-        link.run(&mut self.worker);
+        let _inside = self.runtime.enter();
+        Worker::with(|worker, _| link.run(worker));
         Ok(())
     }
 
@@ -200,7 +202,10 @@ impl Endpoint for InProcess {
                 .links
                 .get_mut(&connection)
                 .context("the connection is open")?;
-            link.wake(&self.server, &mut self.worker);
+            self.runtime.block_on(async {
+                tokio::task::yield_now().await;
+                Worker::with(|worker, _| link.wake(&self.server, worker));
+            });
             match Reply::decode(&link.out) {
                 Ok((reply, used)) => {
                     link.out.drain(..used);

@@ -11,7 +11,7 @@ use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
-use crate::shutdown::{self, SHUTDOWN_FAILED, ShutdownOptions};
+use crate::shutdown::{self, ShutdownOptions};
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&SHUTDOWN, &TIME];
@@ -106,15 +106,6 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         failover,
     };
     server.engine.stats.add(call.w.id, &mut call.w.counters);
-    if tokio::runtime::Handle::try_current().is_err() {
-        // Without an async runtime, this thread serves no other clients, so run the shutdown synchronously.
-        let ends = server.shutdown.begin(&server, None) && shutdown::prepare(&server, options);
-        if !ends {
-            return Err(ServerError::new(SHUTDOWN_FAILED));
-        }
-        server.engine.shutdown.cancel();
-        return Ok(Flow::Close);
-    }
     let (waiter, blocked) = call.wait_for_job();
     if server.shutdown.begin(&server, Some(waiter)) {
         let shutdown = Arc::clone(&server);

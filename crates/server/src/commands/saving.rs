@@ -104,13 +104,6 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     if is_saving(&server) {
         return Err(ServerError::new(IN_PROGRESS));
     }
-    if tokio::runtime::Handle::try_current().is_err() {
-        let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, false);
-        return match saving::save(&server.persistence, &claim, || {}) {
-            Ok(()) => call.ok(),
-            Err(_) => Err(ServerError::new("ERR")),
-        };
-    }
     let (waiter, blocked) = call.wait_for_job();
     let job = Arc::clone(&waiter);
     let thread = holdfast_threads::spawn("save", move || {

@@ -81,7 +81,7 @@ impl Node {
     fn commit(&mut self, change: Change) {
         let cluster = self.fixture.server.cluster.get().expect("cluster mode");
         let pending = cluster.plane().propose(change);
-        let applied = futures_util::FutureExt::now_or_never(pending).expect("no runtime, no wait");
+        let applied = futures_util::FutureExt::now_or_never(pending).expect("the test plane commits at once");
         applied.expect("a valid change");
     }
 

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 
+use holdfast_commands::spec::Flags;
 use holdfast_config::Invocation;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::registry::{CommandEntry, Registry};
@@ -35,6 +36,7 @@ use holdfast_persistence::testing::disk;
 use holdfast_resp::encode_command;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::evict::EvictionPolicy;
+use tokio::runtime::Runtime;
 
 use crate::{Server, parse_command_line};
 
@@ -43,6 +45,8 @@ pub(crate) struct ServerFixture {
     pub server: Arc<Server>,
     pub w: Worker,
     garbage: Receiver<Vec<Garbage>>,
+    /// Runs the tasks that commands start, but only while the fixture waits for a job.
+    runtime: Runtime,
     /// An offset added to the clock, in ms. Tests increase it to simulate the passage of time.
     pub ahead_ms: i64,
 }
@@ -68,13 +72,7 @@ impl ServerFixture {
         let (server, garbage) = Server::new(*config, 1, disk(Arc::new(MemoryFs::new())));
         server.engine.log.start_recording();
         prepare(&server);
-        let w = Worker::new(Arc::clone(&server.engine), 0);
-        Self {
-            server,
-            w,
-            garbage,
-            ahead_ms: 0,
-        }
+        Self::around(server, garbage)
     }
 
     /// Creates a fixture whose server stores its files in `fs`.
@@ -87,11 +85,18 @@ impl ServerFixture {
             panic!("the command line starts no server");
         };
         let (server, garbage) = Server::new(*config, 1, disk(fs));
-        let w = Worker::new(Arc::clone(&server.engine), 0);
+        Self::around(server, garbage)
+    }
+
+    fn around(server: Arc<Server>, garbage: Receiver<Vec<Garbage>>) -> Self {
         Self {
+            w: Worker::new(Arc::clone(&server.engine), 0),
             server,
-            w,
             garbage,
+            runtime: holdfast_threads::runtime()
+                .enable_all()
+                .build()
+                .expect("a runtime"),
             ahead_ms: 0,
         }
     }
@@ -123,7 +128,8 @@ impl ServerFixture {
         self.server.session(client)
     }
 
-    /// Runs commands, one per line, as a pipeline and returns the client's output.
+    /// Runs commands, one per line, as a pipeline and returns the client's output. Waits for jobs, such as a Raft
+    /// commit, but not for blocking commands or pauses.
     pub fn run(&mut self, s: &mut Session, lines: &str) -> String {
         let mut input = Vec::new();
         for line in lines.lines().map(str::trim).filter(|l| !l.is_empty()) {
@@ -134,13 +140,42 @@ impl ServerFixture {
     }
 
     pub fn run_bytes(&mut self, s: &mut Session, mut input: &[u8]) -> String {
+        let mut out = Vec::new();
+        loop {
+            let flow = self.run_batch(s, &mut input, &mut out);
+            let was_job = self.finish_job(&flow);
+            s.client.take_mail(&mut out);
+            if !was_job || input.is_empty() {
+                return String::from_utf8_lossy(&out).replace("\r\n", " ");
+            }
+        }
+    }
+
+    /// Runs commands from `input` until one has to wait, and appends their replies to `out`.
+    fn run_batch(&mut self, s: &mut Session, input: &mut &[u8], out: &mut Vec<u8>) -> Flow {
+        let _inside = self.runtime.enter();
         self.set_clock();
         self.w.begin_batch();
-        let _flow = s.process(&mut input, &mut self.w, usize::MAX);
-        let mut out = self.w.reply.take();
-        s.client.take_mail(&mut out);
+        let flow = s.process(input, &mut self.w, usize::MAX);
+        out.extend(self.w.reply.take());
         self.w.end_batch();
-        String::from_utf8_lossy(&out).replace("\r\n", " ")
+        flow
+    }
+
+    /// Waits until the client's job has put its reply into the mailbox. Returns `false` if `flow` is not a job.
+    fn finish_job(&self, flow: &Flow) -> bool {
+        let Flow::Blocked(wait) = flow else { return false };
+        if wait.waiter.entry.is(Flags::BLOCKING) || wait.waiter.need.is_some() {
+            return false;
+        }
+        Worker::install(Worker::new(Arc::clone(&self.server.engine), 0));
+        self.runtime.block_on(async {
+            while !wait.waiter.is_done() {
+                std::thread::yield_now();
+                tokio::task::yield_now().await;
+            }
+        });
+        true
     }
 
     pub fn log(&self) -> String {
@@ -579,13 +614,13 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
         if rng.random_bool(0.02) {
             fixture.ahead_ms += 700;
         }
-        fixture.set_clock();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            fixture.w.begin_batch();
-            let mut input = &bytes[..];
-            let flow = s.process(&mut input, &mut fixture.w, usize::MAX);
-            let reply = fixture.w.reply.take();
-            fixture.w.end_batch();
+            let mut reply = Vec::new();
+            let flow = fixture.run_batch(&mut s, &mut &bytes[..], &mut reply);
+            if fixture.finish_job(&flow) {
+                s.client.take_mail(&mut reply);
+                return (Flow::Continue, reply);
+            }
             (flow, reply)
         }));
         let Ok((flow, reply)) = result else {

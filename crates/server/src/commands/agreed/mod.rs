@@ -18,10 +18,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use holdfast_cluster::react;
 use holdfast_engine::blocking;
-use holdfast_engine::session::Flow;
 use holdfast_engine::worker::{Source, Worker};
 use holdfast_resp::Reply;
 use holdfast_topology::state::ClusterEntry;
@@ -73,9 +71,6 @@ where
     let (server, client) = (Arc::clone(call.server), Arc::clone(&call.session.client));
     let work: Work = Box::pin(work);
     let serialized_work = serialized_work(Arc::clone(&server), client.id, work);
-    if tokio::runtime::Handle::try_current().is_err() {
-        return run_without_runtime(call, serialized_work);
-    }
     let (job, blocked) = call.wait_for_job();
     holdfast_threads::event_loop::spawn(async move {
         let (outcome, ends) = serialized_work.await;
@@ -87,18 +82,6 @@ where
         }
     });
     Ok(blocked)
-}
-
-/// Polls the future once and replies with its result. Used in tests that have no async runtime.
-fn run_without_runtime(
-    call: &mut Call<'_, '_>,
-    serialized_work: impl Future<Output = (Outcome, bool)>,
-) -> ServerResult {
-    let Some((outcome, ends)) = serialized_work.now_or_never() else {
-        return Err(ServerError::new("ERR blocking is not allowed in this context"));
-    };
-    write(&mut call.w.reply, outcome);
-    Ok(if ends { Flow::Close } else { Flow::Continue })
 }
 
 async fn serialized_work(server: Arc<Server>, client: u64, work: Work) -> (Outcome, bool) {
@@ -149,9 +132,6 @@ pub(super) async fn follow(server: &Server) {
     let Some(cluster) = server.cluster.get().cloned() else {
         return;
     };
-    if tokio::runtime::Handle::try_current().is_err() {
-        return react::on_view_change(&cluster);
-    }
     let followed = holdfast_threads::blocking(move || react::on_view_change(&cluster)).await;
     if let Err(error) = followed {
         tracing::error!("Failed to apply the cluster state: {error}");

@@ -7,8 +7,7 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-use holdfast_cluster::{Cluster, react};
+use holdfast_cluster::Cluster;
 use holdfast_commands::args::Args;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::routing::endpoint::ClientNetwork;
@@ -153,9 +152,6 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let Some(pending) = handler(&mut ask)?.pending() else {
         return Ok(Flow::Continue);
     };
-    if tokio::runtime::Handle::try_current().is_err() {
-        return run_without_runtime(call, cluster, pending);
-    }
     let proto = call.session.proto;
     call.reply_later(async move {
         let result = pending.await;
@@ -169,23 +165,6 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     })
 }
 
-/// Runs the job synchronously. Used in tests that have no async runtime.
-fn run_without_runtime(
-    call: &mut Call<'_, '_>,
-    cluster: &Arc<Cluster>,
-    pending: Pending<Vec<u8>>,
-) -> ServerResult {
-    match pending.now_or_never() {
-        None => Err(ServerError::new("ERR blocking is not allowed in this context")),
-        Some(Err(error)) => Err(ServerError::new(error)),
-        Some(Ok(bytes)) => {
-            react::on_view_change(cluster);
-            call.w.reply.raw(&bytes);
-            Ok(Flow::Continue)
-        }
-    }
-}
-
 fn refuse(reply: &mut Reply, text: &str) {
     Worker::with(|w, _| w.count_error(text.as_bytes()));
     reply.error(text);
@@ -195,7 +174,6 @@ fn refuse(reply: &mut Reply, text: &str) {
 /// CLUSTER subcommands, and at least one of them changes the cluster.
 pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
     server.cluster.get().is_some()
-        && tokio::runtime::Handle::try_current().is_ok()
         && queue.iter().any(|(entry, _)| is_administrative(entry))
         && queue.iter().all(|(entry, _)| handler_of(entry).is_some())
 }

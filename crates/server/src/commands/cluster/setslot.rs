@@ -48,8 +48,8 @@ fn timeout_ms(word: &[u8]) -> Result<u64, ServerError> {
 /// Makes the client stop waiting for the Raft commit after `timeout_ms`. 0 means no timeout. A timeout does not cancel
 /// the commit.
 fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
-    match (reply, tokio::runtime::Handle::try_current()) {
-        (ClusterReply::Later(commit), Ok(_)) if timeout_ms > 0 => ClusterReply::Later(Box::pin(async move {
+    match reply {
+        ClusterReply::Later(commit) if timeout_ms > 0 => ClusterReply::Later(Box::pin(async move {
             let (sender, result) = tokio::sync::oneshot::channel();
             holdfast_threads::event_loop::spawn(async move { drop(sender.send(commit.await)) });
             match tokio::time::timeout(Duration::from_millis(timeout_ms), result).await {
@@ -57,7 +57,7 @@ fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
                 Ok(Err(_)) | Err(_) => Err(PlaneError::Unknown("the timeout has expired".to_owned())),
             }
         })),
-        (reply, _) => reply,
+        reply => reply,
     }
 }
 

@@ -224,9 +224,8 @@ fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let tls = tls(&server).map_err(ServerError::new)?;
     let plan = MigrateRequest::parse(args, call.session.db, &call.w.limits, tls)?;
     let moves = server.cluster.get().map(|cluster| Arc::clone(&cluster.key_moves));
-    // Migrate synchronously if the command runs inside EXEC or a script. Do the same if there is no Tokio runtime,
-    // because a background migration needs one.
-    if call.locked.is_some() || tokio::runtime::Handle::try_current().is_err() {
+    // Migrate synchronously if the command runs inside EXEC or a script.
+    if call.locked.is_some() {
         let _key_move = moves.as_ref().map(KeyMoves::begin_now);
         return call.with_all(|locked, w| migrate_blocking(&plan, locked, w));
     }

@@ -56,23 +56,13 @@ impl Node {
         });
     }
 
-    /// Runs a CLUSTER subcommand as the real server does: a separate task produces the reply. Calls `meanwhile` after
-    /// the command has started, but before that task runs.
+    /// Runs a CLUSTER subcommand whose reply comes from a job. Calls `meanwhile` after the command has started, but
+    /// before the job runs.
     fn run_job(&mut self, s: &mut Session, line: &str, meanwhile: impl FnOnce(&mut Self)) -> String {
-        Worker::install(Worker::new(Arc::clone(&self.fixture.server.engine), 0));
-        let runtime = tokio::runtime::Builder::new_current_thread().build();
-        let runtime = runtime.expect("a runtime");
-        let at_once = {
-            let _inside = runtime.enter();
-            self.fixture.run(s, line)
-        };
-        assert_eq!(at_once, "", "{line}");
+        let input = format!("{line}\r\n");
+        let flow = self.fixture.run_batch(s, &mut input.as_bytes(), &mut Vec::new());
         meanwhile(self);
-        runtime.block_on(async {
-            while self.fixture.server.engine.blocking.clients() > 0 {
-                tokio::task::yield_now().await;
-            }
-        });
+        assert!(self.fixture.finish_job(&flow), "{line}");
         mail(s)
     }
 }
@@ -219,7 +209,7 @@ fn reimported_slot_has_no_stale_keys() {
     node.check(&mut s, &[("MSET {a}1 x {a}2 x", "+OK "), ("SET {d}1 x", "+OK ")]);
     node.give(A, node.other);
     let line = format!("CLUSTER SETSLOT {A} IMPORTING {}", node.other);
-    assert_eq!(node.run_job(&mut s, &line, |_| ()), "+OK ");
+    assert_eq!(node.fixture.run(&mut s, &line), "+OK ");
     node.check(
         &mut s,
         &[("CLUSTER COUNTKEYSINSLOT 15495", ":0 "), ("DBSIZE", ":1 ")],

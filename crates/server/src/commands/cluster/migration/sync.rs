@@ -110,7 +110,7 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
 /// earlier attempts.
 fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> ServerResult {
     let cluster = server.cluster.get().ok_or_else(off)?;
-    if call.session.importing.is_some() || tokio::runtime::Handle::try_current().is_err() {
+    if call.session.importing.is_some() {
         return Err(error("a connection can start only one import"));
     }
     let importing = import::begin(cluster, id).map_err(ServerError::new)?;
