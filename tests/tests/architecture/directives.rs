@@ -1,9 +1,7 @@
 //! Checks that each configuration directive is either read by the server or declared as ignored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use crate::lexer::{SourceToken, text_at, tokenize};
-use crate::modules::ProductCrate;
 use crate::workspace;
 
 /// Directives that are read only by the configuration file parser or by CONFIG SET.
@@ -11,24 +9,16 @@ const READ_BY_CONFIG: [&str; 3] = ["EnableProtectedConfigs", "Include", "Loadmod
 
 #[test]
 fn every_effective_directive_is_read() {
-    let crates = workspace::crates();
-    let files: BTreeMap<_, _> = crates
+    let files = workspace::code("crates", |path| {
+        !path.starts_with("crates/config/") && !path.contains("tests")
+    });
+    let code: String = files
         .iter()
-        .flat_map(|directory| ProductCrate::load(directory).files)
+        .filter_map(|text| text.split("#[cfg(test)]\nmod tests {").next())
         .collect();
-    let config = files
-        .keys()
-        .filter(|path| path.contains("/config/"))
-        .find_map(|path| path.strip_suffix("params.rs"))
-        .unwrap();
-    let outside: Vec<_> = files
-        .iter()
-        .filter(|(path, _)| !path.starts_with(config))
-        .flat_map(|(_, tokens)| tokens.clone())
-        .collect();
-    let file = |name: &str| &files[&format!("{config}{name}")];
+    let file = |name: &str| workspace::code(&format!("crates/config/src/{name}"), |_| true).concat();
     assert_eq!(
-        unread(file("params.rs"), file("access.rs"), &outside),
+        unread(&file("params.rs"), &file("access.rs"), &code),
         READ_BY_CONFIG,
         "read each directive, or mark its row with `.ignored(reason)`"
     );
@@ -36,48 +26,52 @@ fn every_effective_directive_is_read() {
 
 /// Returns the unused directives in `table`, except those declared as ignored. A directive counts as used if `code`
 /// mentions its `Param::Name` or calls its accessor method. `accessors` holds the source of those methods.
-fn unread<'a>(table: &'a [SourceToken], accessors: &[SourceToken], code: &[SourceToken]) -> Vec<&'a str> {
-    let (mut read, mut methods) = (BTreeSet::new(), BTreeSet::new());
-    for triple in triples(code) {
-        match triple {
-            ["Param", "::", name] => read.insert(name),
-            [".", name, "("] => methods.insert(name),
-            _ => continue,
-        };
+fn unread<'a>(table: &'a str, accessors: &str, code: &str) -> Vec<&'a str> {
+    let mut read: BTreeSet<_> = words_after("Param::", code).collect();
+    let is_called = |method: &str| code.contains(&format!(".{method}("));
+    // An accessor is either a function, or a line `method => Name` in a macro.
+    for function in accessors
+        .split("fn ")
+        .filter(|function| is_called(first_word(function)))
+    {
+        read.extend(words_after("Param::", function));
     }
-    let mut is_called = false;
-    for triple in triples(accessors) {
-        match triple {
-            ["fn", name, _] | [name, "=", ">"] if name.starts_with(char::is_lowercase) => {
-                is_called = methods.contains(name)
-            }
-            ["Param", "::", name] | ["=", ">", name] if is_called => {
-                read.insert(name);
-            }
-            _ => {}
+    for (method, name) in accessors
+        .lines()
+        .filter_map(|line| line.trim().split_once(" => "))
+    {
+        if is_called(method) {
+            read.insert(first_word(name));
         }
     }
     table
-        .split(|token| token.text == ";")
-        .filter(|row| triples(row).any(|triple| triple == ["::", "new", "("]))
-        .filter(|row| row.iter().all(|token| token.text != "ignored"))
-        .filter_map(|row| triples(row).find(|triple| triple[1..] == ["=", ">"]))
-        .map(|[name, ..]| name)
+        .split(";\n")
+        .filter(|row| !row.contains(".ignored("))
+        .filter_map(|row| {
+            row.split_once(" => Directive::new(")?
+                .0
+                .split_whitespace()
+                .next_back()
+        })
         .filter(|name| !read.contains(name))
         .collect()
 }
 
-fn triples(tokens: &[SourceToken]) -> impl Iterator<Item = [&str; 3]> {
-    tokens
-        .windows(3)
-        .map(|window| [0, 1, 2].map(|at| text_at(window, at)))
+fn words_after<'a>(prefix: &'a str, text: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(prefix).skip(1).map(first_word)
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .next()
+        .unwrap_or_default()
 }
 
 #[test]
 fn a_directive_with_only_a_dead_accessor_is_reported() {
-    let table =
-        tokenize("A => R::new(); B => R::new(); C => R::new(); D => R::new(); E => R::new().ignored(X);");
-    let accessors = tokenize("flags! { b => B, c => C } fn d() { Param::D }");
-    let code = tokenize("config.int(Param::A) + config.b() + config.d()");
-    assert_eq!(unread(&table, &accessors, &code), ["C"]);
+    let rows = ["A", "B", "C", "D"].map(|name| format!("{name} => Directive::new();\n"));
+    let table = rows.concat() + "E => Directive::new().ignored(X);";
+    let accessors = "flags! {\nb => B,\nc => C,\n}\nfn d() { Param::D }";
+    let code = "config.int(Param::A) + config.b() + config.d()";
+    assert_eq!(unread(&table, accessors, code), ["C"]);
 }
