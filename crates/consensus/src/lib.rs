@@ -1,4 +1,4 @@
-//! The cluster's control plane: replication of the state, leader election and node discovery (design D8, D9).
+//! The cluster's control plane: replication of the state, leader election and node discovery.
 //!
 //! ```text
 //! engine       pure decision logic: Raft, leases, failover, joining

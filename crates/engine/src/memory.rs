@@ -2,6 +2,7 @@
 
 pub use holdfast_threads::budget::{MemoryCharge, MemoryPool, charged, process_limit, system_total};
 pub use holdfast_threads::memory::{allocated_by_thread, note_unsent, publish, unsent, used};
+use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
 
@@ -95,7 +96,8 @@ pub fn rss() -> u64 {
         .nth(1)
         .and_then(|p| p.parse().ok())
         .unwrap_or(0);
-    pages * 4096
+    let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(0);
+    pages * page_bytes as u64
 }
 
 /// The allocator and its version.

@@ -34,6 +34,9 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             seconds(s, UsageWho::RUSAGE_CHILDREN, Usage::user_time),
         )
         .help("User CPU time of child processes."),
+    ]);
+    #[cfg(target_os = "linux")] // macOS has no `RUSAGE_THREAD`
+    out.extend([
         gauge(
             "used_cpu_sys_main_thread",
             Seconds,
