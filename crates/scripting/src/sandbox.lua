@@ -201,8 +201,12 @@ local function pieces(text)
   end
 end
 
+-- Lua's lexer overflows an integer on a long bracket with 2^30 equals signs (CVE-2025-46819).
+local MAX_SOURCE = 2 ^ 29
+
 -- Text only: bytecode could break the interpreter.
 local function compile(env, text, name)
+  if #text > MAX_SOURCE then return nil, "the source is longer than 512 MiB" end
   if byte(text, 1) == 27 then
     return nil, '[string "binary"]:1: unexpected symbol near \'char(27)\''
   end
@@ -228,6 +232,8 @@ local function loaders(env, t)
     if type(reader) ~= "function" then
       error("bad argument #1 to 'load' (function expected, got " .. (reader == nil and "no value" or type(reader)) .. ")", 2)
     end
+    -- Never pass a script's reader to Lua's parser. The reader could run the collector before the parser has anchored
+    -- the chunk's name, which would free the name (CVE-2025-49844).
     local parts, n = {}, 0
     while true do
       local piece = reader()
