@@ -184,7 +184,7 @@ impl Entry {
         }
         let shape = EntryHeader::new(P_INLINE, key.len(), value.len(), expire_at_ms.is_some(), raw);
         let mut entry = Self::alloc(shape, key, expire_at_ms);
-        entry.inline_mut(shape).copy_from_slice(value);
+        entry.write_inline(shape, value);
         entry
     }
 
@@ -388,7 +388,7 @@ impl Entry {
         let fits = || old.vlen == new.vlen || old.layout() == new.layout();
         if old.payload == P_INLINE && old.key_at() == new.key_at() && fits() {
             self.write_header(new, expire_at_ms);
-            self.inline_mut(new).copy_from_slice(value);
+            self.write_inline(new, value);
             return None;
         }
         let (access, epoch) = (self.access(), self.epoch());
@@ -522,15 +522,21 @@ impl Entry {
         unsafe { self.start().add(4).cast::<u32>().read() }
     }
 
+    /// Writes the inline value. `s` must describe this entry's layout.
     #[inline(always)]
-    fn inline_mut(&mut self, s: EntryHeader) -> &mut [u8] {
-        // SAFETY: `s` describes this entry's layout, so the range lies inside the allocation. The bytes are initialized
-        // even in a new entry, because `alloc` zeroes the value range.
-        unsafe { std::slice::from_raw_parts_mut(self.start().add(s.value_at()), s.vlen) }
+    fn write_inline(&mut self, s: EntryHeader, value: &[u8]) {
+        assert_eq!(value.len(), s.vlen);
+        // SAFETY: `s` describes this entry's layout, so the range lies inside the allocation. `value` cannot overlap it,
+        // because the entry is borrowed exclusively. The range may be uninitialized, so no reference to it is created.
+        unsafe {
+            self.start()
+                .add(s.value_at())
+                .copy_from_nonoverlapping(value.as_ptr(), s.vlen)
+        };
     }
 
-    /// Allocates an entry and writes its header, lengths and key. The space for an inline value is zeroed. The 8-byte
-    /// payload word is left uninitialized, and the caller must write it immediately.
+    /// Allocates an entry and writes its header, lengths and key. The inline value or the 8-byte payload word is left
+    /// uninitialized, and the caller must write it immediately.
     fn alloc(shape: EntryHeader, key: &[u8], expire_at_ms: Option<i64>) -> Self {
         assert!(key.len() <= KEY_MAX, "key longer than the protocol allows");
         let layout = shape.layout();
@@ -547,7 +553,6 @@ impl Entry {
             p.cast::<u64>().write(0);
             p.add(shape.key_at())
                 .copy_from_nonoverlapping(key.as_ptr(), key.len());
-            p.add(shape.value_at()).write_bytes(0, shape.vlen);
         }
         entry.write_header(shape, expire_at_ms);
         entry
