@@ -55,34 +55,51 @@ impl Scanned<'_> {
 
 /// Splits `text` into its components. Returns `None` unless the whole text is a number.
 pub(crate) fn scan(text: &[u8]) -> Option<Scanned<'_>> {
-    let (negative, body) = match text {
-        [b'-', body @ ..] => (true, body),
-        [b'+', body @ ..] => (false, body),
-        body => (false, body),
-    };
-    if body.eq_ignore_ascii_case(b"inf") || body.eq_ignore_ascii_case(b"infinity") {
-        return Some(Scanned::Infinity { negative });
+    scan_prefix(text).and_then(|(scanned, rest)| rest.is_empty().then_some(scanned))
+}
+
+/// Splits the longest number at the start of `text` into its components. Also returns the remaining text.
+pub(crate) fn scan_prefix(text: &[u8]) -> Option<(Scanned<'_>, &[u8])> {
+    let (negative, body) = split_sign(text);
+    if let Some(rest) = strip_word(body, b"inf") {
+        let rest = strip_word(rest, b"inity").unwrap_or(rest);
+        return Some((Scanned::Infinity { negative }, rest));
     }
-    match body {
-        [b'0', b'x' | b'X', digits @ ..] => scan_hex(negative, digits).map(Scanned::Hex),
-        digits => scan_decimal(negative, digits).map(Scanned::Decimal),
+    strip_word(body, b"0x")
+        .and_then(|digits| scan_hex(negative, digits))
+        .or_else(|| scan_decimal(negative, body))
+}
+
+/// Returns `true` if `text` starts with a minus sign. Also returns the text after any sign.
+fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] | rest => (false, rest),
     }
 }
 
-fn scan_decimal(negative: bool, text: &[u8]) -> Option<Decimal<'_>> {
+/// Removes the prefix `word`, ignoring case.
+fn strip_word<'a>(text: &'a [u8], word: &[u8]) -> Option<&'a [u8]> {
+    let (start, rest) = text.split_at_checked(word.len())?;
+    start.eq_ignore_ascii_case(word).then_some(rest)
+}
+
+fn scan_decimal(negative: bool, text: &[u8]) -> Option<(Scanned<'_>, &[u8])> {
     let (integer, fraction, rest) = split_digits(text, u8::is_ascii_digit)?;
-    let exponent = scan_exponent(rest, b'e')?;
-    Some(Decimal {
+    let (exponent, rest) = scan_exponent(rest, b"e").unwrap_or((0, rest));
+    let decimal = Decimal {
         negative,
         integer,
         fraction,
         exponent,
-    })
+    };
+    Some((Scanned::Decimal(decimal), rest))
 }
 
-fn scan_hex(negative: bool, text: &[u8]) -> Option<Hex> {
+fn scan_hex(negative: bool, text: &[u8]) -> Option<(Scanned<'_>, &[u8])> {
     let (integer, fraction, rest) = split_digits(text, u8::is_ascii_hexdigit)?;
-    let mut exponent = scan_exponent(rest, b'p')? - 4 * fraction.len() as i64;
+    let (mut exponent, rest) = scan_exponent(rest, b"p").unwrap_or((0, rest));
+    exponent -= 4 * fraction.len() as i64;
     let mut mantissa = 0u128;
     let mut sticky = false;
     for &byte in integer.iter().chain(fraction) {
@@ -96,12 +113,13 @@ fn scan_hex(negative: bool, text: &[u8]) -> Option<Hex> {
             exponent += 4;
         }
     }
-    Some(Hex {
+    let hex = Hex {
         negative,
         mantissa,
         sticky,
         exponent,
-    })
+    };
+    Some((Scanned::Hex(hex), rest))
 }
 
 /// The integer digits, the fraction digits and the remaining text.
@@ -118,27 +136,17 @@ fn split_digits(text: &[u8], is_digit: impl Fn(&u8) -> bool) -> Option<Digits<'_
     (!integer.is_empty() || !fraction.is_empty()).then_some((integer, fraction, rest))
 }
 
-/// Parses an optional exponent, which consists of the letter `mark`, an optional sign, and digits. No other text may
-/// follow.
-fn scan_exponent(text: &[u8], mark: u8) -> Option<i64> {
-    let Some((first, rest)) = text.split_first() else {
-        return Some(0);
-    };
-    if first.to_ascii_lowercase() != mark {
-        return None;
-    }
-    let (negative, digits) = match rest {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        digits => (false, digits),
-    };
-    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
+/// Parses an exponent, which consists of the letter `mark`, an optional sign, and digits. Also returns the remaining text.
+fn scan_exponent<'a>(text: &'a [u8], mark: &[u8]) -> Option<(i64, &'a [u8])> {
+    let (negative, text) = split_sign(strip_word(text, mark)?);
+    let (digits, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    if digits.is_empty() {
         return None;
     }
     let magnitude = digits.iter().fold(0i64, |sum, digit| {
         (sum * 10 + i64::from(digit - b'0')).min(EXPONENT_LIMIT)
     });
-    Some(if negative { -magnitude } else { magnitude })
+    Some((if negative { -magnitude } else { magnitude }, rest))
 }
 
 /// Rounds `mantissa * 2^exponent` to `bits` significant bits (at most 64), with ties to even. `sticky` means that the

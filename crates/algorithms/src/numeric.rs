@@ -62,6 +62,14 @@ pub fn parse_score_bound(text: &[u8]) -> Option<f64> {
     Some(to_f64(text, &scanned))
 }
 
+/// Parses the number at the start of `text`, and returns it with its length in bytes. Follows C's `strtod`, but does not
+/// skip whitespace or accept NaN.
+pub fn parse_f64_prefix(text: &[u8]) -> Option<(f64, usize)> {
+    let (scanned, rest) = floattext::scan_prefix(text)?;
+    let len = text.len() - rest.len();
+    Some((to_f64(&text[..len], &scanned), len))
+}
+
 /// Parses the most common kind of score: an integer of at most 15 digits, which a double represents exactly.
 #[inline]
 fn parse_short_integer(text: &[u8]) -> Option<f64> {

@@ -2,161 +2,32 @@
 
 use std::io::Write;
 
+use holdfast_algorithms::numeric::parse_f64_prefix;
+
 /// Parses the number at the start of `text` and returns it with its length in bytes. Follows `strtod`, but does not
 /// skip whitespace. Accepts decimal, hexadecimal, `inf`, `infinity`, `nan` and `nan(...)`, each with an optional sign.
 pub(super) fn parse(text: &[u8]) -> Option<(f64, usize)> {
+    parse_f64_prefix(text).or_else(|| nan(text))
+}
+
+fn nan(text: &[u8]) -> Option<(f64, usize)> {
     let signed = usize::from(matches!(text.first(), Some(b'+' | b'-')));
-    let magnitude = &text[signed..];
-    let (value, len) = named(magnitude)
-        .or_else(|| hexadecimal(magnitude))
-        .or_else(|| decimal(magnitude))?;
-    let negative = text[0] == b'-';
-    Some((if negative { -value } else { value }, signed + len))
-}
-
-fn named(text: &[u8]) -> Option<(f64, usize)> {
-    let starts_with = |name: &[u8]| {
-        text.get(..name.len())
-            .is_some_and(|start| start.eq_ignore_ascii_case(name))
-    };
-    if starts_with(b"infinity") {
-        return Some((f64::INFINITY, 8));
-    }
-    if starts_with(b"inf") {
-        return Some((f64::INFINITY, 3));
-    }
-    if !starts_with(b"nan") {
+    let (name, rest) = text[signed..].split_at_checked(3)?;
+    if !name.eq_ignore_ascii_case(b"nan") {
         return None;
     }
-    let inner = text[3..].strip_prefix(b"(").unwrap_or_default();
-    let word = count(inner, |byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    let len = if inner.get(word) == Some(&b')') {
-        3 + word + 2
+    let inner = rest.strip_prefix(b"(").unwrap_or_default();
+    let word = inner
+        .iter()
+        .take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_')
+        .count();
+    let payload = if inner.get(word) == Some(&b')') {
+        word + 2
     } else {
-        3
+        0
     };
-    Some((f64::NAN, len))
-}
-
-fn decimal(text: &[u8]) -> Option<(f64, usize)> {
-    let whole = count(text, |byte| byte.is_ascii_digit());
-    let mut len = whole;
-    let mut digits = whole;
-    if text.get(len) == Some(&b'.') {
-        let fraction = count(&text[len + 1..], |byte| byte.is_ascii_digit());
-        digits += fraction;
-        len += 1 + fraction;
-    }
-    if digits == 0 {
-        return None;
-    }
-    len += exponent(&text[len..], b'e').map_or(0, |(_, len)| len);
-    let number = std::str::from_utf8(&text[..len]).ok()?;
-    Some((number.parse().ok()?, len))
-}
-
-fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
-    let digits = match text {
-        [b'0', b'x' | b'X', rest @ ..] => rest,
-        _ => return None,
-    };
-    let whole = count(digits, |byte| byte.is_ascii_hexdigit());
-    let fraction = match digits.get(whole) {
-        Some(b'.') => count(&digits[whole + 1..], |byte| byte.is_ascii_hexdigit()),
-        _ => 0,
-    };
-    if whole + fraction == 0 {
-        return None;
-    }
-    let mut mantissa = 0u64;
-    let mut exponent_of_mantissa = 0i64;
-    let fraction_digits = digits.get(whole + 1..whole + 1 + fraction).unwrap_or_default();
-    let all = digits[..whole].iter().chain(fraction_digits);
-    for (place, digit) in all.enumerate() {
-        let digit = u64::from(char::from(*digit).to_digit(16).unwrap_or(0));
-        let is_fraction = place >= whole;
-        if mantissa >> 60 == 0 {
-            mantissa = mantissa << 4 | digit;
-            exponent_of_mantissa -= if is_fraction { 4 } else { 0 };
-        } else {
-            // The mantissa is full, so this digit is dropped. A nonzero digit sets the lowest bit, to keep the rounding
-            // correct.
-            mantissa |= u64::from(digit != 0);
-            exponent_of_mantissa += if is_fraction { 0 } else { 4 };
-        }
-    }
-    let mut len = 2 + whole;
-    if digits.get(whole) == Some(&b'.') {
-        len += 1 + fraction;
-    }
-    let (binary, exponent_len) = exponent(&text[len..], b'p').unwrap_or((0, 0));
-    Some((
-        scale(mantissa, exponent_of_mantissa.saturating_add(binary)),
-        len + exponent_len,
-    ))
-}
-
-/// Parses an exponent that starts with `letter` (`e` or `p`). Returns the exponent's value and the number of bytes
-/// consumed.
-fn exponent(text: &[u8], letter: u8) -> Option<(i64, usize)> {
-    if !text.first()?.eq_ignore_ascii_case(&letter) {
-        return None;
-    }
-    let negative = text.get(1) == Some(&b'-');
-    let start = 1 + usize::from(matches!(text.get(1), Some(b'+' | b'-')));
-    let digits = count(&text[start..], |byte| byte.is_ascii_digit());
-    if digits == 0 {
-        return None;
-    }
-    let value = text[start..start + digits].iter().fold(0i64, |value, digit| {
-        value.saturating_mul(10).saturating_add(i64::from(digit - b'0'))
-    });
-    Some((if negative { -value } else { value }, start + digits))
-}
-
-fn count(text: &[u8], belongs: impl Fn(u8) -> bool) -> usize {
-    text.iter().take_while(|byte| belongs(**byte)).count()
-}
-
-/// Returns `mantissa * 2^exponent`, rounded to nearest, ties to even.
-fn scale(mantissa: u64, exponent: i64) -> f64 {
-    const MIN_EXPONENT: i64 = -1074;
-    const MAX_EXPONENT: i64 = 1023;
-    if mantissa == 0 {
-        return 0.0;
-    }
-    let top = exponent.saturating_add(63 - i64::from(mantissa.leading_zeros()));
-    if top > MAX_EXPONENT {
-        return f64::INFINITY;
-    }
-    if top < MIN_EXPONENT - 1 {
-        return 0.0;
-    }
-    // A double has 53 significant bits. `last` is the exponent of the least significant bit.
-    let last = (top - 52).max(MIN_EXPONENT);
-    let dropped = last - exponent;
-    let kept = match u32::try_from(dropped) {
-        Ok(dropped @ 0..=100) => {
-            let wide = u128::from(mantissa);
-            let (kept, rest) = (wide >> dropped, wide & ((1 << dropped) - 1));
-            let half = (1u128 << dropped) >> 1;
-            let up = rest > half || rest == half && dropped > 0 && kept & 1 == 1;
-            (kept + u128::from(up)) as f64
-        }
-        Ok(_) => 0.0,
-        // The whole mantissa fits in a double, so no rounding is needed.
-        Err(_) => return mantissa as f64 * power_of_two(exponent),
-    };
-    kept * power_of_two(last)
-}
-
-/// Returns `2^exponent` for an exponent between -1074 and 1023.
-fn power_of_two(exponent: i64) -> f64 {
-    if exponent >= -1022 {
-        f64::from_bits(((exponent + 1023) as u64) << 52)
-    } else {
-        f64::from_bits(1 << (exponent + 1074))
-    }
+    let value = if text[0] == b'-' { -f64::NAN } else { f64::NAN };
+    Some((value, signed + name.len() + payload))
 }
 
 /// Appends a number as `%.{precision}g` does.
