@@ -13,6 +13,7 @@ use holdfast_consensus::runtime::{
     AnonymousTls, BusAccess, BusCallError, ClusterHandle, MeetError, Published, RuntimeOptions, Security,
     start,
 };
+use holdfast_threads::budget::MemoryBudget;
 use holdfast_topology::election::DataSource;
 use holdfast_topology::state::{ClusterEntry, Endpoint, Fence, Rejected};
 use holdfast_topology::{BusAddress, NodeGroupId, NodeId, SlotSet};
@@ -163,8 +164,12 @@ impl Nodes {
         timeout: Duration,
     ) -> Result<Vec<u8>, BusCallError> {
         let calls = self.node(node).calls();
-        self.runtime
-            .block_on(calls.call(to, request.into(), Instant::now() + timeout))
+        let budget = MemoryBudget {
+            pool: Default::default(),
+            limit_bytes: u64::MAX,
+        };
+        let call = calls.call(to, request.into(), Instant::now() + timeout, budget);
+        self.runtime.block_on(call).map(Vec::from)
     }
 
     /// Makes `node` answer each request with the request's bytes in reverse order. An empty request is never answered.
@@ -175,7 +180,7 @@ impl Nodes {
                     std::future::pending::<()>().await;
                 }
                 request.reverse();
-                request
+                vec![request.into()]
             })
         }));
     }

@@ -1,6 +1,7 @@
 //! Tests that every node of a cluster gives the same answers as a standalone server with the same data, even after
 //! failures and migrations.
 
+mod budgets;
 mod definitions;
 mod shop;
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use holdfast_search::{NodeRefusal, NodeScope};
 use holdfast_topology::SLOTS;
 use holdfast_topology::state::View;
+use tokio_util::sync::CancellationToken;
 
 use super::messages::{self, NodeRequest, NodeResponse};
 use super::{SearchNode, coverage};
@@ -19,30 +20,30 @@ const GATE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A response header and its body.
-pub(super) type NodeAnswer = (NodeResponse, Vec<u8>);
+pub(super) type NodeAnswer = (NodeResponse, Bytes);
 
 /// Decodes a request from the bus, and returns the encoded response.
-pub(super) async fn respond(node: Weak<SearchNode>, request: Vec<u8>, deadline: Instant) -> Vec<u8> {
-    let (header, body) = match (node.upgrade(), messages::decode(request)) {
+pub(super) async fn respond(node: Weak<SearchNode>, request: Vec<u8>, deadline: Instant) -> Vec<Bytes> {
+    let (header, body) = match (node.upgrade(), messages::decode(request.into())) {
         (Some(node), Some((request, body))) => node.answer(request, body, deadline).await,
-        (None, _) => (NodeResponse::Retry("is shutting down".to_owned()), Vec::new()),
+        (None, _) => (NodeResponse::Retry("is shutting down".to_owned()), Bytes::new()),
         (_, None) => (
             NodeResponse::Retry("runs another version of Holdfast".to_owned()),
-            Vec::new(),
+            Bytes::new(),
         ),
     };
-    messages::encode(&header, &body)
+    vec![messages::encode(&header, &[]).into(), body]
 }
 
 impl SearchNode {
-    /// Carries out a request. The caller must drop the future at `deadline`.
+    /// Carries out a request. The caller must drop the future at `deadline`. Dropping it stops the query.
     pub(super) async fn answer(
         self: Arc<Self>,
         request: NodeRequest,
-        body: Vec<u8>,
+        body: Bytes,
         deadline: Instant,
     ) -> NodeAnswer {
-        let done = (NodeResponse::Done, Vec::new());
+        let done = (NodeResponse::Done, Bytes::new());
         let answered = match request {
             NodeRequest::CatchUp { definitions } => {
                 self.installed.reach(definitions).await;
@@ -53,7 +54,7 @@ impl SearchNode {
                 holds_moves,
             } => {
                 self.installed.reach(definitions).await;
-                self.run_query(body.into(), holds_moves, deadline).await
+                self.run_query(body, holds_moves, deadline).await
             }
             NodeRequest::HoldMoves(id) => {
                 self.moves.hold(id, deadline).await;
@@ -65,10 +66,10 @@ impl SearchNode {
         answered.unwrap_or_else(|refusal| match refusal {
             NodeRefusal::Building => (
                 NodeResponse::Retry("is building the index".to_owned()),
-                Vec::new(),
+                Bytes::new(),
             ),
-            NodeRefusal::Retry(reason) => (NodeResponse::Retry(reason), Vec::new()),
-            NodeRefusal::Failed(error) => (NodeResponse::Failed(error), Vec::new()),
+            NodeRefusal::Retry(reason) => (NodeResponse::Retry(reason), Bytes::new()),
+            NodeRefusal::Failed(error) => (NodeResponse::Failed(error), Bytes::new()),
         })
     }
 
@@ -105,9 +106,11 @@ impl SearchNode {
             )
         });
         let search = Arc::clone(&self.search);
+        let cancelled = CancellationToken::new();
+        let _cancel_on_drop = cancelled.clone().drop_guard();
         let run = holdfast_threads::blocking(move || {
             let _thread = thread;
-            search.answer(&query, &NodeScope::new(excluded, deadline))
+            search.answer(&query, &NodeScope::new(excluded, deadline, cancelled))
         });
         let panicked =
             |_| NodeRefusal::Failed("ERR internal error in a query; see the server log".to_owned());

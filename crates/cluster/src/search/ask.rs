@@ -3,12 +3,16 @@
 //!
 //! Must not know: how a node computes its answer.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use holdfast_config::Param;
 use holdfast_consensus::runtime::BusCallError;
+use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
+use holdfast_search::QueryError;
 use holdfast_topology::NodeId;
 
 use super::SearchNode;
@@ -21,6 +25,8 @@ const MIN_RETRY_PAUSE: Duration = Duration::from_millis(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Interval between checks whether a node that a query is waiting for has failed.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between checks whether the client of a query was killed.
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for a query that has no timeout of its own.
 const LONGEST_QUERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time limit for telling the nodes to allow MIGRATE again after a failed attempt.
@@ -56,6 +62,7 @@ impl AttemptError {
     fn into_reply(self) -> ServerError {
         ServerError(match &self {
             Self::Failed(_) => self.to_string(),
+            Self::Call(_, BusCallError::NoMemory(share)) => QueryError::TotalMemory(*share).to_string(),
             Self::Call(_, BusCallError::TimedOut) => format!("Timeout limit was reached: {self}"),
             Self::Call(..) | Self::Refused(..) | Self::Coverage(_) | Self::KeysMove => {
                 format!("ERR The cluster cannot answer for all slots: {self}")
@@ -66,12 +73,29 @@ impl AttemptError {
 
 impl SearchNode {
     /// Runs `query` on every primary that may have keys, and returns their results. If `deadline` is `None`, retries
-    /// stop after `cluster-node-timeout`.
+    /// stop after `cluster-node-timeout`. The query stops on all nodes if `client` is killed.
     pub(super) async fn ask(
         self: &Arc<Self>,
         query: Vec<u8>,
         deadline: Option<Instant>,
-    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        client: Option<Arc<Client>>,
+    ) -> Result<Vec<Bytes>, ServerError> {
+        let killed = async {
+            while !client.as_ref().is_some_and(|client| client.is_killed()) {
+                tokio::time::sleep(KILL_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            results = self.ask_until_complete(query, deadline) => results,
+            () = killed => Err(QueryError::Killed.into()),
+        }
+    }
+
+    async fn ask_until_complete(
+        self: &Arc<Self>,
+        query: Vec<u8>,
+        deadline: Option<Instant>,
+    ) -> Result<Vec<Bytes>, ServerError> {
         let busy = |_| ServerError::new("ERR Too many queries are waiting for other nodes");
         let _asking = self.asking.try_acquire().map_err(busy)?;
         let node_timeout = Duration::from_millis(self.engine.config.int(Param::ClusterNodeTimeout) as u64);
@@ -95,7 +119,7 @@ impl SearchNode {
     }
 
     /// Sends a request immediately, and returns a future for the response. The future completes no later than
-    /// `deadline`.
+    /// `deadline`. Dropping it cancels the request.
     pub(super) fn send(
         self: &Arc<Self>,
         node: NodeId,
@@ -103,19 +127,20 @@ impl SearchNode {
         body: &[u8],
         deadline: Instant,
     ) -> impl Future<Output = Result<NodeAnswer, AttemptError>> + use<> {
-        let (runtime, this) = (self.calls.runtime(), Arc::clone(self));
-        let task = if node == self.routing.view().me {
-            let answer = this.answer(request, body.to_vec(), deadline);
-            runtime.spawn(async move {
+        let response: Pin<Box<dyn Future<Output = _> + Send>> = if node == self.routing.view().me {
+            let answer = Arc::clone(self).answer(request, Bytes::copy_from_slice(body), deadline);
+            Box::pin(async move {
                 let timed = tokio::time::timeout_at(deadline.into(), answer).await;
                 timed.map(Some).map_err(|_| BusCallError::TimedOut)
             })
         } else {
+            let message = messages::encode(&request, body).into();
             let call = self
                 .calls
-                .call(node, messages::encode(&request, body).into(), deadline);
-            runtime.spawn(async move { call.await.map(messages::decode) })
+                .call(node, message, deadline, self.search.query_budget());
+            Box::pin(async move { call.await.map(messages::decode) })
         };
+        let task = holdfast_threads::spawn_owned(self.calls.runtime(), response);
         async move {
             let refused = |reason: &str| AttemptError::Refused(node, reason.to_owned());
             let called = task.await.map_err(|_| refused("is shutting down"))?;
@@ -133,7 +158,7 @@ impl SearchNode {
         query: &[u8],
         keys_move: bool,
         deadline: Instant,
-    ) -> Result<Vec<Vec<u8>>, AttemptError> {
+    ) -> Result<Vec<Bytes>, AttemptError> {
         let view = self.routing.view();
         let holders = self.holders.get(&view, || Arc::new(KeyHolders::of(&view.state)));
         let needs_all = self.engine.config.flag(Param::ClusterRequireFullCoverage);
@@ -169,7 +194,7 @@ impl SearchNode {
         query: &[u8],
         holds_moves: bool,
         deadline: Instant,
-    ) -> Result<(Vec<SlotCoverage>, Vec<Vec<u8>>), AttemptError> {
+    ) -> Result<(Vec<SlotCoverage>, Vec<Bytes>), AttemptError> {
         let request = NodeRequest::Query {
             definitions: self.installed.version(),
             holds_moves,
@@ -193,7 +218,7 @@ impl SearchNode {
         holders: &KeyHolders,
         query: &[u8],
         deadline: Instant,
-    ) -> Result<Vec<Vec<u8>>, AttemptError> {
+    ) -> Result<Vec<Bytes>, AttemptError> {
         let mut holds = MoveHolds {
             asker: self,
             id: rand::random(),
@@ -206,9 +231,11 @@ impl SearchNode {
                 .await?;
         }
         let (_, results) = self.collect(holders, query, true, deadline).await?;
+        // Keep the nodes in `holds` until all have answered, because an error cancels the remaining requests.
         for release in holds.release(deadline) {
             release.await?;
         }
+        holds.nodes.clear();
         Ok(results)
     }
 
@@ -241,11 +268,11 @@ struct MoveHolds<'a> {
 
 impl MoveHolds<'_> {
     fn release(
-        &mut self,
+        &self,
         deadline: Instant,
     ) -> Vec<impl Future<Output = Result<NodeAnswer, AttemptError>> + use<>> {
         let request = NodeRequest::ReleaseMoves(self.id);
-        let nodes = self.nodes.drain(..);
+        let nodes = self.nodes.iter().copied();
         nodes
             .map(|node| self.asker.send(node, request, &[], deadline))
             .collect()
@@ -254,6 +281,8 @@ impl MoveHolds<'_> {
 
 impl Drop for MoveHolds<'_> {
     fn drop(&mut self) {
-        self.release(Instant::now() + RELEASE_TIMEOUT);
+        for release in self.release(Instant::now() + RELEASE_TIMEOUT) {
+            self.asker.calls.runtime().spawn(release);
+        }
     }
 }

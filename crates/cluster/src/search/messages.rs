@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -64,11 +65,9 @@ pub(super) fn encode(header: &impl Serialize, body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the header and the body, or `None` if the message is malformed or has a different format version.
-pub(super) fn decode<H: DeserializeOwned>(mut message: Vec<u8>) -> Option<(H, Vec<u8>)> {
+pub(super) fn decode<H: DeserializeOwned>(message: Bytes) -> Option<(H, Bytes)> {
     let (header, body) = postcard::take_from_bytes(message.strip_prefix(&[FORMAT])?).ok()?;
-    let header_bytes = message.len() - body.len();
-    message.drain(..header_bytes);
-    Some((header, message))
+    Some((header, message.slice(message.len() - body.len()..)))
 }
 
 #[cfg(test)]
@@ -79,11 +78,11 @@ mod tests {
     fn a_message_of_another_format_is_refused() {
         let mut message = encode(&NodeRequest::HoldMoves(7), b"body");
         assert_eq!(
-            decode(message.clone()),
-            Some((NodeRequest::HoldMoves(7), b"body".to_vec()))
+            decode(message.clone().into()),
+            Some((NodeRequest::HoldMoves(7), Bytes::from_static(b"body")))
         );
         message[0] += 1;
-        assert_eq!(decode::<NodeRequest>(message), None);
-        assert_eq!(decode::<NodeRequest>(Vec::new()), None);
+        assert_eq!(decode::<NodeRequest>(message.into()), None);
+        assert_eq!(decode::<NodeRequest>(Bytes::new()), None);
     }
 }

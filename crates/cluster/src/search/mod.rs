@@ -22,8 +22,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use bytes::Bytes;
 use holdfast_consensus::runtime::BusCalls;
 use holdfast_engine::Engine;
+use holdfast_engine::client::Client;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_search::{
     CatalogEdit, ChangeOutcome, ClusterFuture, ExcludedSlots, SearchCluster, SearchService,
@@ -110,8 +112,9 @@ impl SearchCluster for SearchNode {
         self: Arc<Self>,
         request: Vec<u8>,
         deadline: Option<Instant>,
-    ) -> ClusterFuture<Vec<Vec<u8>>> {
-        Box::pin(async move { self.ask(request, deadline).await })
+        client: Option<Arc<Client>>,
+    ) -> ClusterFuture<Vec<Bytes>> {
+        Box::pin(async move { self.ask(request, deadline, client).await })
     }
 
     fn spawn(&self, work: Pin<Box<dyn Future<Output = ()> + Send>>) {

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use holdfast_topology::RaftId;
 use holdfast_topology::state::{Node, View, ViewCell};
 use tokio::runtime::Handle;
@@ -18,10 +19,11 @@ use super::chunks::{self, Chunks};
 use crate::codec;
 use crate::proto::CallChunk;
 
-/// Callback that computes the response to a request. The second argument is the caller's deadline, at which the future
-/// is dropped. The future must offload slow work to [`holdfast_threads::blocking`].
+/// Callback that computes the response to a request, in pieces that the caller receives joined. The second argument is
+/// the caller's deadline. The future is dropped at that time, or as soon as the caller gives up. It must offload slow
+/// work to [`holdfast_threads::blocking`].
 pub type Answerer =
-    Box<dyn Fn(Vec<u8>, Instant) -> Pin<Box<dyn Future<Output = Vec<u8>> + Send>> + Send + Sync>;
+    Box<dyn Fn(Vec<u8>, Instant) -> Pin<Box<dyn Future<Output = Vec<Bytes>> + Send>> + Send + Sync>;
 
 /// Maximum number of requests that are being received or answered.
 const MAX_ANSWERS_IN_PROGRESS: usize = 1024;
@@ -63,22 +65,29 @@ impl Answering {
         let this = Arc::clone(self);
         let work = async move {
             let _permit = permit;
-            let request = chunks::join(first.data.to_vec(), &mut request).await?;
+            let mut bytes = first.data.to_vec();
+            let append = |data: &[u8]| {
+                bytes.extend_from_slice(data);
+                Ok::<_, Status>(())
+            };
+            chunks::join(&mut request, append).await?;
             let answerer = this
                 .answerer
                 .get()
                 .ok_or_else(|| Status::unavailable("it is starting"))?;
-            Ok::<_, Status>(answerer(request, deadline).await)
+            Ok::<_, Status>(answerer(bytes, deadline).await)
         };
-        let task = self.runtime.spawn(async move {
+        let task = holdfast_threads::spawn_owned(&self.runtime, async move {
             let timed = tokio::time::timeout_at(deadline.into(), work).await;
             timed.map_err(|_| Status::deadline_exceeded("no answer in time"))?
         });
         let response = task
             .await
             .map_err(|_| Status::internal("it failed to answer"))??;
-        chunks::check_size(response.len())?;
-        let chunks = chunks::split(CallChunk::default(), response.into());
+        chunks::check_size(response.iter().map(Bytes::len).sum())?;
+        let chunks = response
+            .into_iter()
+            .flat_map(|piece| chunks::split(CallChunk::default(), piece));
         Ok(Box::pin(tokio_stream::iter(chunks.map(Ok))))
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_threads::budget::{MemoryBudget, ShareExceeded};
 use holdfast_topology::{BusAddress, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -43,6 +44,9 @@ pub enum BusCallError {
     /// The request or the response exceeds [`MAX_CALL_BYTES`].
     #[error("would have to transfer more than {} MiB", MAX_CALL_BYTES >> 20)]
     TooLarge,
+    /// The response exceeds its share of the caller's memory budget. Holds the share, in bytes.
+    #[error("sent more than the {0} bytes for which there is memory")]
+    NoMemory(u64),
 }
 
 /// The handle for requests to and from other nodes. The `cluster-calls` thread exits when the last clone is dropped.
@@ -62,6 +66,7 @@ impl std::fmt::Debug for BusCalls {
 
 impl BusCalls {
     /// Sends a request immediately, and returns a future for the response. Any executor may poll the future.
+    /// Dropping it cancels the call on both nodes. The response is charged to `budget` until it is dropped.
     ///
     /// # Errors
     /// See [`BusCallError`]. The future completes at `deadline` at the latest.
@@ -70,13 +75,14 @@ impl BusCalls {
         node: NodeId,
         request: Bytes,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Vec<u8>, BusCallError>> + Send + use<> {
+        budget: MemoryBudget,
+    ) -> impl Future<Output = Result<Bytes, BusCallError>> + Send + use<> {
         let connections = Arc::clone(&self.connections);
         let deadline = deadline.min(Instant::now() + MAX_CALL_TIMEOUT);
-        let task = self.runtime.spawn(async move {
-            let call = connections.call(node, request, deadline);
+        let task = holdfast_threads::spawn_owned(&self.runtime, async move {
+            let call = connections.call(node, request, deadline, &budget);
             let timed = tokio::time::timeout_at(deadline.into(), call).await;
-            timed.map_err(|_| BusCallError::TimedOut)?.map_err(call_error)
+            timed.map_err(|_| BusCallError::TimedOut)?
         });
         let stopped = |_| BusCallError::Unreachable("this node is shutting down".to_owned());
         async move { task.await.map_err(stopped)? }
@@ -133,7 +139,13 @@ struct CallConnections {
 }
 
 impl CallConnections {
-    async fn call(&self, node: NodeId, request: Bytes, deadline: Instant) -> Result<Vec<u8>, Status> {
+    async fn call(
+        &self,
+        node: NodeId,
+        request: Bytes,
+        deadline: Instant,
+        budget: &MemoryBudget,
+    ) -> Result<Bytes, BusCallError> {
         chunks::check_size(request.len())?;
         let view = self.shared.view.get();
         let node = view.state.nodes.get(&node);
@@ -146,22 +158,30 @@ impl CallConnections {
             to: node.raft_id,
             timeout_ms: timeout.as_millis() as u64 + 1,
         };
-        self.send(&address, first, request).await
+        self.send(&address, first, request, budget).await
     }
 
-    async fn send(&self, address: &BusAddress, first: CallChunk, request: Bytes) -> Result<Vec<u8>, Status> {
+    async fn send(
+        &self,
+        address: &BusAddress,
+        first: CallChunk,
+        request: Bytes,
+        budget: &MemoryBudget,
+    ) -> Result<Bytes, BusCallError> {
         let shared = self.client(address);
         let mut client = shared.get_or_try_init(|| self.open(address)).await?.clone();
-        let result = match client
-            .call(tokio_stream::iter(chunks::split(first, request)))
-            .await
-        {
-            Ok(response) => chunks::join(Vec::new(), &mut response.into_inner()).await,
-            Err(status) => Err(status),
+        let exchange = async {
+            let response = client
+                .call(tokio_stream::iter(chunks::split(first, request)))
+                .await?;
+            let mut buffer = budget.pool.hold(Vec::new());
+            let no_memory = |ShareExceeded(share)| BusCallError::NoMemory(share);
+            let append = |data: &[u8]| budget.append(&mut buffer, data).map_err(no_memory);
+            chunks::join(&mut response.into_inner(), append).await?;
+            Ok(Bytes::from_owner(buffer))
         };
-        if let Err(status) = &result
-            && matches!(call_error(status.clone()), BusCallError::Unreachable(_))
-        {
+        let result = exchange.await;
+        if matches!(result, Err(BusCallError::Unreachable(_))) {
             self.open.lock().retain(|_, other| !Arc::ptr_eq(other, &shared));
         }
         result
@@ -186,11 +206,13 @@ impl CallConnections {
     }
 }
 
-fn call_error(status: Status) -> BusCallError {
-    match status.code() {
-        Code::DeadlineExceeded => BusCallError::TimedOut,
-        Code::ResourceExhausted => BusCallError::Busy,
-        Code::OutOfRange => BusCallError::TooLarge,
-        _ => BusCallError::Unreachable(chain_of_status(&status)),
+impl From<Status> for BusCallError {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::DeadlineExceeded => Self::TimedOut,
+            Code::ResourceExhausted => Self::Busy,
+            Code::OutOfRange => Self::TooLarge,
+            _ => Self::Unreachable(chain_of_status(&status)),
+        }
     }
 }

@@ -31,13 +31,18 @@ pub(super) fn split(first: CallChunk, mut data: Bytes) -> impl Iterator<Item = C
     })
 }
 
-/// Appends the remaining chunks of `stream` to `data`.
-pub(super) async fn join(mut data: Vec<u8>, stream: &mut Streaming<CallChunk>) -> Result<Vec<u8>, Status> {
+/// Passes the data of the remaining chunks of `stream` to `append`.
+pub(super) async fn join<E: From<Status>>(
+    stream: &mut Streaming<CallChunk>,
+    mut append: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut bytes = 0;
     while let Some(chunk) = stream.message().await? {
-        check_size(data.len() + chunk.data.len())?;
-        data.extend_from_slice(&chunk.data);
+        bytes += chunk.data.len();
+        check_size(bytes)?;
+        append(&chunk.data)?;
     }
-    Ok(data)
+    Ok(())
 }
 
 /// Fails if a request or a response of this size is not allowed.

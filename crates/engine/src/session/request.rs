@@ -81,12 +81,17 @@ impl ServerRequest<'_, '_> {
     }
 
     /// Runs `job` as a task on this worker. The client is blocked until the job returns the encoded reply.
-    pub fn reply_later(&self, job: impl Future<Output = Vec<u8>> + Send + 'static) -> ServerResult {
+    pub fn reply_later<R: AsRef<[u8]> + Send>(
+        &self,
+        job: impl Future<Output = R> + Send + 'static,
+    ) -> ServerResult {
         let (waiter, blocked) = self.wait_for_job();
         let engine = Arc::clone(&self.session.engine);
         holdfast_threads::event_loop::spawn(async move {
             let reply = job.await;
-            blocking::unblock(&engine, None, &waiter, &reply);
+            blocking::unblock(&engine, None, &waiter, reply.as_ref());
+            // The reply may hold the charge for its copy in the mailbox. Keep it until the connection has run.
+            tokio::task::yield_now().await;
         });
         Ok(blocked)
     }

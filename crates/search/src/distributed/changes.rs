@@ -35,7 +35,7 @@ pub(crate) fn define(
             Some(count) => reply.int(count as i64),
             None => reply.ok(),
         }
-        Ok(reply)
+        Ok(reply.into_inner())
     })
 }
 
@@ -58,7 +58,7 @@ async fn drop_if_idle(
     cluster: Arc<dyn SearchCluster>,
     index: &Arc<LiveIndex>,
 ) -> Result<(), ServerError> {
-    let idle_times_ms: Vec<i64> = decode_all(NodeWork::IdleTime.ask(&cluster, index, None).await?)?;
+    let idle_times_ms: Vec<i64> = decode_all(NodeWork::IdleTime.ask(&cluster, index, None, None).await?)?;
     let now_ms = service.engine.steady_ms();
     for idle_ms in idle_times_ms {
         index
@@ -93,7 +93,7 @@ async fn commit(
 ) -> Result<ChangeOutcome, ServerError> {
     let (_, deletes_keys) = change.operation.indexes();
     if let (true, [(_, Some(index))]) = (deletes_keys, &indexes[..]) {
-        NodeWork::DeleteKeys.ask(&cluster, index, None).await?;
+        NodeWork::DeleteKeys.ask(&cluster, index, None, None).await?;
     }
     let edit = move |entries: &CatalogEntries| {
         let outcome = change.apply(entries).map_err(ServerError::new)?;

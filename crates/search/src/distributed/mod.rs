@@ -17,7 +17,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use holdfast_commands::args::Args;
+use holdfast_engine::client::Client;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
@@ -43,12 +45,13 @@ pub trait SearchCluster: Debug + Send + Sync {
     fn define(self: Arc<Self>, edit: CatalogEdit) -> ClusterFuture<ChangeOutcome>;
 
     /// Passes `task` to [`SearchService::answer`] on each primary, possibly several times. Together, the results cover
-    /// each key exactly once.
+    /// each key exactly once. They are charged to the query budget. The task is cancelled if `client` is killed.
     fn ask_primaries(
         self: Arc<Self>,
         task: Vec<u8>,
         deadline: Option<Instant>,
-    ) -> ClusterFuture<Vec<Vec<u8>>>;
+        client: Option<Arc<Client>>,
+    ) -> ClusterFuture<Vec<Bytes>>;
 
     /// Runs `work` in the background.
     fn spawn(&self, work: Pin<Box<dyn Future<Output = ()> + Send>>);
@@ -112,19 +115,21 @@ fn cannot_wait(request: &ServerRequest<'_, '_>) -> ServerError {
 }
 
 /// Blocks the client until `work` has written the reply. The worker serves other clients meanwhile.
-fn reply_later<F>(request: &ServerRequest<'_, '_>, work: impl FnOnce(Reply) -> F) -> ServerResult
+fn reply_later<F, R>(request: &ServerRequest<'_, '_>, work: impl FnOnce(Reply) -> F) -> ServerResult
 where
-    F: Future<Output = Result<Reply, ServerError>> + Send + 'static,
+    F: Future<Output = Result<R, ServerError>> + Send + 'static,
+    R: AsRef<[u8]> + Send + 'static,
 {
     let proto = request.session.proto;
     let work = work(Reply::new(Vec::new(), proto));
     request.reply_later(async move {
-        let reply = work.await.unwrap_or_else(|ServerError(text)| {
-            Worker::with(|w, _| w.count_error(text.as_bytes()));
-            let mut reply = Reply::new(Vec::new(), proto);
-            reply.error(&text);
-            reply
-        });
-        reply.into_inner()
+        work.await
+            .map(Bytes::from_owner)
+            .unwrap_or_else(|ServerError(text)| {
+                Worker::with(|w, _| w.count_error(text.as_bytes()));
+                let mut reply = Reply::new(Vec::new(), proto);
+                reply.error(&text);
+                reply.into_inner().into()
+            })
     })
 }

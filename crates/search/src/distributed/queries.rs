@@ -5,7 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_commands::args::Args;
+use holdfast_engine::client::Client;
+use holdfast_engine::memory::MemoryCharge;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_index::{QueryDeadline, SearchStatistics};
 
@@ -13,8 +16,21 @@ use super::tasks::{ForwardedQuery, NodeWork, decode_all};
 use super::{SearchCluster, reply_later};
 use crate::live::LiveIndex;
 use crate::report::IndexReport;
+use crate::run::meter::QueryRequester;
 use crate::run::{QueryRequest, QuerySettings};
 use crate::service::SearchService;
+
+/// The reply to a query. The charge also covers its copy in the client's mailbox.
+struct ChargedReply {
+    bytes: Vec<u8>,
+    _charge: MemoryCharge,
+}
+
+impl AsRef<[u8]> for ChargedReply {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 /// Replies to a query command. `query` was parsed from `args`.
 pub(crate) fn query(
@@ -32,22 +48,24 @@ pub(crate) fn query(
     };
     let client = Arc::clone(&request.session.client);
     reply_later(request, |mut reply| async move {
-        let parts = ask_primaries(&cluster, &query, forwarded).await;
+        let parts = ask_primaries(&cluster, &query, forwarded, &client).await;
         let parts = parts.map_err(|error| query.explain_timeout(error))?;
-        let mut charge = service.query_memory.charge();
-        charge.set(parts.iter().map(|part| part.capacity() as u64).sum());
         // Merging can take as long as a query, so it must not run in the worker's event loop.
         let merge = holdfast_threads::blocking(move || {
-            let merged = service.metered(query.meter_start(), Some(&client), || {
+            let requester = QueryRequester::Client(Arc::clone(&client));
+            let merged = service.metered(query.meter_start(), requester, || {
                 query.finish(&service, &client, decode_all(parts)?, &mut reply)
             });
             merged.map_err(|error| query.explain_timeout(error.into()))?;
-            charge.set(2 * reply.len() as u64);
-            Ok::<_, ServerError>((reply, charge))
+            let (bytes, mut charge) = (reply.into_inner(), service.query_memory.charge());
+            charge.set((bytes.capacity() + bytes.len()) as u64);
+            Ok(ChargedReply {
+                bytes,
+                _charge: charge,
+            })
         });
         let panicked = |_| ServerError::new("ERR internal error in a query; see the server log");
-        let (reply, _charge) = merge.await.map_err(panicked)??;
-        Ok(reply)
+        merge.await.map_err(panicked)?
     })
 }
 
@@ -56,17 +74,18 @@ async fn ask_primaries(
     cluster: &Arc<dyn SearchCluster>,
     query: &QueryRequest,
     forwarded: ForwardedQuery,
-) -> Result<Vec<Vec<u8>>, ServerError> {
+    client: &Arc<Client>,
+) -> Result<Vec<Bytes>, ServerError> {
     let (index, deadline) = (query.index(), query.deadline().end());
     let mut statistics = None;
     if query.uses_statistics() {
         let parts = NodeWork::Statistics(forwarded.clone())
-            .ask(cluster, index, deadline)
+            .ask(cluster, index, deadline, Some(client))
             .await?;
         statistics = sum(decode_all(parts)?);
     }
     NodeWork::Query(forwarded, statistics)
-        .ask(cluster, index, deadline)
+        .ask(cluster, index, deadline, Some(client))
         .await
 }
 
@@ -79,11 +98,11 @@ pub(crate) fn info(
     let timeout_ms = QuerySettings::read(&request.session.engine.config).timeout_ms;
     let deadline = QueryDeadline::after((timeout_ms > 0).then(|| Duration::from_millis(timeout_ms))).end();
     reply_later(request, |mut reply| async move {
-        let parts = NodeWork::Report.ask(&cluster, &index, deadline).await?;
+        let parts = NodeWork::Report.ask(&cluster, &index, deadline, None).await?;
         let mut total = IndexReport::default();
         decode_all(parts)?.into_iter().for_each(|part| total.merge(part));
         total.write(&index.definition, &mut reply);
-        Ok(reply)
+        Ok(reply.into_inner())
     })
 }
 

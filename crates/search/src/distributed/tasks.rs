@@ -6,17 +6,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
 use holdfast_index::{HitOrder, QueryDeadline, SearchPlan, SearchStatistics};
 use holdfast_query::tree::{ParsedQuery, QueryNode};
 use roaring::RoaringBitmap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
 use super::SearchCluster;
 use crate::backfill;
 use crate::live::{BEFORE_ANY_EXPIRY_MS, LiveIndex};
 use crate::report::IndexReport;
+use crate::run::meter::QueryRequester;
 use crate::run::{QueryError, QueryRequest, QueryScope, QuerySettings, meter};
 use crate::service::SearchService;
 
@@ -33,6 +37,7 @@ pub struct ExcludedSlots(Arc<RoaringBitmap>);
 pub struct NodeScope {
     excluded_slots: Arc<RoaringBitmap>,
     deadline: Instant,
+    cancelled: CancellationToken,
 }
 
 /// The reason why a primary has no result.
@@ -86,11 +91,13 @@ impl FromIterator<u16> for ExcludedSlots {
 }
 
 impl NodeScope {
-    /// Creates a scope. `deadline` is the time at which the coordinator stops waiting for the result.
-    pub fn new(excluded: ExcludedSlots, deadline: Instant) -> Self {
+    /// Creates a scope. `deadline` is the time at which the coordinator stops waiting for the result. If it
+    /// stops earlier, the caller cancels `cancelled`.
+    pub fn new(excluded: ExcludedSlots, deadline: Instant, cancelled: CancellationToken) -> Self {
         Self {
             excluded_slots: excluded.0,
             deadline: deadline.checked_sub(TRANSFER_TIME).unwrap_or(deadline),
+            cancelled,
         }
     }
 
@@ -100,39 +107,46 @@ impl NodeScope {
 }
 
 impl NodeWork {
-    /// Runs this work on all primaries, and returns their encoded results.
+    /// Runs this work on all primaries, and returns their encoded results. Killing `client` stops a query.
     pub(super) async fn ask(
         self,
         cluster: &Arc<dyn SearchCluster>,
         index: &LiveIndex,
         deadline: Option<Instant>,
-    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        client: Option<&Arc<Client>>,
+    ) -> Result<Vec<Bytes>, ServerError> {
         let task = NodeTask {
             index: index.definition.name.to_string(),
             index_id: index.id,
             work: self,
         };
         let deadline = deadline.and_then(|deadline| deadline.checked_add(TRANSFER_TIME));
-        Arc::clone(cluster).ask_primaries(encode(&task), deadline).await
+        Arc::clone(cluster)
+            .ask_primaries(encode(&task), deadline, client.cloned())
+            .await
     }
 }
 
 /// Decodes the results of all primaries.
-pub(super) fn decode_all<T: DeserializeOwned>(results: Vec<Vec<u8>>) -> Result<Vec<T>, QueryError> {
-    let decode = |result: Vec<u8>| {
+pub(super) fn decode_all<T: DeserializeOwned>(results: Vec<Bytes>) -> Result<Vec<T>, QueryError> {
+    let decode = |result: Bytes| {
         meter::check_room(result.len())?;
-        postcard::from_bytes(&result).map_err(|_| QueryError::InvalidPartial)
+        let decoded = postcard::from_bytes(&result).map_err(|_| QueryError::InvalidPartial)?;
+        // Charge the decoded result first, because freeing the encoded one publishes this thread's memory usage.
+        meter::check_room(0)?;
+        meter::drop_unmetered(result);
+        Ok(decoded)
     };
     results.into_iter().map(decode).collect()
 }
 
 impl SearchService {
-    /// Runs this node's part of a cluster-wide command, and returns the encoded result. This call blocks, and the
-    /// calling thread must not hold a shard lock.
+    /// Runs this node's part of a cluster-wide command, and returns the encoded result, which is charged to the query
+    /// budget until it is dropped. This call blocks, and the calling thread must not hold a shard lock.
     ///
     /// # Errors
     /// See [`NodeRefusal`].
-    pub fn answer(&self, task: &[u8], scope: &NodeScope) -> Result<Vec<u8>, NodeRefusal> {
+    pub fn answer(&self, task: &[u8], scope: &NodeScope) -> Result<Bytes, NodeRefusal> {
         let invalid = |_| NodeRefusal::Failed("ERR Another node sent an invalid request".to_owned());
         let task: NodeTask = postcard::from_bytes(task).map_err(invalid)?;
         let catalog = self.catalog();
@@ -149,14 +163,17 @@ impl SearchService {
             statistics,
             is_only_node: false,
         };
-        Ok(match &task.work {
+        let requester = QueryRequester::Coordinator(scope.cancelled.clone());
+        let result = match &task.work {
             NodeWork::Statistics(query) => {
                 let query = self.prepare(index, query, scope)?;
-                encode(&self.metered(query.meter_start(), None, || query.statistics(&query_scope(None)))?)
+                encode(&self.metered(query.meter_start(), requester, || {
+                    query.statistics(&query_scope(None))
+                })?)
             }
             NodeWork::Query(query, statistics) => {
                 let query = self.prepare(index, query, scope)?;
-                self.metered(query.meter_start(), None, || {
+                self.metered(query.meter_start(), requester, || {
                     query
                         .run_locally(&query_scope(statistics.as_ref()))
                         .map(|result| encode(&result))
@@ -169,7 +186,8 @@ impl SearchService {
             NodeWork::IdleTime => {
                 encode(&(self.engine.steady_ms() - index.contents.last_used_ms.load(Relaxed)))
             }
-        })
+        };
+        Ok(Bytes::from_owner(self.query_memory.hold(result)))
     }
 
     /// Parses a forwarded query, or refuses it until the index's initial scan is complete. A standalone server does not
@@ -232,5 +250,7 @@ fn count(index: &LiveIndex, scope: &NodeScope, deadline: &QueryDeadline) -> Resu
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, Vec::new()).expect("serializing into a vector cannot fail")
+    let mut bytes = postcard::to_extend(value, Vec::new()).expect("serializing into a vector cannot fail");
+    bytes.shrink_to_fit();
+    bytes
 }

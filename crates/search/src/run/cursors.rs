@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use holdfast_aggregate::AggregateRows;
 use holdfast_engine::memory::{self, MemoryCharge};
 use holdfast_resp::Reply;
+use holdfast_threads::budget::fair_share;
 use parking_lot::Mutex;
 use rand::Rng;
 
 use super::aggregate::write_rows;
 use super::error::QueryError;
-use super::meter::{self, fair_share};
+use super::meter;
 use super::reader::OptionReader;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_count};
 use super::settings::QuerySettings;

@@ -12,6 +12,7 @@ use super::arguments::{QueryEnvironment, SharedArguments};
 use super::cursors::{CursorOptions, QueryCursor};
 use super::error::QueryError;
 use super::local::QueryScope;
+use super::meter::QueryRequester;
 use super::reader::OptionReader;
 use super::request::QueryRequest;
 use super::search;
@@ -42,23 +43,27 @@ pub(super) fn query(
         return Ok(flow);
     }
     let client = &request.session.client;
-    let answered = service.metered(query.meter_start(), Some(client), || {
-        let result = query.run_locally(&QueryScope {
-            engine: &service.engine,
-            locked: request.locked.as_deref(),
-            now_ms: request.w.now_ms,
-            deadline: &query.deadline(),
-            excluded_slots: None,
-            statistics: None,
-            is_only_node: true,
-        });
-        // The query may have seen any write, and even its error may depend on one. The reply therefore waits until
-        // every write that was logged so far is durable.
-        request
-            .w
-            .record_read_dependency(service.engine.log.last_change_offset());
-        query.finish(service, client, vec![result?], &mut request.w.reply)
-    });
+    let answered = service.metered(
+        query.meter_start(),
+        QueryRequester::Client(Arc::clone(client)),
+        || {
+            let result = query.run_locally(&QueryScope {
+                engine: &service.engine,
+                locked: request.locked.as_deref(),
+                now_ms: request.w.now_ms,
+                deadline: &query.deadline(),
+                excluded_slots: None,
+                statistics: None,
+                is_only_node: true,
+            });
+            // The query may have seen any write, and even its error may depend on one. The reply therefore waits until
+            // every write that was logged so far is durable.
+            request
+                .w
+                .record_read_dependency(service.engine.log.last_change_offset());
+            query.finish(service, client, vec![result?], &mut request.w.reply)
+        },
+    );
     answered.map_err(|error| query.explain_timeout(error.into()))?;
     Ok(Flow::Continue)
 }
@@ -99,7 +104,8 @@ pub(super) fn read_cursor(
     let (id, cursor) = take_cursor(service, request, args)?;
     let settings = QuerySettings::read(&service.engine.config);
     let reply = &mut request.w.reply;
-    service.metered((settings, 0), Some(&request.session.client), || {
+    let requester = QueryRequester::Client(Arc::clone(&request.session.client));
+    service.metered((settings, 0), requester, || {
         service.reply_with_page(Some(id), cursor, options, &settings, reply)
     })?;
     Ok(Flow::Continue)

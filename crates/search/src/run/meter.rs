@@ -11,7 +11,9 @@ use std::sync::Arc;
 use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
-use holdfast_engine::memory::{self, MemoryCharge, MemoryPool};
+use holdfast_engine::memory::{self, MemoryCharge};
+use holdfast_threads::budget::{MIN_SHARE_BYTES, MemoryBudget};
+use tokio_util::sync::CancellationToken;
 
 use super::error::QueryError;
 use super::settings::QuerySettings;
@@ -19,8 +21,6 @@ use crate::SearchService;
 
 /// Lowest automatic value of `search-total-memory-limit`, in bytes.
 const MIN_AUTOMATIC_TOTAL_BYTES: u64 = 32 << 20;
-/// A query is not charged until it uses this many bytes, so large queries cannot make small ones fail.
-const UNCHARGED_BYTES: u64 = 1 << 20;
 /// A query's charge is updated when it differs from the measured memory by this many bytes.
 const CHARGE_STEP_BYTES: u64 = 256 << 10;
 
@@ -32,33 +32,46 @@ struct QueryMeter {
     /// The thread's allocated bytes at the start of the query.
     start_bytes: i64,
     query_limit_bytes: u64,
-    total_limit_bytes: u64,
-    pool: MemoryPool,
+    budget: MemoryBudget,
     charge: MemoryCharge,
-    client: Option<Arc<Client>>,
+    requester: QueryRequester,
     /// The error for which [`must_stop`] has returned `true`.
     stop_reason: Option<QueryError>,
+}
+
+/// The receiver of a query's result. The query stops when the result is no longer wanted.
+pub(crate) enum QueryRequester {
+    Client(Arc<Client>),
+    /// The node that coordinates the query. The token is cancelled when that node stops waiting.
+    Coordinator(CancellationToken),
 }
 
 /// Removes this thread's meter when dropped, even if the query panics.
 struct MeterGuard;
 
 impl SearchService {
-    /// Runs `query` under a meter. `client` is `None` if the query comes from another node. `parsed_bytes` is the
-    /// memory of the parsed command, which was allocated before this call.
+    /// Returns the budget of all queries and cursors together.
+    pub fn query_budget(&self) -> MemoryBudget {
+        MemoryBudget {
+            pool: self.query_memory.clone(),
+            limit_bytes: total_limit(&self.engine),
+        }
+    }
+
+    /// Runs `query` under a meter. `parsed_bytes` is the memory of the parsed command, which was allocated before this
+    /// call.
     pub(crate) fn metered<T, E: From<QueryError>>(
         &self,
         (settings, parsed_bytes): (QuerySettings, i64),
-        client: Option<&Arc<Client>>,
+        requester: QueryRequester,
         query: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         METER.set(Some(QueryMeter {
             start_bytes: memory::allocated_by_thread() - parsed_bytes,
             query_limit_bytes: settings.memory_bytes as u64,
-            total_limit_bytes: total_limit(&self.engine),
-            pool: self.query_memory.clone(),
+            budget: self.query_budget(),
             charge: self.query_memory.charge(),
-            client: client.cloned(),
+            requester,
             stop_reason: None,
         }));
         let _guard = MeterGuard;
@@ -78,12 +91,6 @@ pub(crate) fn total_limit(engine: &Engine) -> u64 {
     }
 }
 
-/// Returns how much of `total` one query or user may take: half of what the `others` have left. Some of the total
-/// therefore always remains for the next one.
-pub(super) fn fair_share(total: u64, others: u64) -> u64 {
-    total.saturating_sub(others) / 2
-}
-
 /// Fails if this thread's query must stop, or if it has no room for `more_bytes`.
 pub(crate) fn check_room(more_bytes: usize) -> Result<(), QueryError> {
     METER.with_borrow_mut(|meter| meter.as_mut().map_or(Ok(()), |meter| meter.check(more_bytes)))
@@ -98,6 +105,18 @@ pub(crate) fn must_stop() -> bool {
             meter.stop_reason.is_some()
         })
     })
+}
+
+/// Frees `value`, which has a charge of its own. The freed bytes do not lower the measured memory of this thread's query.
+pub(crate) fn drop_unmetered<T>(value: T) {
+    let before = memory::allocated_by_thread();
+    drop(value);
+    let freed_bytes = before - memory::allocated_by_thread();
+    METER.with_borrow_mut(|meter| {
+        if let Some(meter) = meter {
+            meter.start_bytes -= freed_bytes;
+        }
+    });
 }
 
 /// Runs `change_charge` while `reply_bytes` count as an unsent reply. Changing a charge publishes the thread's memory
@@ -115,12 +134,16 @@ impl QueryMeter {
     }
 
     fn check(&mut self, more_bytes: usize) -> Result<(), QueryError> {
-        if self.client.as_ref().is_some_and(|client| client.is_killed()) {
+        let is_unwanted = match &self.requester {
+            QueryRequester::Client(client) => client.is_killed(),
+            QueryRequester::Coordinator(token) => token.is_cancelled(),
+        };
+        if is_unwanted {
             return Err(QueryError::Killed);
         }
         let used = self.used_bytes();
         let needed = used.saturating_add(more_bytes as u64);
-        if needed.max(self.charge.bytes()) <= UNCHARGED_BYTES {
+        if needed.max(self.charge.bytes()) <= MIN_SHARE_BYTES {
             return Ok(());
         }
         if used.abs_diff(self.charge.bytes()) >= CHARGE_STEP_BYTES {
@@ -129,12 +152,8 @@ impl QueryMeter {
         if needed > self.query_limit_bytes {
             return Err(QueryError::Memory);
         }
-        let others = self.pool.bytes().saturating_sub(self.charge.bytes());
-        let share = fair_share(self.total_limit_bytes, others).max(UNCHARGED_BYTES);
-        if needed > share {
-            return Err(QueryError::TotalMemory(share));
-        }
-        Ok(())
+        let within_share = self.budget.check(&self.charge, needed);
+        within_share.map_err(|exceeded| QueryError::TotalMemory(exceeded.0))
     }
 }
 
