@@ -2,6 +2,9 @@
 //!
 //! Must not know: sessions, sockets, the process.
 
+use std::cell::OnceCell;
+use std::rc::Rc;
+
 use holdfast_resp::{Proto, Reply, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 
@@ -9,6 +12,7 @@ use crate::args::Args;
 use crate::error::CmdError;
 use crate::limits::Limits;
 use crate::spec::Spec;
+use crate::working_memory::WorkingMemory;
 
 /// One data command: its declaration and its handler.
 #[derive(Debug)]
@@ -89,6 +93,8 @@ pub struct Ctx<'a, 'k> {
     pub may_block: bool,
     /// True if a script is running the command. Unordered results are then sorted to keep the script deterministic.
     pub in_script: bool,
+    /// Empty until the handler calls [`Ctx::working_memory`]. Drop it as soon as the handler has returned.
+    pub memory: OnceCell<Rc<WorkingMemory>>,
 }
 
 impl Ctx<'_, '_> {
@@ -112,6 +118,12 @@ impl Ctx<'_, '_> {
             true => usize::MAX,
             false => self.limits.command_memory_bytes,
         }
+    }
+
+    /// Returns the count of this command's temporary memory, which is limited to [`Self::memory_limit`].
+    pub fn working_memory(&self) -> Rc<WorkingMemory> {
+        let start = || Rc::new(WorkingMemory::new(self.memory_limit()));
+        Rc::clone(self.memory.get_or_init(start))
     }
 
     /// Replies with an integer and finishes the command.

@@ -32,6 +32,7 @@ mod string;
 #[cfg(test)]
 mod testing;
 mod timeout;
+pub mod working_memory;
 
 use ctx::Command;
 pub use generic::scan::ScanOptions;

@@ -319,7 +319,8 @@ table! {
          of slots. `witness` votes without data, and automatic formation gives it none.");
     CommandMemoryLimit => Directive::new("command-memory-limit", memory(0), "0",
         "Maximum memory that one JSON, array, vector set or Bloom filter command may need, and that one key may \
-         take in search indexes. 0 means a quarter of maxmemory or of the container's memory, from 16 MiB to 512 MiB.");
+         take in search indexes. All running commands together take at most twice as much temporary memory. 0 means a \
+         quarter of maxmemory or an eighth of the container's memory, from 16 MiB to 512 MiB.");
     CommandlogLargeReplyMaxLen => Directive::new("commandlog-large-reply-max-len", int(0, LONG_MAX), "128",
         "Maximum large-reply entries in COMMANDLOG.");
     CommandlogLargeRequestMaxLen => Directive::new("commandlog-large-request-max-len", int(0, LONG_MAX), "128",

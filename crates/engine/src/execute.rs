@@ -128,11 +128,14 @@ pub fn run_locked(
         limits: &w.limits,
         may_block: caller.may_block,
         in_script: w.meter.in_script,
+        memory: Default::default(),
     };
     if entry.is(Flags::WRITE) {
         crash::begin_change();
     }
-    let wait = match handler(&mut ctx, args) {
+    let result = handler(&mut ctx, args);
+    drop(ctx.memory);
+    let wait = match result {
         Ok(Outcome::Done) => None,
         unusual => block_or_fail(w, unusual, mark, &mut ended),
     };

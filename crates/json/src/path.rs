@@ -215,11 +215,18 @@ fn collect<'a>(
     budget: &mut WorkBudget,
     mut store: impl FnMut(&[u32], JsonNode<'a>) -> usize,
 ) -> Result<(), PathTooComplex> {
-    let mut bytes_left = Some(budget.memory_bytes);
+    let (memory, mut fits) = (budget.memory.clone(), true);
     PathWalk::new(document.root(), budget).run(segments, &mut |positions, node| {
-        bytes_left = bytes_left.and_then(|left| left.checked_sub(store(positions, node)));
-        bytes_left.map_or(ControlFlow::Break(()), |_| ControlFlow::Continue(()))
+        let bytes = store(positions, node);
+        fits = memory.as_ref().is_none_or(|memory| memory.take(bytes).is_ok());
+        if fits {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     })?;
-    budget.memory_bytes = bytes_left.ok_or(PathTooComplex::Memory)?;
+    if !fits {
+        return Err(PathTooComplex::Memory);
+    }
     Ok(())
 }

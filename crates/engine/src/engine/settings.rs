@@ -68,7 +68,10 @@ impl Engine {
     /// Returns the effective value of `command-memory-limit`, in bytes.
     pub fn command_memory_limit(&self) -> usize {
         match self.config.int(Param::CommandMemoryLimit) {
-            0 => (self.memory_limit() / 4).clamp(16 << 20, 512 << 20) as usize,
+            // All commands together may take twice the limit, which is then a quarter of the process's memory.
+            0 => (self.memory_limit() / 4)
+                .min(crate::memory::process_limit() / 8)
+                .clamp(16 << 20, 512 << 20) as usize,
             bytes => bytes as usize,
         }
     }

@@ -94,7 +94,7 @@ pub(super) const JSON_ARRINDEX: Command = Command {
 /// Inserts the values before `index`, or appends them if there is no index.
 fn insert(ctx: &mut Ctx<'_, '_>, args: Args<'_>, name: &'static str, index: Option<i64>) -> CmdResult {
     let target = JsonTarget::new(args.get(1), args.opt(2))?;
-    let mut budget = ArgumentBudget::new(ctx);
+    let budget = ArgumentBudget::new(ctx);
     let values = args
         .from(if index.is_some() { 4 } else { 3 })
         .map(|text| budget.value(text));

@@ -93,10 +93,7 @@ fn get(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
 /// The parsed paths of a JSON.GET, keyed by the text that the client sent.
 type NamedPaths<'a> = IndexMap<&'a [u8], JsonPath, foldhash::fast::RandomState>;
 
-fn parse_get(
-    args: Args<'_>,
-    mut budget: ArgumentBudget,
-) -> Result<(JsonLayout<'_>, NamedPaths<'_>), CmdError> {
+fn parse_get(args: Args<'_>, budget: ArgumentBudget) -> Result<(JsonLayout<'_>, NamedPaths<'_>), CmdError> {
     let (mut layout, mut paths, mut words) = (JsonLayout::default(), NamedPaths::default(), args.cursor(2));
     while words.left() > 0 {
         if words.accept("INDENT") {

@@ -2,8 +2,11 @@
 //! limit is a fixed base plus an allowance proportional to the size of the documents that the command accesses.
 //! `command-memory-limit` applies in addition.
 
+use std::rc::Rc;
+
 use holdfast_commands::ctx::Ctx;
 use holdfast_commands::error::CmdError;
+use holdfast_commands::working_memory::WorkingMemory;
 
 use crate::document::{ChangePlan, JsonDocument, MAX_WEIGHT};
 use crate::path::{JsonPath, WorkBudget};
@@ -36,7 +39,7 @@ impl JsonLimits {
         } else {
             (WorkBudget::BASE, BASE_BYTES)
         };
-        work.memory_bytes = ctx.memory_limit();
+        work.memory = Some(ctx.working_memory());
         Self {
             work,
             max_budgeted_reply_end: ctx.memory_limit().saturating_add(ctx.reply.len()),
@@ -79,8 +82,10 @@ impl JsonLimits {
             weight += added;
             if number > 0 {
                 self.copied_weight = self.copied_weight.checked_sub(added).ok_or_else(too_large)?;
-                let bytes_left = self.work.memory_bytes.checked_sub(added);
-                self.work.memory_bytes = bytes_left.ok_or(CmdError::MemoryLimit)?;
+                self.work
+                    .memory
+                    .iter()
+                    .try_for_each(|memory| memory.take(added))?;
             }
             if added > 0 && weight > MAX_WEIGHT {
                 return Err(too_large());
@@ -94,32 +99,23 @@ impl JsonLimits {
 }
 
 /// Limits the memory of a command's parsed arguments, which can be many times the size of their text.
-pub(super) struct ArgumentBudget {
-    bytes_left: usize,
-}
+pub(super) struct ArgumentBudget(Rc<WorkingMemory>);
 
 impl ArgumentBudget {
     pub(super) fn new(ctx: &Ctx<'_, '_>) -> Self {
-        Self {
-            bytes_left: ctx.memory_limit(),
-        }
+        Self(ctx.working_memory())
     }
 
     /// Parses a path that the command keeps together with other paths.
-    pub(super) fn path(&mut self, text: &[u8]) -> Result<JsonPath, CmdError> {
-        self.charge(PARSED_BYTES_PER_TEXT_BYTE * text.len())?;
+    pub(super) fn path(&self, text: &[u8]) -> Result<JsonPath, CmdError> {
+        self.0.take(PARSED_BYTES_PER_TEXT_BYTE * text.len())?;
         Ok(JsonPath::parse(text)?)
     }
 
     /// Parses a value. The text of its strings is not charged, because it needs no more memory than the argument.
-    pub(super) fn value(&mut self, text: &[u8]) -> Result<JsonValue, CmdError> {
-        self.charge(node_bytes(text))?;
+    pub(super) fn value(&self, text: &[u8]) -> Result<JsonValue, CmdError> {
+        self.0.take(node_bytes(text))?;
         Ok(text::parse(text)?)
-    }
-
-    fn charge(&mut self, bytes: usize) -> Result<(), CmdError> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(CmdError::MemoryLimit)?;
-        Ok(())
     }
 }
 

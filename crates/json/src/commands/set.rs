@@ -155,7 +155,7 @@ fn plan_mset<'a>(ctx: &mut Ctx<'_, '_>, args: Args<'a>) -> Result<Vec<(&'a [u8],
     let starts = (1..args.len()).step_by(3);
     let last_start: HashMap<_, _> = starts.clone().map(|start| (args.get(start), start)).collect();
     let (mut limits, mut drafts, mut plans) = (JsonLimits::new(ctx), HashMap::new(), Vec::new());
-    let mut budget = ArgumentBudget::new(ctx);
+    let budget = ArgumentBudget::new(ctx);
     for start in starts {
         let target = JsonTarget::new(args.get(start), args.opt(start + 1))?;
         let assignment = NodeAssignment {

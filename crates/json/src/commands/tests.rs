@@ -53,6 +53,7 @@ impl JsonFixture {
                 limits: &Limits::default(),
                 may_block: false,
                 in_script: false,
+                memory: Default::default(),
             };
             (command.run)(&mut ctx, args)
                 .map(drop)

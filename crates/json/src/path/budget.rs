@@ -1,6 +1,10 @@
 //! Limits the work of evaluating paths. A short path such as `$..*..*..*` can otherwise take exponential time and
 //! memory. Work is counted in steps, not in time, so the outcome is the same on every server.
 
+use std::rc::Rc;
+
+use holdfast_commands::working_memory::WorkingMemory;
+
 use crate::document::JsonDocument;
 
 /// Base number of steps allowed, regardless of document size. A step is roughly a visit to one node.
@@ -27,19 +31,19 @@ pub enum PathTooComplex {
 #[derive(Debug)]
 pub struct WorkBudget {
     steps: usize,
-    /// The memory that remains for lists of selected nodes, in bytes.
-    pub(crate) memory_bytes: usize,
+    /// Counts the lists of selected nodes, if a command evaluates the paths.
+    pub(crate) memory: Option<Rc<WorkingMemory>>,
 }
 
 impl WorkBudget {
     /// The base budget, without any allowance for the size of a document.
     pub const BASE: Self = Self {
         steps: BASE_STEPS,
-        ..Self::UNLIMITED
+        memory: None,
     };
     pub(crate) const UNLIMITED: Self = Self {
         steps: usize::MAX,
-        memory_bytes: usize::MAX,
+        memory: None,
     };
 
     /// Returns the base budget plus an allowance proportional to the size of `document`.
