@@ -85,16 +85,12 @@ impl SearchIndex {
 
     /// Adds or replaces a document. If a value is invalid for its field, the key is removed from the index instead.
     pub fn put(&self, document: &SourceDocument<'_>) -> Result<(), IndexingError> {
-        self.put_within(document, usize::MAX).map(drop)
+        self.put_within(document, usize::MAX)
     }
 
-    /// Works like [`Self::put`], but also fails if the document may need more than `max_bytes` in the index. Returns that
-    /// estimate, which depends only on the document and the definition.
-    pub fn put_within(
-        &self,
-        document: &SourceDocument<'_>,
-        max_bytes: usize,
-    ) -> Result<usize, IndexingError> {
+    /// Works like [`Self::put`], but also fails if the document may need more than `max_bytes` in the index. That
+    /// estimate depends only on the document and the definition.
+    pub fn put_within(&self, document: &SourceDocument<'_>, max_bytes: usize) -> Result<(), IndexingError> {
         (self.try_put(document, max_bytes)).inspect_err(|_| self.remove(document.key, document.slot))
     }
 
@@ -287,7 +283,7 @@ impl SearchIndex {
         &self.partitions[usize::from(slot) % self.partitions.len()]
     }
 
-    fn try_put(&self, document: &SourceDocument<'_>, max_bytes: usize) -> Result<usize, IndexingError> {
+    fn try_put(&self, document: &SourceDocument<'_>, max_bytes: usize) -> Result<(), IndexingError> {
         let partition = self.partition(document.slot);
         let definition = partition.definition.read();
         let fingerprints = self.fingerprints(&definition, document)?;
@@ -296,16 +292,15 @@ impl SearchIndex {
         if (partition.lock_if_idle())
             .is_some_and(|mut content| content.update_numbers(document, fingerprints))
         {
-            return Ok(0);
+            return Ok(());
         }
         let prepared = PreparedDocument::new(&definition, document, fingerprints)?;
         drop(definition);
-        let bytes = prepared.stored_bytes();
-        if bytes > max_bytes {
+        if prepared.stored_bytes() > max_bytes {
             return Err(DocumentTooLarge::Memory.into());
         }
         partition.submit(IndexChange::Put(prepared));
-        Ok(bytes)
+        Ok(())
     }
 
     fn prepare(

@@ -4,18 +4,20 @@
 //! lock, so they can run in any order. A write that began before the index was published ends before its shard is
 //! scanned.
 //!
-//! Must not know: the catalog, commands.
+//! Must not know: commands.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, memory};
 use holdfast_storage::keyspace::Locked;
 
+use crate::catalog::SearchCatalog;
 use crate::jobs::{JobProgress, SearchJob, SearchJobs};
-use crate::live::{INDEXED_DB, LiveIndex, find_entry};
+use crate::keeper::CatalogKeeper;
+use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 
 /// Time limit for one step, which holds a shard's lock. A step always finishes its current key.
 const STEP_TIME: Duration = Duration::from_micros(250);
@@ -33,21 +35,34 @@ const SHARDS_PER_LOG_LINE: usize = 64;
 /// The scan of the shards of one partition.
 #[derive(Debug)]
 struct PartitionScan {
+    keeper: Weak<CatalogKeeper>,
     index: Arc<LiveIndex>,
     partition: usize,
 }
 
 /// Starts the scan of an index in the background.
-pub(crate) fn start(engine: &Arc<Engine>, jobs: &Arc<SearchJobs>, index: &Arc<LiveIndex>) {
+pub(crate) fn start(
+    engine: &Arc<Engine>,
+    keeper: &Weak<CatalogKeeper>,
+    jobs: &Arc<SearchJobs>,
+    index: &Arc<LiveIndex>,
+) {
     for partition in 0..index.build.cursors.len() {
-        let index = Arc::clone(index);
-        jobs.add(engine, PartitionScan { index, partition });
+        let (keeper, index) = (Weak::clone(keeper), Arc::clone(index));
+        jobs.add(
+            engine,
+            PartitionScan {
+                keeper,
+                index,
+                partition,
+            },
+        );
     }
 }
 
 /// Helps with the scan on the calling thread for a short time, so that a small index is complete on return. The caller
 /// must either pass the locks on all shards in `held`, or hold no shard lock.
-pub(crate) fn assist(engine: &Engine, index: &LiveIndex, held: Option<&Locked<'_>>) {
+pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex, held: Option<&Locked<'_>>) {
     if index.build.is_complete() || engine.is_loading() {
         return;
     }
@@ -61,7 +76,7 @@ pub(crate) fn assist(engine: &Engine, index: &LiveIndex, held: Option<&Locked<'_
     for partition in 0..index.build.cursors.len() {
         while Instant::now() < end
             && !is_memory_full(engine, maxmemory)
-            && step(engine, index, partition, held) == JobProgress::Running
+            && step(engine, catalog, index, partition, held) == JobProgress::Running
         {
             memory::publish();
         }
@@ -74,6 +89,9 @@ impl SearchJob for PartitionScan {
         if build.is_cancelled.load(Relaxed) || build.cursors[self.partition].lock().shard.is_none() {
             return JobProgress::Done;
         }
+        let Some(keeper) = self.keeper.upgrade() else {
+            return JobProgress::Done;
+        };
         // Keys loaded from a snapshot bypass the write listener, so the scan must wait until loading has finished.
         if engine.is_loading() {
             return JobProgress::Waiting;
@@ -85,7 +103,7 @@ impl SearchJob for PartitionScan {
         }
         match must_pause {
             true => JobProgress::Waiting,
-            false => step(&engine, &self.index, self.partition, None),
+            false => step(&engine, &keeper.catalog(), &self.index, self.partition, None),
         }
     }
 }
@@ -117,7 +135,13 @@ fn with_shard<R>(
 }
 
 /// Indexes the next keys of a partition. Several threads may do so at the same time.
-fn step(engine: &Engine, index: &LiveIndex, partition: usize, held: Option<&Locked<'_>>) -> JobProgress {
+fn step(
+    engine: &Engine,
+    catalog: &SearchCatalog,
+    index: &LiveIndex,
+    partition: usize,
+    held: Option<&Locked<'_>>,
+) -> JobProgress {
     let build = &index.build;
     let Some(shard) = build.cursors[partition].lock().shard else {
         return JobProgress::Done;
@@ -138,12 +162,8 @@ fn step(engine: &Engine, index: &LiveIndex, partition: usize, held: Option<&Lock
         });
         while let Some(key) = cursor.keys.pop() {
             let hash = engine.keyspace.hash(&key);
-            index.update(
-                &key,
-                hash.slot,
-                find_entry(locked, &key, hash),
-                engine.command_memory_limit(),
-            );
+            let max_bytes = key_budget(engine.command_memory_limit(), catalog.indexes_for(&key).count());
+            index.update(&key, hash.slot, find_entry(locked, &key, hash), max_bytes);
             if Instant::now() >= end {
                 break;
             }

@@ -127,7 +127,12 @@ fn finish(
 ) -> ServerResult {
     let assist = |name: &[u8]| {
         if let Some(index) = service.catalog().index(name) {
-            backfill::assist(&service.engine, index, request.locked.as_deref());
+            backfill::assist(
+                &service.engine,
+                &service.catalog(),
+                index,
+                request.locked.as_deref(),
+            );
         }
     };
     match (operation, dropped) {

@@ -19,7 +19,7 @@ use crate::catalog::SearchCatalog;
 use crate::distributed::SearchCluster;
 use crate::entries::{CatalogEntries, CatalogEntryKind};
 use crate::jobs::SearchJobs;
-use crate::live::{INDEXED_DB, LiveIndex, find_entry};
+use crate::live::{INDEXED_DB, LiveIndex, find_entry, key_budget};
 use crate::progress::BuildReason;
 use crate::{backfill, saved};
 
@@ -27,6 +27,7 @@ use crate::{backfill, saved};
 #[derive(Debug)]
 pub(crate) struct CatalogKeeper {
     engine: Weak<Engine>,
+    this: Weak<Self>,
     pub jobs: Arc<SearchJobs>,
     /// Set on a cluster node, where definitions are added and removed only through the cluster.
     pub cluster: OnceLock<Weak<dyn SearchCluster>>,
@@ -52,7 +53,8 @@ pub(crate) struct CatalogUpdate<'k> {
 
 impl CatalogKeeper {
     pub(crate) fn new(engine: &Arc<Engine>) -> Arc<Self> {
-        let keeper = Arc::new(Self {
+        let keeper = Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             engine: Arc::downgrade(engine),
             jobs: Arc::default(),
             cluster: OnceLock::new(),
@@ -131,7 +133,7 @@ impl CatalogUpdate<'_> {
         for index in new.indexes() {
             let previous = old.index_named(index.definition.name.as_bytes());
             if previous.is_none_or(|previous| !Arc::ptr_eq(&previous.build, &index.build)) {
-                backfill::start(&engine, &self.keeper.jobs, index);
+                backfill::start(&engine, &self.keeper.this, &self.keeper.jobs, index);
             }
         }
     }
@@ -150,13 +152,9 @@ impl ChangeListener for CatalogKeeper {
             if !indexes.is_empty() {
                 let hash = context.locked.keyspace().hash(key);
                 let entry = find_entry(context.locked, key, hash);
-                // The indexes share the key's budget. Each gets at least an equal part, so that one large index cannot
-                // exclude the key from the others.
-                let mut bytes_left = context.memory_limit_bytes;
-                let min_bytes = bytes_left / indexes.len();
+                let max_bytes = key_budget(context.memory_limit_bytes, indexes.len());
                 for index in indexes {
-                    let bytes = index.update(key, hash.slot, entry, bytes_left.max(min_bytes));
-                    bytes_left = bytes_left.saturating_sub(bytes);
+                    index.update(key, hash.slot, entry, max_bytes);
                 }
             }
         }

@@ -165,19 +165,15 @@ impl LiveIndex {
     }
 
     /// Adds, updates or removes the document for `key`, which must match one of the index's prefixes. `entry` is `None`
-    /// if the key does not exist. The key is not indexed if it may need more than `max_bytes`. Returns the estimated
-    /// memory of the document, in bytes.
-    pub(crate) fn update(&self, key: &[u8], slot: u16, entry: Option<&Entry>, max_bytes: usize) -> usize {
+    /// if the key does not exist. The key is not indexed if it may need more than `max_bytes`.
+    pub(crate) fn update(&self, key: &[u8], slot: u16, entry: Option<&Entry>, max_bytes: usize) {
         let put = |document: &SourceDocument<'_>| self.documents().put_within(document, max_bytes);
         let read = |entry| {
             self.reader
                 .read(&self.definition, (entry, slot), BEFORE_ANY_EXPIRY_MS, put)
         };
         match entry.and_then(read) {
-            Some(Ok(Ok(bytes))) => {
-                self.reset_idle_time();
-                return bytes;
-            }
+            Some(Ok(Ok(()))) => self.reset_idle_time(),
             Some(Ok(Err(error))) => self.contents.note_failure(key, &error.message),
             Some(Err(error)) => {
                 self.documents().remove(key, slot);
@@ -185,8 +181,13 @@ impl LiveIndex {
             }
             None => self.documents().remove(key, slot),
         }
-        0
     }
+}
+
+/// Returns the memory that a key may take in each of the `indexes` whose prefixes match it, in bytes. The parts are equal,
+/// so that a write and a scan index the same keys, in whatever order they reach the indexes.
+pub(crate) fn key_budget(limit_bytes: usize, indexes: usize) -> usize {
+    limit_bytes / indexes.max(1)
 }
 
 /// Finds a key of the indexed database, even if it has expired. Its shard must be locked.

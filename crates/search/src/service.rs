@@ -106,7 +106,7 @@ impl SearchService {
         timeout: Option<Duration>,
     ) -> Result<Option<Flow>, ServerError> {
         if let Some(locked) = request.locked.as_deref().filter(|_| index.is_rebuilding()) {
-            backfill::assist(&self.engine, index, Some(locked));
+            backfill::assist(&self.engine, &self.catalog(), index, Some(locked));
         }
         match index.check_complete() {
             Ok(()) => Ok(None),

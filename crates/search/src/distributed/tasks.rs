@@ -199,7 +199,7 @@ impl SearchService {
         scope: &NodeScope,
     ) -> Result<QueryRequest, NodeRefusal> {
         index.reset_idle_time();
-        backfill::assist(&self.engine, index, None);
+        backfill::assist(&self.engine, &self.catalog(), index, None);
         if !index.has_all_keys() {
             return Err(match scope.time_left() {
                 Duration::ZERO => NodeRefusal::Failed(index.incomplete_error().0),

@@ -136,7 +136,7 @@ fn the_work_of_an_index_filter_is_limited() -> Result<()> {
 }
 
 #[test]
-fn the_indexes_of_a_key_share_one_budget() -> Result<()> {
+fn the_indexes_of_a_key_share_one_budget_in_a_write_and_in_a_rebuild() -> Result<()> {
     let (_server, mut client) = start(Options::new().directive("command-memory-limit", "2mb"))?;
     for index in 0..20 {
         run(&mut client, &format!("FT.CREATE text{index} SCHEMA t TEXT"))?;
@@ -147,13 +147,16 @@ fn the_indexes_of_a_key_share_one_budget() -> Result<()> {
     client.call(&["HSET", "d", "t", &text, "n", "1"])?;
     let growth = number(&mut client, "memory", "used_memory")?.saturating_sub(before);
     assert!(growth < 4 << 20, "{growth}");
-    assert_eq!(keys(&mut client, "tiny", "*")?, "d");
-    let mut skipped = 0;
-    for index in 0..20 {
-        let errors = info(&mut client, &format!("text{index}"), "Index Errors")?;
-        skipped += usize::from(errors.contains("command-memory-limit"));
+    let few_words: String = (0..100).map(|word| format!("w{word} ")).collect();
+    client.call(&["HSET", "small", "t", &few_words])?;
+    for next_step in ["HINCRBY d n 1", "DEBUG RELOAD", "PING"] {
+        assert_eq!(keys(&mut client, "tiny", "@n:[1 2]")?, "d");
+        for index in (0..20).map(|index| format!("text{index}")) {
+            assert_eq!(keys(&mut client, &index, "*")?, "small", "before {next_step}");
+            assert!(info(&mut client, &index, "Index Errors")?.contains("command-memory-limit"));
+        }
+        run(&mut client, next_step)?;
     }
-    assert!((16..20).contains(&skipped), "{skipped}");
     Ok(())
 }
 
