@@ -519,6 +519,32 @@ fn the_old_data_is_dropped_only_for_an_intact_snapshot() -> Result<()> {
 }
 
 #[test]
+fn the_old_data_is_not_dropped_for_a_snapshot_that_cannot_fit() -> Result<()> {
+    let primary = FakePrimary::start(|_, link, note| {
+        let Some(asked) = link.perform_handshake() else {
+            return;
+        };
+        note(asked);
+        let mut rdb = small_rdb(3);
+        rdb.splice(9..9, *b"\xfa\x08used-mem\x101000000000000000");
+        link.full_sync(ID, 100, &rdb);
+        link.wait_for_close();
+    })?;
+    let server = replica()?;
+    let mut client = server.connect()?;
+    client.command("CONFIG SET repl-diskless-load disabled")?;
+    follow(&server, primary.address())?;
+    wait_until("the replica refuses the snapshot", || {
+        Ok(server.log().contains("set repl-diskless-load to flushdb"))
+    })?;
+    assert!(has_old(&server)?);
+    client.command("CONFIG SET repl-diskless-load flushdb")?;
+    wait_for_link(&server)?;
+    assert_eq!(keys(&server)?, 3);
+    Ok(())
+}
+
+#[test]
 fn a_replica_that_has_dropped_its_data_has_no_offset_and_keeps_its_file() -> Result<()> {
     let primary = FakePrimary::start(|n, link, note| {
         let Some(asked) = link.perform_handshake() else {

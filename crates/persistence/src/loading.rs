@@ -22,7 +22,7 @@ mod queue;
 mod stream;
 
 pub(crate) use guard::MemoryGuard;
-pub use guard::TooLarge;
+pub use guard::{TooLarge, usable_bytes};
 pub use progress::LoadProgress;
 pub(crate) use progress::{LoadDelay, ProgressLogger};
 pub use stream::{LoadOptions, Loaded, load_locked, load_stream};

@@ -315,7 +315,13 @@ pub fn begin_file(
         "ctime",
         (persistence.engine.now_ms() / 1000).to_string().as_bytes(),
     );
-    file.aux("used-mem", memory::used().to_string().as_bytes());
+    // Leave out the large buffers, because a replica uses this figure to decide whether the data can fit.
+    let extent = persistence.engine.log.extent();
+    let buffers = persistence.engine.uncounted_bytes() + extent.stored().saturating_sub(extent.held);
+    file.aux(
+        "used-mem",
+        memory::used().saturating_sub(buffers).to_string().as_bytes(),
+    );
     // Omit the replication position if this server is a primary that has never had a replica. No replica could use that
     // position for a partial resync. Redis 7.0.15 omits it too. A cluster also needs the position to compare copies.
     let role = &persistence.engine.role;

@@ -20,6 +20,11 @@ pub struct TooLarge {
     limit_bytes: u64,
 }
 
+/// Returns how much of the process's memory limit a load may fill, in bytes.
+pub fn usable_bytes(limit_bytes: u64) -> u64 {
+    limit_bytes - limit_bytes / 20
+}
+
 /// A reader that fails once the process has used 95 % of its memory limit.
 pub(crate) struct MemoryGuard<R> {
     reader: R,
@@ -40,7 +45,7 @@ impl<R> MemoryGuard<R> {
     }
 
     fn is_full(&self) -> bool {
-        let is_over = || memory::rss() > self.limit_bytes - self.limit_bytes / 20;
+        let is_over = || memory::rss() > usable_bytes(self.limit_bytes);
         is_over() && (!memory::purge() || is_over())
     }
 }

@@ -60,6 +60,20 @@ pub enum LinkError {
     /// The new data does not fit beside the old data.
     #[error("The old and the new data do not both fit in memory: repeating the full resync through a file")]
     NoRoomForBoth,
+    /// The new data would not fit even without the old data.
+    #[error(
+        "The primary's data needs about {} MB, but this process can load only {} MB, so the replica keeps its old data. \
+         Raise the memory limit of the container, or use a larger machine. To drop the old data and try anyway, set \
+         repl-diskless-load to flushdb",
+        .needed_bytes >> 20,
+        .usable_bytes >> 20
+    )]
+    NoRoomForNew {
+        /// The estimated memory of the new data.
+        needed_bytes: u64,
+        /// The memory that a load may fill.
+        usable_bytes: u64,
+    },
     /// The snapshot is not followed by its EOF marker.
     #[error("Replication stream EOF marker is broken")]
     Mark,
@@ -84,7 +98,7 @@ impl LinkError {
     pub fn is_likely_to_repeat(&self) -> bool {
         matches!(
             self,
-            Self::Failed | Self::Spool(_) | Self::Load(LoadError::TooLarge(_))
+            Self::Failed | Self::Spool(_) | Self::NoRoomForNew { .. } | Self::Load(LoadError::TooLarge(_))
         )
     }
 }

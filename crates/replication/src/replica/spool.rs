@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use holdfast_files::fs::Fs;
 use holdfast_files::writeback::Writeback;
 use holdfast_log::replica::{MARK, PayloadHeader};
-use holdfast_persistence::loading::{LoadError, LoadOptions};
+use holdfast_persistence::loading::{LoadError, LoadOptions, usable_bytes};
 use holdfast_rdb::crc64::Crc64;
-use holdfast_rdb::file::{FileError, FileReader};
+use holdfast_rdb::file::{FileError, FileReader, RdbItem};
 
 use super::socket::LinkError;
 use super::transfer::Transfer;
@@ -20,6 +20,9 @@ use super::transfer::Transfer;
 const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Size of the checksum at the end of an RDB, in bytes.
 const CHECKSUM_BYTES: usize = 8;
+/// The memory usage that Redis or Valkey reports is divided by this number, because it includes their buffers, and their
+/// encodings are larger.
+const FOREIGN_MEMORY_DIVISOR: u64 = 2;
 
 /// A complete snapshot on disk. Dropping this value removes the file.
 pub struct Spool<'f> {
@@ -57,6 +60,27 @@ impl<'f> Spool<'f> {
             return Err(LoadError::File(FileError::Checksum { expected, got }).into());
         }
         Ok(spool)
+    }
+
+    /// Fails if the snapshot's header shows that its data cannot fit into the memory of this process.
+    pub fn check_fits(&self, options: &LoadOptions) -> Result<(), LinkError> {
+        let mut file = FileReader::new(self.open()?, &options.limits, false).map_err(LoadError::File)?;
+        let (mut used_bytes, mut divisor) = (0, FOREIGN_MEMORY_DIVISOR);
+        while let Some(RdbItem::Aux(name, value)) = file.next_item().map_err(LoadError::File)? {
+            match &name[..] {
+                b"used-mem" => used_bytes = String::from_utf8_lossy(&value).parse().unwrap_or(0),
+                b"holdfast-ver" => divisor = 1,
+                _ => {}
+            }
+        }
+        let (needed_bytes, usable_bytes) = (used_bytes / divisor, usable_bytes(options.memory_limit));
+        if needed_bytes > usable_bytes {
+            return Err(LinkError::NoRoomForNew {
+                needed_bytes,
+                usable_bytes,
+            });
+        }
+        Ok(())
     }
 
     /// Opens the snapshot for reading.

@@ -150,6 +150,9 @@ impl FullSync<'_> {
             LoadMethod::Spool => {
                 let spool =
                     Spool::receive(&*self.replication.persistence.saving.fs, transfer, &self.options)?;
+                if !self.replication.engine.keyspace.is_empty() {
+                    spool.check_fits(&self.options)?;
+                }
                 let file = spool.open()?;
                 self.discard()?;
                 return Ok(self.load(KeepingAlive { file, transfer }, spool.len)?);
