@@ -812,6 +812,34 @@ fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Resu
 }
 
 #[test]
+fn a_value_above_the_feature_level_cannot_be_restored_but_is_loaded_with_a_warning() -> Result<()> {
+    let source = Server::start(Role::Subject, &Options::new())?;
+    let mut client = source.connect()?;
+    client.command("ARSET array 0 x")?;
+    client.command("SAVE")?;
+    let Reply::Bulk(payload) = client.command("DUMP array")? else {
+        bail!("DUMP returns a string");
+    };
+    let mut nodes = Nodes::start(0, 0)?;
+    std::fs::create_dir_all(nodes.path(0))?;
+    std::fs::copy(source.dir().join("dump.rdb"), nodes.path(0).join("dump.rdb"))?;
+    nodes.add_with(5_000, Options::new().directive("cluster-feature-level", "1"))?;
+    wait_until("the node warns", || {
+        Ok(nodes.log(0).contains("The loaded data has arrays"))
+    })?;
+    let mut client = nodes.connect(0)?;
+    assert_eq!(client.command("DBSIZE")?, Reply::Integer(1));
+    for command in ["RESTORE", "RESTORE-ASKING"] {
+        let refusal = format!(
+            "{:?}",
+            client.call(&[command.as_bytes(), b"copy", b"0", &payload])?
+        );
+        assert!(refusal.contains("needs feature level 2"), "{refusal}");
+    }
+    Ok(())
+}
+
+#[test]
 fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 5_000)?;
     let fill = "for i = 1, 40000 do redis.call('HSET', '{a}' .. i, 't', 'some words ' .. i) end return 'OK'";

@@ -37,6 +37,7 @@ pub mod strays;
 
 mod bus_access;
 mod down_reason;
+mod feature_level;
 mod seeds;
 mod start;
 #[cfg(any(test, feature = "testing"))]
@@ -102,6 +103,8 @@ pub struct Cluster {
     pub manual_failover: Arc<ManualFailover>,
     /// True if the data must be flushed because this node was a replica and has left its cluster.
     to_empty: AtomicBool,
+    /// True if the loaded data has been compared with the cluster's feature level.
+    is_data_level_checked: AtomicBool,
     /// True while a Raft proposal for forming the cluster is in flight. The proposal contains the initial slot layout,
     /// a swap of replicas, or the role that this node had in Redis Cluster.
     forming: AtomicBool,
@@ -162,6 +165,7 @@ impl Cluster {
             stall: Mutex::default(),
             manual_failover,
             to_empty: AtomicBool::new(false),
+            is_data_level_checked: AtomicBool::new(false),
             forming: AtomicBool::new(false),
             placement_warning: Mutex::default(),
             conversion: Mutex::default(),

@@ -258,6 +258,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if cluster.has_strays.load(Ordering::Acquire) {
         remove_strays(cluster, w);
     }
+    crate::feature_level::check_loaded_data(cluster);
 }
 
 /// Passes the memory limit and the longest failover time to the control plane. Called once a second.

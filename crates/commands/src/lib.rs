@@ -35,6 +35,7 @@ mod timeout;
 pub mod working_memory;
 
 use ctx::Command;
+pub use generic::restore::restores_array;
 pub use generic::scan::ScanOptions;
 
 /// Iterates over all data commands, grouped by family.

@@ -9,7 +9,7 @@ mod flush;
 mod keys;
 mod object;
 mod rename;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod scan;
 mod sort;
 mod ttl;

@@ -1,6 +1,8 @@
 //! RESTORE: creates a key from a DUMP payload. <https://redis.io/commands/restore>
 
+use holdfast_rdb::Type;
 use holdfast_rdb::payload::{self, PayloadError};
+use holdfast_resp::Frame;
 use holdfast_storage::access;
 use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
@@ -145,6 +147,12 @@ fn restore(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ctx.log.rewrite(&argv);
     }
     ctx.done_ok()
+}
+
+/// Returns `true` if `frame`, a call of the command `spec`, would create an array from a DUMP payload.
+pub fn restores_array(spec: &Spec, frame: &Frame<'_>) -> bool {
+    [RESTORE.spec.name, RESTORE_ASKING.spec.name].contains(&spec.name)
+        && frame.get(3).and_then(<[u8]>::first) == Some(&Type::Array.code())
 }
 
 #[cfg(test)]

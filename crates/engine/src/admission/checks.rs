@@ -2,6 +2,7 @@
 //!
 //! Every command passes most of them, so each check is inlined. A check calls a separate function for any further work.
 
+use holdfast_commands::restores_array;
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
@@ -137,7 +138,7 @@ fn route(
     frame: &Frame<'_>,
     keys: &[HashedKey<'_>],
 ) -> Checked {
-    feature_level(w, entry)?;
+    feature_level(w, entry, frame)?;
     let hash = keys
         .first()
         .filter(|_| matches!(entry.keys, KeyPlan::One(_)))
@@ -153,12 +154,12 @@ fn route(
     }
 }
 
-/// Refuses a command that some member of the cluster may not understand.
+/// Refuses a command or a restored value that some member of the cluster may not understand.
 #[inline(always)]
-fn feature_level(w: &mut Worker, entry: &CommandEntry) -> Checked {
-    if matches!(entry.spec.group, CommandGroup::Array)
-        && let Some(error) = check::missing_feature(w, Feature::Arrays)
-    {
+fn feature_level(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
+    let uses_arrays = matches!(entry.spec.group, CommandGroup::Array)
+        || (frame.len() > 3 && restores_array(entry.spec, frame));
+    if uses_arrays && let Some(error) = check::missing_feature(w, Feature::Arrays) {
         return Err(Denial::Error(error.into()));
     }
     Ok(())
@@ -371,7 +372,7 @@ pub(super) fn script_slot(
     locked: &Locked<'_>,
 ) -> Checked {
     if w.router.is_some() {
-        feature_level(w, entry)?;
+        feature_level(w, entry, frame)?;
         let one_slot =
             !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
         check::from_script(

@@ -1,0 +1,36 @@
+//! Warns if the loaded files hold values that the cluster's feature level lacks (ADR 0052). Commands cannot create such
+//! values, but refusing a file would lose its data.
+//!
+//! Must not know: how the members agree on a level.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_storage::features::DataFeature;
+use holdfast_storage::value::ExtensionKind;
+use holdfast_topology::Feature;
+
+use crate::Cluster;
+
+/// Checks the data once after each load, if the cluster's level is too low for some types. The caller must hold no locks.
+pub(crate) fn check_loaded_data(cluster: &Cluster) {
+    let (view, keyspace) = (cluster.view(), &cluster.engine.keyspace);
+    if cluster.engine.is_loading() || view.state.supports(Feature::Arrays) {
+        return cluster.is_data_level_checked.store(false, Ordering::Relaxed);
+    }
+    if cluster.plane().is_behind() || cluster.is_data_level_checked.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    let has_arrays = |shard| {
+        let features = keyspace.lock_one(shard as u16).features();
+        features.contains(DataFeature::Extension(ExtensionKind::Array))
+    };
+    if (0..keyspace.shard_count()).any(has_arrays) {
+        tracing::warn!(
+            "The loaded data has arrays, which need feature level {}, but the cluster uses level {}. The arrays are kept, \
+             but array commands fail, and a replica of an older version cannot synchronize with this node. Upgrade all \
+             nodes, and check their cluster-feature-level",
+            Feature::Arrays.level(),
+            view.state.feature_level
+        );
+    }
+}
