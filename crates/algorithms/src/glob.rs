@@ -11,10 +11,15 @@
 //! An unclosed set extends to the end of the pattern. Two Redis quirks are preserved. Empty text matches only the empty
 //! pattern, and not `*`. A range may end with any byte, including `]`.
 //!
-//! The worst-case time is O(pattern length * text length). On a mismatch, the matcher backtracks only to the last `*`,
-//! because backtracking to an earlier one cannot find any additional match.
+//! On a mismatch, the matcher backtracks only to the last `*`, because backtracking to an earlier one cannot find any
+//! additional match. The time is linear, with one exception: a long part between two `*` that has a `?` or a set, or that
+//! ignores case, can take O(part length * text length).
 //!
 //! Source: the KEYS command page, and the replies of Redis 7.0.15 to random patterns.
+
+/// After an attempt that failed this many bytes into the pattern, the matcher searches for the next start, instead of
+/// trying each position.
+const LONG_ATTEMPT_BYTES: usize = 32;
 
 /// Returns `true` if all of `text` matches `pattern`. With `nocase`, ASCII letters match case-insensitively, except for
 /// escaped letters inside a set.
@@ -39,6 +44,8 @@ pub fn matches_within(
     // Where to resume after a mismatch. The first slice is the pattern after the most recent `*`. The second is the
     // text that the first slice was last tried against.
     let mut retry: Option<(&[u8], &[u8])> = None;
+    // True if `skip_ahead` has been called since the most recent `*`.
+    let mut has_skipped = false;
     loop {
         let matched = match (pattern.split_first(), rest.split_first()) {
             (None, None) => return true,
@@ -50,6 +57,7 @@ pub fn matches_within(
                     return false;
                 }
                 retry = Some((after, rest));
+                has_skipped = false;
                 pattern = after;
                 continue;
             }
@@ -69,9 +77,13 @@ pub fn matches_within(
             continue;
         }
         let Some((after, from)) = retry else { return false };
-        let Some(from) = next_start(after, &from[1..], nocase) else {
-            return false;
+        let from = if after.len() - pattern.len() >= LONG_ATTEMPT_BYTES && !has_skipped {
+            has_skipped = true;
+            skip_ahead(after, &from[1..], nocase, &mut spend)
+        } else {
+            next_start(after, &from[1..], nocase)
         };
+        let Some(from) = from else { return false };
         retry = Some((after, from));
         pattern = after;
         rest = from;
@@ -94,6 +106,37 @@ fn next_start<'t>(after: &[u8], text: &'t [u8], nocase: bool) -> Option<&'t [u8]
         return (!text.is_empty()).then_some(text);
     }
     memchr::memchr(first, text).map(|at| &text[at..])
+}
+
+/// Works like [`next_start`], but considers the whole part of `after` that precedes its first `*`. Takes linear time.
+#[cold]
+fn skip_ahead<'t>(
+    after: &[u8],
+    text: &'t [u8],
+    nocase: bool,
+    spend: &mut dyn FnMut(usize) -> bool,
+) -> Option<&'t [u8]> {
+    // Each item of the part matches exactly one byte. `literal` holds these bytes, unless an item matches several.
+    let (mut rest, mut items, mut literal) = (after, 0, (!nocase).then(Vec::new));
+    while rest.first().is_some_and(|first| *first != b'*') {
+        let (_, next) = match_one(rest, 0, false);
+        match (&rest[..rest.len() - next.len()], &mut literal) {
+            ([b'?' | b'[', ..], _) => literal = None,
+            ([.., byte], Some(literal)) => literal.push(*byte),
+            _ => {}
+        }
+        (rest, items) = (next, items + 1);
+    }
+    if !spend(after.len() - rest.len()) {
+        return None;
+    }
+    let start = match literal {
+        // The last part must match the end of the text.
+        _ if rest.is_empty() => text.len().checked_sub(items)?,
+        Some(literal) => memchr::memmem::find(text, &literal)?,
+        None => 0,
+    };
+    Some(&text[start..]).filter(|text| !text.is_empty())
 }
 
 /// Matches `byte` against the first item of `pattern`, which is not empty and does not start with `*`.
@@ -212,7 +255,43 @@ mod tests {
         assert!(!m(&pattern, &text));
     }
 
+    #[test]
+    fn long_parts_take_linear_work() {
+        let (run, text) = ("a".repeat(50_000), "a".repeat(100_000));
+        for pattern in [
+            format!("*{run}b"),
+            format!("*{run}b*"),
+            format!("*{}b*", "\\a".repeat(50_000)),
+            format!("*{}b", "a?[a-c]".repeat(10_000)),
+        ] {
+            for (text, expected) in [(text.clone(), false), (text.clone() + "b", true)] {
+                let mut work = 0;
+                let spend = |bytes| {
+                    work += bytes;
+                    work < 4 * (pattern.len() + text.len())
+                };
+                let found = matches_within(pattern.as_bytes(), text.as_bytes(), false, spend);
+                assert!(
+                    found == expected && work < 4 * (pattern.len() + text.len()),
+                    "{work}"
+                );
+            }
+        }
+    }
+
     proptest! {
+        #[test]
+        fn equals_the_naive_matcher_after_long_attempts(
+            pattern in r"(\*(a{32,34}|(\\a){16,17})(b|B|\?|\[ab\]|\\\*){0,2}){1,2}\*?",
+            text in r"(a{30,40}[b\*]{0,2}){1,4}",
+            nocase: bool,
+        ) {
+            prop_assert_eq!(
+                matches(pattern.as_bytes(), text.as_bytes(), nocase),
+                naive(pattern.as_bytes(), text.as_bytes(), nocase)
+            );
+        }
+
         #[test]
         fn equals_the_naive_matcher(
             pattern in r"[abA\*\?\[\]\^\\-]{0,12}",

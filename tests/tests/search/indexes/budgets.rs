@@ -239,7 +239,7 @@ fn the_work_of_patterns_and_vector_filters_is_limited() -> Result<()> {
     let text = "a".repeat(300_000);
     client.call(&["ARSET", "a", "0", &text])?;
     assert_eq!(ask(&mut client, "ARGREP a - + GLOB *aaaa GLOB *b* RE ^a+b")?, "0");
-    let glob = format!("ARGREP a - + GLOB *{}b", "a".repeat(5000));
+    let glob = format!("ARGREP a - + GLOB *{}?b*", "a".repeat(5000));
     assert_refused(&mut client, &glob, "work limit")?;
     assert_refused(&mut client, "ARGREP a - + RE (a{200}){20}b", "work limit")?;
 
