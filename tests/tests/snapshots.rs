@@ -133,3 +133,28 @@ fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_stalled_disk_without_free_memory_aborts_the_save_but_refuses_no_write() -> Result<()> {
+    const KEYS: usize = 15_000;
+    let options = Options::new()
+        .directive("save", "3600 1000000")
+        .directive("snapshot-hold-timeout", "50");
+    let (server, mut client) = with_long_values(options, KEYS)?;
+    // This leaves room for the default limit, but not for the old values of all keys.
+    let maxmemory = number(&mut client, "memory", "used_memory")? + (50 << 20);
+    client.command(&format!(
+        "CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru"
+    ))?;
+    let file = server.dir().join(format!("temp-{}.rdb", server.pid()));
+    let hanging = Failing::begin(&server, "write", Some(&file), "delay_enter=600s")?;
+    client.command("BGSAVE")?;
+    overwrite(&mut client, KEYS)?;
+    assert_eq!(field(&mut client, "snapshots_given_up")?, 1);
+    hanging.end()?;
+    wait_until("the save ends", || {
+        Ok(field(&mut client, "rdb_bgsave_in_progress")? == 0)
+    })?;
+    assert_eq!(text(&mut client, "SET k v")?, "+OK");
+    Ok(())
+}
