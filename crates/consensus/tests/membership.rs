@@ -583,3 +583,21 @@ fn the_log_and_the_state_stay_within_their_budgets() {
         Err(Rejected::MemoryBudget(8 * MIB).into())
     );
 }
+
+#[test]
+fn a_node_that_restarts_alone_has_the_last_change_of_a_user() {
+    let mut world = formed(1, 3);
+    let change = ClusterEntry::Acl {
+        user: "default".into(),
+        rules: Some("on #0123".into()),
+    };
+    world.propose(0, change);
+    world.run(SECOND / 4);
+    (0..3).for_each(|node| world.kill(node));
+    for node in 0..3 {
+        world.start(node);
+        world.run(SECOND);
+        assert_eq!(world.engine(node).unwrap().state().acl.len(), 1);
+        world.kill(node);
+    }
+}

@@ -374,8 +374,8 @@ impl ConsensusEngine {
         self.tick_census();
         if self.ticks.is_multiple_of(20) {
             self.announce_endpoint();
-            self.write_commit();
         }
+        self.write_commit();
     }
 
     /// Proposes an update if this node's endpoint differs from the one in the cluster state.

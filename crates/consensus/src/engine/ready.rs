@@ -124,13 +124,14 @@ impl ConsensusEngine {
         }
     }
 
-    /// Persists the commit index, unless another write has already done so. Delaying this write is safe, because a
-    /// restarted node learns the commit index from the leader.
+    /// Syncs the commit index, unless another write has done so or is still running. Raft does not need this. But a node
+    /// that restarts without a leader enforces the users of its last committed entry, and those must not be outdated.
     pub(super) fn write_commit(&mut self) {
-        if std::mem::take(&mut self.commit_unwritten) {
+        if self.persisted_number == self.persist_number && std::mem::take(&mut self.commit_unwritten) {
             let hard_state = Some(wire::encode_hard_state(&self.raft.store().hard_state));
             self.write(Persist {
                 hard_state,
+                sync: true,
                 ..Persist::default()
             });
         }
