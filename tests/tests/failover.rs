@@ -264,3 +264,19 @@ fn forced_target_takes_over_as_soon_as_possible() -> Result<()> {
     })?;
     wait_for_link(&b)
 }
+
+#[test]
+fn wait_does_not_confirm_a_write_that_a_full_sync_has_discarded() -> Result<()> {
+    let (a, b) = (start(Role::Subject)?, start(Role::Subject)?);
+    let (mut client, mut admin) = (a.connect()?, a.connect()?);
+    client.command("SET lost 1")?;
+    follow(&a, b.address())?;
+    wait_for_link(&a)?;
+    assert_eq!(admin.command("REPLICAOF NO ONE")?, Reply::ok());
+    follow(&b, a.address())?;
+    assert_eq!(admin.command("WAIT 1 0")?, Reply::Integer(1));
+    assert!(client.command("WAIT 1 0")?.is_error());
+    client.command("SET kept 1")?;
+    assert_eq!(client.command("WAIT 1 0")?, Reply::Integer(1));
+    Ok(())
+}

@@ -141,6 +141,7 @@ pub fn run_locked(
     };
     if !w.effects.is_clean() {
         crash::point(PanicPhase::Changed);
+        w.has_written |= entry.is(Flags::WRITE);
         propagate(w, caller.db, args, entry.is(Flags::WRITE));
     }
     if w.written_to != logged_before {

@@ -5,7 +5,7 @@
 mod deposed;
 mod empty_start;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_log::ReplId;
@@ -19,6 +19,8 @@ pub use empty_start::EmptyStart;
 pub struct Role {
     is_replica: AtomicBool,
     has_backlog: AtomicBool,
+    /// Number of times that a full sync has replaced the data.
+    pub replacements: AtomicU32,
     /// Whether Sentinel has announced another primary.
     pub deposed: Deposed,
     /// Whether this primary has restarted without its data.

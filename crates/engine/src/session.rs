@@ -147,6 +147,8 @@ pub struct Session {
     /// offset at which that write ends. After any other command, it is [`WHOLE_LOG`], because the client may have read
     /// data that other clients wrote.
     pub seen_to: u64,
+    /// The value of [`crate::role::Role::replacements`] at this client's last write, if it has written.
+    pub wrote_in: Option<u32>,
     /// Subscribed channels.
     pub channels: BTreeSet<Box<[u8]>>,
     /// Subscribed patterns.
@@ -205,6 +207,7 @@ impl Session {
             replies: Replies::On,
             tracks: false,
             seen_to: 0,
+            wrote_in: None,
             channels: BTreeSet::new(),
             patterns: BTreeSet::new(),
             shard_channels: BTreeSet::new(),

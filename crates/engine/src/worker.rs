@@ -57,6 +57,8 @@ pub struct Worker {
     pub transaction: Option<Transaction>,
     /// The log offset just after the last write of the running command. 0 if the command wrote nothing.
     pub written_to: u64,
+    /// True if the current command has changed data, even if the log is not in use.
+    pub has_written: bool,
     /// The log offset that must be durable before this batch's replies are sent. Stored as offset + 1, so that 0 can
     /// mean "none". See [`Worker::record_read_dependency`].
     seen: u64,
@@ -183,11 +185,12 @@ impl Worker {
             engine,
             id,
             source: Source::Clients,
-            reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2),
+            reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2).with_pool(replies),
             effects: Effects::default(),
             propagation: Propagation::default(),
             transaction: None,
             written_to: 0,
+            has_written: false,
             seen: 0,
             era: 0,
             logged: false,

@@ -309,6 +309,7 @@ impl Replication {
             state.history.replaced(id);
             self.engine.log.start_at(offset);
         }
+        self.engine.role.replacements.fetch_add(1, Ordering::Relaxed);
         self.primary.reset_getack_offset();
         self.follower.has_synced.store(true, Ordering::Relaxed);
         self.disconnect_replicas();

@@ -80,7 +80,7 @@ impl Session {
         w.issuer.client_id = self.client.id;
         self.note_tracker(w);
         w.issuer.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
-        w.written_to = 0;
+        (w.written_to, w.has_written) = (0, false);
         if self.importing.is_some() {
             return self.import(plan, w);
         }
@@ -136,6 +136,9 @@ impl Session {
         } else {
             w.written_to
         };
+        if w.has_written {
+            self.wrote_in = Some(self.engine.role.replacements.load(Ordering::Relaxed));
+        }
     }
 
     /// Executes a command that the source node of a slot migration has sent. No command gets a reply, except CLUSTER

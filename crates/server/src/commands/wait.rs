@@ -1,6 +1,7 @@
 //! WAIT and WAITAOF: <https://redis.io/commands/wait>. Acknowledgements are tracked in [`holdfast_engine::acks`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
@@ -110,6 +111,17 @@ fn wait_for(
     local: Option<i64>,
     timeout_ms: Option<u64>,
 ) -> ServerResult {
+    let replacements = call.server.engine.role.replacements.load(Ordering::Relaxed);
+    if call
+        .session
+        .wrote_in
+        .take_if(|wrote_in| *wrote_in != replacements)
+        .is_some()
+    {
+        return Err(ServerError::new(
+            "ERR a full sync has replaced the data since this connection's last write, which may be lost",
+        ));
+    }
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
     // The writes of a running transaction or script reach the log only at its end.
