@@ -185,6 +185,12 @@ impl ReplicaHandshake {
                 return Ok(HandshakeStep::Send(self.introduce()));
             }
             ExpectedReply::Auth if is_error => return Err(HandshakeRefusal::Auth(shown(line))),
+            ExpectedReply::Node | ExpectedReply::Psync if line.starts_with(b"-NOAUTH") => {
+                return Err(HandshakeRefusal::Auth(format!(
+                    "{} Set masterauth on this replica",
+                    shown(line)
+                )));
+            }
             ExpectedReply::Node if line != b"+OK" => {
                 let wanted = self.greeting.cluster.as_ref();
                 return Err(HandshakeRefusal::OtherNode {
