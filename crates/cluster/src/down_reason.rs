@@ -42,6 +42,9 @@ impl Cluster {
             })
             .filter_map(|node_group| view.state.nodes.get(&node_group.primary))
             .collect();
+        if dead.is_empty() {
+            return Some("a primary was dead until just now".to_owned());
+        }
         Some(format!(
             "primaries are dead, and no replica can be promoted automatically: {}",
             names(&dead)
