@@ -203,6 +203,52 @@ fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()>
 }
 
 #[test]
+fn a_forced_failover_counts_and_saves_the_writes_that_it_gives_up() -> Result<()> {
+    let mut shard = Shard::start(&[AOF])?;
+    shard.replica.end()?;
+    ensure!(shard.primary.call(&["SET", "k", "second"])? == Reply::ok());
+    wait_for_field(&shard.primary, "cluster_in_sync_replicas:0")?;
+    shard.primary.kill();
+    shard.replica.restart()?;
+    wait_until("the replica takes over", || {
+        let _refused = shard.replica.call(&["CLUSTER", "FAILOVER", "TAKEOVER"])?;
+        Ok(!shard.replica.call(&["GET", "k"])?.is_error())
+    })?;
+    ensure_serves(&shard.replica, "first")?;
+    wait_for_field(&shard.replica, "cluster_lossy_failovers:1")?;
+    shard.primary.restart()?;
+    wait_until_follows(&shard.primary)?;
+    ensure!(shard.primary.dir().join("dump.rdb.lost-writes").exists());
+    Ok(())
+}
+
+#[test]
+fn a_primary_without_files_lets_its_replica_sync_before_it_shuts_down() -> Result<()> {
+    let mut shard = Shard::start(&[("shutdown-timeout", "600")])?;
+    shard
+        .primary
+        .text(&["CONFIG", "SET", "repl-diskless-sync-delay", "600"])?;
+    shard.replica.end()?;
+    shard.replica.restart()?;
+    wait_until("the replica waits for its full sync", || {
+        Ok(shard
+            .primary
+            .text(&["INFO", "replication"])?
+            .contains("state=wait_bgsave"))
+    })?;
+    wait_until("the primary knows that the replica is back", || {
+        let nodes = shard.primary.text(&["CLUSTER", "NODES"])?;
+        Ok(!nodes.contains("fail"))
+    })?;
+    shard.primary.server()?.signal(Signal::SIGTERM)?;
+    shard.wait_for_verdict("for a replica to sync")?;
+    shard
+        .primary
+        .text(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"])?;
+    ensure_serves(&shard.replica, "first")
+}
+
+#[test]
 fn with_a_required_replica_a_late_one_is_promoted_without_loss() -> Result<()> {
     let mut shard = Shard::start(&[AOF, ("min-in-sync-replicas", "1")])?;
     shard.replica.server()?.signal(Signal::SIGSTOP)?;

@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
 use holdfast_engine::WritePause;
-use holdfast_engine::routing::failover_time;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
@@ -38,9 +37,6 @@ use crate::{Cluster, spread};
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// If no request arrives for this long, the primary assumes that the replica has given up.
 const REQUEST_SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// After asking a replica to take over, this node waits this long for the replica to start the failover. The wait grows
-/// with the failover time on a slow network.
-const TAKEOVER_START_TIMEOUT: Duration = Duration::from_millis(200);
 /// Interval between attempts to learn the outcome of a proposal.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -170,16 +166,26 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
 }
 
 /// Prepares for shutdown by transferring the slots to an in-sync replica and the Raft leadership and vote to other
-/// nodes. Blocks until all are transferred or `time` has passed. If the replicas are rebuilding search indexes, first
-/// waits up to `index_time` for one of them. If no node can take over, the cluster replaces this node after it exits.
+/// nodes. Blocks until all are transferred or `time` has passed. First waits up to `patience` for a replica that is
+/// rebuilding search indexes, or that still needs the only copy of the data. If no node can take over, the cluster
+/// replaces this node after it exits.
 ///
 /// Returns `true` if a replica took over. That replica then has all the data.
-pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, index_time: Duration) -> bool {
+pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duration) -> bool {
     let begin = Instant::now();
     let (halfway, mut until) = (begin + time / 2, begin + time);
     // A replica keeps acknowledging until it has left the in-sync set, so that no client of the primary has to wait.
     while in_sync::is_awaited(cluster, &cluster.view()) && Instant::now() < halfway {
         std::thread::sleep(REQUEST_INTERVAL);
+    }
+    if awaits_second_copy(cluster) {
+        tracing::warn!(
+            "This node has the only copy of its data. Waiting up to shutdown-timeout for a replica to sync"
+        );
+        while awaits_second_copy(cluster) && begin.elapsed() < patience {
+            std::thread::sleep(REQUEST_INTERVAL);
+        }
+        until = Instant::now() + time;
     }
     let view = cluster.view();
     let node_group = view
@@ -198,7 +204,7 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, index_time: Durat
     }
     while !is_replaced && manual_failover.has_deferred.swap(false, Ordering::Relaxed) {
         // In the end, a replica without indexes is better than an automatic failover to the same replica.
-        let is_urgent = begin.elapsed() >= index_time;
+        let is_urgent = begin.elapsed() >= patience;
         manual_failover.is_urgent.store(is_urgent, Ordering::Relaxed);
         until = Instant::now() + time;
         is_replaced = hand_over(until);
@@ -211,17 +217,48 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, index_time: Durat
         cluster.plane().step_down();
         std::thread::sleep(REQUEST_INTERVAL);
     }
+    if !is_replaced && view.is_primary() && node_group.is_some() && has_no_files(cluster) {
+        tracing::warn!(
+            "No replica took over, and this node has no append-only file and no save points: writes that no replica has \
+             are lost"
+        );
+    }
     is_replaced
 }
 
-/// Asks a replica to take over, and waits for the failover. Returns `false` if the replica does not start the failover,
-/// or does not finish it by `until`.
+fn has_no_files(cluster: &Cluster) -> bool {
+    let config = &cluster.engine.config;
+    !config.flag(Param::Appendonly) && config.save_points().is_empty()
+}
+
+/// Returns `true` on a serving primary whose data would be lost by an exit, while a replica is about to get a copy.
+fn awaits_second_copy(cluster: &Cluster) -> bool {
+    let view = cluster.view();
+    let Some(group) = view
+        .my_node_group()
+        .filter(|group| view.state.has_slots(group.id))
+    else {
+        return false;
+    };
+    let synced = in_sync::connected(cluster, &group.replicas);
+    let is_syncing = |id: &NodeId| {
+        let is_willing = view
+            .state
+            .nodes
+            .get(id)
+            .is_some_and(|node| !node.profile.declines_promotion);
+        !cluster.plane().peer(*id).failed && (is_willing || synced.iter().all(|(node, _)| node != id))
+    };
+    has_no_files(cluster)
+        && cluster.plane().is_lease_valid()
+        && in_sync::nearest(cluster, &view).is_empty()
+        && group.replicas.iter().any(is_syncing)
+}
+
+/// Asks a replica to take over, and waits for the failover. Returns `false` if the replica does not start the failover
+/// within half of the failover time, or does not finish it by `until`.
 fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant) -> bool {
-    let (begin, config) = (Instant::now(), &cluster.engine.config);
-    let slowdown = cluster
-        .routing
-        .failover_time(config)
-        .div_duration_f64(failover_time(config));
+    let start_by = Instant::now() + cluster.routing.failover_time(&cluster.engine.config) / 2;
     while Instant::now() < until {
         if !is_primary_in_epoch(&cluster.view(), epoch) {
             return true;
@@ -233,7 +270,7 @@ fn has_taken_over(cluster: &Cluster, replica: NodeId, epoch: u64, until: Instant
         };
         let has_begun = running.is_some();
         drop(running);
-        if !has_begun && begin.elapsed() >= TAKEOVER_START_TIMEOUT.mul_f64(slowdown) {
+        if !has_begun && Instant::now() >= start_by {
             return false;
         }
         if !has_begun {

@@ -70,7 +70,10 @@ pub fn nearest(cluster: &Cluster, view: &View) -> Vec<NodeId> {
 }
 
 /// Returns the nodes in `replicas` that are receiving the replication stream, each with its connection.
-fn connected(cluster: &Cluster, replicas: &BTreeSet<NodeId>) -> Vec<(NodeId, Arc<AttachedReplica>)> {
+pub(crate) fn connected(
+    cluster: &Cluster,
+    replicas: &BTreeSet<NodeId>,
+) -> Vec<(NodeId, Arc<AttachedReplica>)> {
     let follows = |node: &NodeId| {
         let replica = cluster.replication.primary.replica(*node)?;
         // `Online` only means that the snapshot was sent. Also require an acknowledgement, which shows that the replica

@@ -43,7 +43,7 @@ pub enum Handover {
     /// The recorded history belongs to the current primary.
     #[default]
     None,
-    /// The new primary has every acknowledged write, or the operator has accepted the loss.
+    /// The new primary has every acknowledged write.
     Agreed,
     /// The new primary may lack acknowledged writes.
     Lossy,

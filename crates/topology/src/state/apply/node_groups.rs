@@ -116,8 +116,9 @@ impl ClusterState {
         }
         let (needs_in_sync, handover) = match kind {
             FailoverKind::Automatic | FailoverKind::Manual => (true, Handover::Agreed),
-            FailoverKind::Forced => (false, Handover::Agreed),
-            FailoverKind::LongestHistory | FailoverKind::Lossy => (false, Handover::Lossy),
+            FailoverKind::Forced | FailoverKind::LongestHistory | FailoverKind::Lossy => {
+                (false, Handover::Lossy)
+            }
         };
         // `incarnation` is the replica's restart counter. The leader sets it to 0 if the replica may be missing data,
         // for example because it restarted empty.
@@ -126,7 +127,9 @@ impl ClusterState {
         {
             return Err(Rejected::NotInSync(to));
         }
-        self.lossy_failovers += u64::from(kind == FailoverKind::Lossy);
+        let had_all = incarnation != 0 && node_group.in_sync.contains(&to);
+        let is_lossy = kind == FailoverKind::Lossy || (kind == FailoverKind::Forced && !had_all);
+        self.lossy_failovers += u64::from(is_lossy);
         let epoch = self.next_epoch();
         let Some(node_group) = self.node_groups.get_mut(&fence.node_group) else {
             return Err(Rejected::UnknownNodeGroup(fence.node_group));
