@@ -57,9 +57,10 @@ fn memory_is_free_at_once_whichever_thread_has_freed_it() -> Result<()> {
     // Disconnect a client in the middle of a large command.
     other.send_raw(format!("*2\r\n$4\r\nECHO\r\n${}\r\n", 90 * MB).as_bytes())?;
     other.send_raw(&vec![b'x'; 80 * MB as usize])?;
-    wait_until("the input counts", || Ok(!may_write(&mut writer)?))?;
+    let used = |client: &mut Client| ask::number(client, "memory", "used_memory");
+    wait_until("the input has arrived", || Ok(used(&mut writer)? > 110 * MB))?;
     drop(other);
-    wait_until("the input is free", || may_write(&mut writer))?;
+    wait_until("the input is free", || Ok(used(&mut writer)? < 60 * MB))?;
 
     // Try each command that can free a large key. Directly after it, a write on the same connection must succeed.
     for free in [
@@ -107,7 +108,7 @@ fn import_mode_refuses_writes_instead_of_evicting() -> Result<()> {
 }
 
 #[test]
-fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
+fn unread_replies_evict_no_keys() -> Result<()> {
     let server = start("allkeys-lru")?;
     let (reader, mut writer) = connect_to_different_workers(&server)?;
     let keys: Vec<String> = (0..400).map(|i| format!("k{i}")).collect();
@@ -130,16 +131,65 @@ fn replies_evict_no_keys_unless_there_are_very_many() -> Result<()> {
     let reply = readers[0].receive()?;
     assert_eq!(reply.elements().context("values")?.len(), 800);
     assert_eq!(evicted(&mut writer)?, 0);
-    // Add more clients that leave large replies unread. The server must now evict keys to keep its memory use bounded.
     for _ in 0..3 {
         let mut reader = server.connect()?;
         reader.send(&twice)?;
         readers.push(reader);
     }
-    wait_until("keys make room", || {
-        ensure!(may_write(&mut writer)?);
-        Ok(evicted(&mut writer)? > 0)
-    })
+    wait_until("the replies wait", || Ok(output(&mut writer)? > 200 * MB))?;
+    ensure!(may_write(&mut writer)?);
+    assert_eq!(evicted(&mut writer)?, 0);
+    Ok(())
+}
+
+#[test]
+fn a_client_that_stores_nothing_evicts_no_keys() -> Result<()> {
+    let server = start("allkeys-lru")?;
+    let mut writer = server.connect()?;
+    fill(&mut writer, "kept", 30 * MB)?;
+    let padding = "x".repeat(1 << 20);
+    for (first, command) in [
+        ("PING", "WATCH"),
+        ("PING", "SUBSCRIBE"),
+        ("MULTI", "ECHO"),
+        ("CLIENT TRACKING on", "GET"),
+        ("PING", "EVAL_RO _ 0"),
+        ("PING", "SCRIPT LOAD"),
+    ] {
+        let mut client = server.connect()?;
+        client.command(first)?;
+        for i in 0..100 {
+            let text = format!("return {i} --{padding}");
+            let mut words: Vec<&str> = command.split(' ').collect();
+            match words.iter().position(|word| *word == "_") {
+                Some(at) => words[at] = &text,
+                None => words.push(&text),
+            }
+            client.call(&words)?;
+        }
+        ensure!(may_write(&mut writer)?, "{command}");
+        assert_eq!(ask::number(&mut writer, "stats", "evicted_keys")?, 0, "{command}");
+    }
+    let mut client = server.connect()?;
+    client.send_raw(b"*2\r\n$3\r\nGET\r\n$120000000\r\n")?;
+    (0..100).try_for_each(|_| client.send_raw(padding.as_bytes()))?;
+    ensure!(may_write(&mut writer)?);
+    assert_eq!(ask::number(&mut writer, "stats", "evicted_keys")?, 0);
+    Ok(())
+}
+
+#[test]
+fn a_reply_that_would_exhaust_the_memory_closes_only_its_connection() -> Result<()> {
+    let server = start("allkeys-lru")?;
+    let (mut reader, mut writer) = connect_to_different_workers(&server)?;
+    fill(&mut writer, "k", 10 * MB)?;
+    let words: Vec<&str> = std::iter::once("MGET")
+        .chain(std::iter::repeat_n("k", 100_000))
+        .collect();
+    ensure!(reader.call(&words).is_err());
+    assert_eq!(writer.call(&words[..4])?.elements().context("values")?.len(), 3);
+    assert_eq!(ask::number(&mut writer, "stats", "evicted_keys")?, 0);
+    Ok(())
 }
 
 /// Waits until `used_memory` matches the usage reported by the allocator.

@@ -461,7 +461,7 @@ table! {
         "Memory limit in bytes, above which keys are evicted or writes rejected; 0 means no limit.");
     MaxmemoryClients => Directive::new("maxmemory-clients", MemoryOrPercent, "0",
         "Limit for all client buffers together, in bytes or as a percentage of maxmemory. The largest client \
-         is disconnected first; 0 means no limit.");
+         is disconnected first; 0 means a quarter of the free memory.");
     MaxmemoryEvictionTenacity => Directive::new("maxmemory-eviction-tenacity", int(0, 100), "10",
         "How much latency eviction may add, from 0 (minimal) to 100 (unlimited).");
     MaxmemoryPolicy => Directive::new("maxmemory-policy", Choice(MaxmemoryPolicy::CHOICES), "noeviction",

@@ -346,15 +346,19 @@ impl Client {
     /// Returns the connection's memory use in bytes: partial input, pending output, queued commands, names, and the
     /// structs themselves. The worker's shared buffers are not included.
     pub fn memory(&self) -> usize {
-        let load = |bytes: &AtomicUsize| bytes.load(Ordering::Relaxed);
-        size_of::<Self>()
-            + CONNECTION_BYTES
-            + load(&self.query_buffer)
-            + load(&self.output)
-            + self.mail_len()
-            + load(&self.multi_mem)
-            + load(&self.interest_mem)
-            + self.names.lock().memory()
+        size_of::<Self>() + CONNECTION_BYTES + self.buffers() + self.mail_len() + self.names.lock().memory()
+    }
+
+    /// Returns the bytes of input, output and [state](Self::state_bytes) that the connection holds.
+    #[inline]
+    pub fn buffers(&self) -> usize {
+        self.query_buffer.load(Ordering::Relaxed) + self.output.load(Ordering::Relaxed) + self.state_bytes()
+    }
+
+    /// Returns the bytes of queued commands, watched keys, subscriptions and tracked prefixes.
+    #[inline]
+    pub fn state_bytes(&self) -> usize {
+        self.multi_mem.load(Ordering::Relaxed) + self.interest_mem.load(Ordering::Relaxed)
     }
 
     /// Adds the size of `name` to the client's memory use, or subtracts it if `more` is false. `name` is a subscribed
@@ -362,7 +366,7 @@ impl Client {
     /// store a copy.
     pub fn note_interest(&self, name: &[u8], more: bool) {
         const ENTRY_OVERHEAD_BYTES: usize = 64;
-        let bytes = 2 * name.len() + ENTRY_OVERHEAD_BYTES;
+        let bytes = 2 * crate::memory::size_class(name.len()) + ENTRY_OVERHEAD_BYTES;
         if more {
             self.interest_mem.fetch_add(bytes, Ordering::Relaxed);
         } else {

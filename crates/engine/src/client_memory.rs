@@ -1,31 +1,42 @@
 //! Tracks total client memory and enforces `maxmemory-clients`. The largest clients are evicted until the total is
 //! within the limit.
 //!
-//! Memory is tracked only if a limit is set. A connection then reports its memory use whenever it has read input, run
-//! commands or sent output.
+//! A connection reports its memory use whenever it has read input, run commands or sent output. Without
+//! `maxmemory-clients`, the limit is automatic, and only buffers count, in whole KiB. Ordinary requests then write to no
+//! shared counter.
 //!
 //! Must not know: commands, sockets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use holdfast_resp::ReplyPool;
 use parking_lot::Mutex;
 
 use crate::client::{Client, ClientClass, Clients, flag};
 
+/// The automatic limit is at most `maxmemory` or this many bytes, whichever is higher.
+const AUTOMATIC_LIMIT_CAP_BYTES: u64 = 1 << 30;
+/// The automatic limit counts each client's buffers in multiples of this many bytes.
+const COUNTING_UNIT_BYTES: usize = 1 << 10;
+
 /// The total memory of all clients, and its limit.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
-    /// The limit in bytes, or 0 for no limit.
+    /// The configured limit in bytes, or 0 if there is none.
     limit: AtomicUsize,
+    /// The limit that applies if none is configured, in bytes.
+    automatic_limit: AtomicUsize,
+    /// Limits the replies that workers are still building.
+    pub replies: Arc<ReplyPool>,
     total: AtomicUsize,
     evicting: Mutex<()>,
     evicted: AtomicU64,
 }
 
 impl ClientMemory {
-    /// Sets the limit. A positive value is in bytes, a negative one is a percentage of `maxmemory`, and 0 means no
-    /// limit.
+    /// Sets the limit. A positive value is in bytes, a negative one is a percentage of `maxmemory`, and 0 selects
+    /// the automatic limit.
     pub fn set_limit(&self, setting: i64, maxmemory: u64) {
         let bytes = match u64::try_from(setting) {
             Ok(bytes) => bytes,
@@ -34,10 +45,28 @@ impl ClientMemory {
         self.limit.store(bytes as usize, Ordering::Relaxed);
     }
 
-    /// Returns `true` if there is a limit.
+    /// Sets the automatic limit to a quarter of the free memory. Replies that are being built may take another quarter,
+    /// and a buffer that grows briefly exists twice. `process_limit` is the memory of the machine or the cgroup, and
+    /// `used` excludes client buffers. All arguments are in bytes.
+    pub fn set_automatic_limit(&self, process_limit: u64, used: u64, maxmemory: u64) {
+        let mut bytes = (process_limit.saturating_sub(used) / 4).max(process_limit / 16);
+        if maxmemory > 0 {
+            bytes = bytes.min(maxmemory.max(AUTOMATIC_LIMIT_CAP_BYTES));
+        }
+        self.automatic_limit.store(bytes as usize, Ordering::Relaxed);
+        self.replies
+            .set_limit(self.limit.load(Ordering::Relaxed).max(bytes as usize));
+    }
+
+    /// Returns `true` if a limit is configured.
     #[inline]
-    pub fn is_limited(&self) -> bool {
+    fn is_limited(&self) -> bool {
         self.limit.load(Ordering::Relaxed) > 0
+    }
+
+    /// Returns `true` if the clients hold more than a quarter of the automatic limit.
+    pub fn is_crowded(&self) -> bool {
+        self.total.load(Ordering::Relaxed) > self.automatic_limit.load(Ordering::Relaxed) / 4
     }
 
     /// Returns the number of clients evicted for their memory use.
@@ -53,7 +82,8 @@ impl ClientMemory {
     /// Recounts one client's memory and enforces the limit.
     #[inline]
     pub fn note(&self, clients: &Clients, client: &Client) {
-        if self.is_limited() {
+        let is_counted = |bytes| bytes == client.counted_memory.load(Ordering::Relaxed);
+        if self.is_limited() || !is_counted(whole_buffers(client)) {
             self.count(client);
             self.enforce(clients);
         }
@@ -61,7 +91,7 @@ impl ClientMemory {
 
     /// Recounts the memory of all clients and enforces the limit.
     pub fn note_all(&self, clients: &Clients) {
-        if self.is_limited() {
+        if self.is_limited() || self.total.load(Ordering::Relaxed) > 0 {
             clients.open().for_each(|client| self.count(&client));
             self.enforce(clients);
         }
@@ -77,14 +107,23 @@ impl ClientMemory {
         if !is_subject_to_limit(client) || client.is_killed() {
             return;
         }
-        let now = client.memory();
+        let now = if self.is_limited() {
+            client.memory()
+        } else {
+            whole_buffers(client)
+        };
         let before = client.counted_memory.swap(now, Ordering::Relaxed);
         // This also works if memory use has shrunk: with wrapping arithmetic, the addition acts as a subtraction.
         self.total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     fn excess(&self) -> bool {
-        let limit = self.limit.load(Ordering::Relaxed);
+        let limit = if self.is_limited() {
+            &self.limit
+        } else {
+            &self.automatic_limit
+        };
+        let limit = limit.load(Ordering::Relaxed);
         limit > 0 && self.total.load(Ordering::Relaxed) > limit
     }
 
@@ -109,7 +148,8 @@ impl ClientMemory {
                 client = client.id,
                 addr = client.addr,
                 bytes,
-                "Evicting a client: total client memory exceeds maxmemory-clients"
+                "Evicting a client: total client memory exceeds maxmemory-clients, or a quarter of the free memory if \
+                 that is not set"
             );
             // Increment the counter before killing the client, so that the statistic is up to date by the time the
             // disconnect is visible.
@@ -118,6 +158,11 @@ impl ClientMemory {
             self.forget(&client);
         }
     }
+}
+
+#[inline]
+fn whole_buffers(client: &Client) -> usize {
+    client.buffers() / COUNTING_UNIT_BYTES * COUNTING_UNIT_BYTES
 }
 
 /// Returns `true` if the limit applies to this client. Replicas and the primary have their own limits.
@@ -172,8 +217,22 @@ mod tests {
         memory.set_limit(-10, 0);
         assert!(
             !memory.is_limited(),
-            "a percentage of an unset maxmemory means no limit, as in Redis"
+            "a percentage of an unset maxmemory sets no limit, as in Redis"
         );
+    }
+
+    #[test]
+    fn the_automatic_limit_follows_the_free_memory() {
+        let (clients, memory) = (Clients::default(), ClientMemory::default());
+        let [tiny, small, large] = [100, 10 << 20, 60 << 20].map(|bytes| client(&clients, bytes));
+        memory.set_automatic_limit(400 << 20, 100 << 20, 0);
+        for client in [&tiny, &small, &large] {
+            memory.note(&clients, client);
+        }
+        assert_eq!(memory.total.load(Ordering::Relaxed), 70 << 20);
+        memory.set_automatic_limit(400 << 20, 300 << 20, 0);
+        memory.note_all(&clients);
+        assert!(large.is_killed() && !small.is_killed());
     }
 
     #[test]

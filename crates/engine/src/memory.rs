@@ -6,6 +6,12 @@ use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};
 
+/// Returns the memory that an allocation of `bytes` takes. jemalloc has four size classes per power of two.
+#[inline]
+pub fn size_class(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
+}
+
 /// Allocator statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AllocatorStats {

@@ -180,6 +180,7 @@ impl Worker {
     /// Creates a worker. `id` is its index in the per-thread statistics.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
         let router = Router::of(&engine);
+        let replies = Arc::clone(&engine.client_memory.replies);
         let mut w = Self {
             local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),
             engine,
@@ -348,6 +349,7 @@ impl Worker {
         if self.log_buf.capacity() > MAX_KEPT_BUFFER_BYTES {
             self.log_buf = Vec::new();
         }
+        self.reply.release();
         self.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
         self.effects.shrink(MAX_KEPT_BUFFER_BYTES);
         self.engine.stats.add(self.id, &mut self.counters);

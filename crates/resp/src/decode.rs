@@ -249,6 +249,12 @@ impl CommandDecoder {
         self.partial.as_ref().map_or(0, |partial| partial.buffered())
     }
 
+    /// Returns the bytes that the decoder's buffers occupy, including unused capacity.
+    #[inline]
+    pub fn allocated(&self) -> usize {
+        self.partial.as_ref().map_or(0, |partial| partial.allocated())
+    }
+
     #[cold]
     fn assemble(
         &mut self,

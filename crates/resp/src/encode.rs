@@ -8,7 +8,56 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use crate::number::format_double;
+
+/// A reply reserves memory from its [`ReplyPool`] in steps of this many bytes. The first step is free.
+const RESERVATION_BYTES: usize = 1 << 20;
+
+/// A limit for the large replies that several threads build at the same time.
+#[derive(Debug, Default)]
+pub struct ReplyPool {
+    limit: AtomicUsize,
+    reserved: AtomicUsize,
+}
+
+impl ReplyPool {
+    /// Sets the limit for all replies together, in bytes.
+    pub fn set_limit(&self, bytes: usize) {
+        self.limit.store(bytes, Ordering::Relaxed);
+    }
+
+    fn reserve(&self, bytes: usize) -> bool {
+        let limit = self.limit.load(Ordering::Relaxed);
+        let add = |reserved: usize| reserved.checked_add(bytes).filter(|sum| *sum <= limit);
+        self.reserved
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .is_ok()
+    }
+}
+
+/// The bytes that one reply has reserved.
+#[derive(Debug)]
+struct Reservation {
+    pool: Arc<ReplyPool>,
+    bytes: usize,
+}
+
+impl Reservation {
+    fn release(&mut self) {
+        self.pool
+            .reserved
+            .fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
 
 /// The version of the protocol that a client speaks, chosen with HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +91,9 @@ pub struct Reply {
     proto: Proto,
     /// Buffer size limit, in bytes. See [`Reply::set_limit`].
     limit: usize,
+    /// The buffer size up to which neither `limit` nor the pool needs a check.
+    unchecked: usize,
+    reservation: Option<Reservation>,
     is_cut: bool,
 }
 
@@ -59,6 +111,8 @@ impl Reply {
             buf,
             proto,
             limit: usize::MAX,
+            unchecked: RESERVATION_BYTES,
+            reservation: None,
             is_cut: false,
         }
     }
@@ -68,6 +122,22 @@ impl Reply {
     #[inline]
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
+        self.unchecked = bytes.min(RESERVATION_BYTES);
+    }
+
+    /// Also limits the buffer by `pool`. Call [`Reply::release`] whenever the buffer has been sent.
+    pub fn with_pool(mut self, pool: Arc<ReplyPool>) -> Self {
+        self.reservation = Some(Reservation { pool, bytes: 0 });
+        self
+    }
+
+    /// Returns the reserved memory to the pool.
+    #[inline]
+    pub fn release(&mut self) {
+        if let Some(reservation) = self.reservation.as_mut().filter(|r| r.bytes > 0) {
+            reservation.release();
+            self.set_limit(self.limit);
+        }
     }
 
     /// Returns `true` if the reply is truncated, and clears that flag. A reply is truncated when a string does not fit
@@ -79,9 +149,26 @@ impl Reply {
 
     #[inline]
     fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = self.buf.len() + bytes <= self.limit;
-        self.is_cut |= !has_room;
-        has_room
+        let size = self.buf.len() + bytes;
+        size <= self.unchecked || self.make_room(size)
+    }
+
+    #[cold]
+    fn make_room(&mut self, size: usize) -> bool {
+        let allowed = size.next_multiple_of(RESERVATION_BYTES);
+        self.is_cut |= size > self.limit;
+        if let Some(reservation) = self.reservation.as_mut().filter(|_| !self.is_cut) {
+            let missing = (allowed - RESERVATION_BYTES).saturating_sub(reservation.bytes);
+            if reservation.pool.reserve(missing) {
+                reservation.bytes += missing;
+            } else {
+                self.is_cut = true;
+            }
+        }
+        if !self.is_cut {
+            self.unchecked = allowed.min(self.limit);
+        }
+        !self.is_cut
     }
 
     /// Consumes the encoder and returns its buffer.

@@ -353,10 +353,11 @@ fn clients(_: &mut Cron, w: &mut Worker) {
 /// Enforces `maxmemory-clients` for idle connections. Even idle connections can exceed the limit, because the limit can
 /// be lowered and messages can pile up in their mailboxes.
 fn client_memory(_: &mut Cron, w: &mut Worker) {
+    w.engine.update_budgets();
     w.engine.client_memory.note_all(&w.engine.clients);
 }
 
-/// Evicts tracked keys after `tracking-table-max-keys` has been lowered.
+/// Evicts tracked keys while the table exceeds its memory budget or `tracking-table-max-keys`.
 fn tracking(_: &mut Cron, w: &mut Worker) {
     const STEPS: usize = 10_000;
     w.engine

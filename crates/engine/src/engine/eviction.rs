@@ -9,11 +9,13 @@ use std::time::Instant;
 use holdfast_config::Param;
 use holdfast_storage::evict::EvictionPolicy;
 
-use super::output::TOTAL_OUTPUT_HIGH_BYTES;
 use super::{Engine, EvictionLow};
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
+
+/// The lowest result of [`Engine::cache_budget`].
+const MIN_CACHE_BUDGET_BYTES: u64 = 16 << 20;
 
 /// The result of one time-limited eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +39,9 @@ impl Engine {
         let pending_free_bytes = self.pending_free_bytes();
         // Other threads can change the exempt bytes at any time, so sample them both before and after `used`. Take the
         // larger sample, because subtracting too little would evict keys needlessly.
-        let exempt = exempt_bytes(maxmemory);
+        let exempt = self.exempt_bytes();
         let used = memory::used();
-        let exempt = exempt.max(exempt_bytes(maxmemory));
+        let exempt = exempt.max(self.exempt_bytes());
         used.saturating_sub(pending_free_bytes + exempt) > maxmemory
     }
 
@@ -56,13 +58,32 @@ impl Engine {
     ///   grow the log and cause another eviction, until no key was left.
     /// - Values waiting for the `reclaim` thread.
     /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
-    /// - Replies that clients have yet to read, up to the smaller of `maxmemory` and [`TOTAL_OUTPUT_HIGH_BYTES`]. Any
-    ///   excess does count. Otherwise many clients that never read could push memory use far beyond the limit.
+    /// - The buffers of clients, and the tracking table. Both have limits of their own.
     ///
     /// [ADR 0030]: ../../../../docs/adr/0030-memory-that-counts.md
     pub fn uncounted_bytes(&self) -> u64 {
+        self.pending_free_bytes() + self.exempt_bytes()
+    }
+
+    /// Returns the bytes that have a budget of their own.
+    fn exempt_bytes(&self) -> u64 {
+        memory::charged() + memory::unsent() + self.tracking.bytes() as u64
+    }
+
+    /// Returns the budget of the script cache, and that of the tracking table, in bytes.
+    pub fn cache_budget(&self) -> usize {
+        (self.memory_limit() / 8).max(MIN_CACHE_BUDGET_BYTES) as usize
+    }
+
+    /// Updates the limits of client buffers and the tracking table, which follow the configuration and the free memory.
+    pub fn update_budgets(&self) {
         let maxmemory = self.config.int(Param::Maxmemory) as u64;
-        self.pending_free_bytes() + exempt_bytes(maxmemory)
+        let used = memory::used().saturating_sub(memory::unsent());
+        self.client_memory
+            .set_limit(self.config.int(Param::MaxmemoryClients), maxmemory);
+        self.client_memory
+            .set_automatic_limit(memory::process_limit(), used, maxmemory);
+        self.tracking.set_budget(self.cache_budget());
     }
 
     /// Returns the limit of which memory budgets are a fraction, in bytes: the lowest of `maxmemory`, the cgroup's limit
@@ -167,14 +188,6 @@ impl Engine {
         // command will try again.
         ControlFlow::Break(EvictionOutcome::Proceed)
     }
-}
-
-/// Returns the bytes of charges and unsent replies that are exempt from `maxmemory`.
-fn exempt_bytes(maxmemory: u64) -> u64 {
-    memory::charged()
-        + memory::unsent()
-            .min(maxmemory)
-            .min(TOTAL_OUTPUT_HIGH_BYTES as u64)
 }
 
 /// Converts `maxmemory-eviction-tenacity` to a time limit in µs. The limit rises linearly to 500 µs at tenacity 10,

@@ -71,6 +71,6 @@ impl Engine {
     /// Returns `true` if the combined pending output of all clients is high. Each client may then buffer only a small
     /// amount.
     pub fn is_total_output_high(&self) -> bool {
-        self.output_crowded.load(Ordering::Relaxed)
+        self.output_crowded.load(Ordering::Relaxed) || self.client_memory.is_crowded()
     }
 }

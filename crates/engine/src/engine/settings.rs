@@ -108,8 +108,7 @@ impl Engine {
             ..self.access_policy()
         };
         w.tracking_max_keys = size(Param::TrackingTableMaxKeys);
-        self.client_memory
-            .set_limit(c.int(Param::MaxmemoryClients), c.int(Param::Maxmemory) as u64);
+        self.update_budgets();
         w.import_mode = c.flag(Param::ImportMode);
         w.maxmemory = c.int(Param::Maxmemory) as u64;
         w.policy = self.policy();

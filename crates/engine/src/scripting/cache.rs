@@ -1,5 +1,5 @@
 //! The script cache, keyed by digest. Scripts from SCRIPT LOAD are never evicted. Scripts from EVAL are evicted in LRU
-//! order, as in Redis 7.4 and later.
+//! order, as in Redis 7.4 and later. The sources have a memory budget, and do not count toward `maxmemory`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,12 +10,16 @@ use parking_lot::Mutex;
 use sha1::{Digest, Sha1};
 
 use super::{Learned, key_use};
+use crate::memory::{MemoryCharge, size_class};
 
 /// A SHA1.
 pub type Sha = [u8; 20];
 
 /// Maximum number of scripts cached by EVAL. Scripts loaded with SCRIPT LOAD do not count.
 const MAX_EVAL_SCRIPTS: usize = 500;
+
+/// Approximate memory of a cached script without its source, in bytes.
+const SCRIPT_OVERHEAD_BYTES: usize = 256;
 
 /// One script.
 #[derive(Debug)]
@@ -31,7 +35,6 @@ pub struct Script {
     /// Whether the script uses only its declared keys.
     pub learned: Learned,
     used_ms: AtomicI64,
-    stays: AtomicBool,
     alive: AtomicBool,
 }
 
@@ -53,9 +56,12 @@ impl Script {
             source: source.into(),
             learned: key_use::learn(header.body),
             used_ms: AtomicI64::new(0),
-            stays: AtomicBool::new(false),
             alive: AtomicBool::new(true),
         })
+    }
+
+    fn memory(&self) -> usize {
+        size_class(self.source.len()) + SCRIPT_OVERHEAD_BYTES
     }
 
     /// Returns the code without its header line.
@@ -92,49 +98,88 @@ pub fn parse_sha(text: &[u8]) -> Option<Sha> {
 /// The script sources shared by all threads, keyed by digest.
 #[derive(Debug, Default)]
 pub struct ScriptCache {
-    scripts: Mutex<HashMap<Sha, Arc<Script>>>,
+    state: Mutex<CachedScripts>,
+}
+
+#[derive(Debug, Default)]
+struct CachedScripts {
+    scripts: HashMap<Sha, Arc<Script>>,
+    /// The scripts that may be evicted.
+    evictable: Vec<Arc<Script>>,
+    /// The memory of the other scripts, in bytes.
+    loaded_bytes: usize,
+    charge: MemoryCharge,
 }
 
 impl ScriptCache {
     /// Returns the cached script with this digest.
     pub fn get(&self, sha: &Sha) -> Option<Arc<Script>> {
-        self.scripts.lock().get(sha).cloned()
+        self.state.lock().scripts.get(sha).cloned()
     }
 
     /// Adds a script to the cache unless it is already cached, and returns the cached copy. If `stays` is set, the
-    /// script is never evicted.
-    pub fn insert(&self, script: Arc<Script>, stays: bool, steady_ms: i64) -> Arc<Script> {
-        let mut scripts = self.scripts.lock();
-        let script = Arc::clone(scripts.entry(script.sha).or_insert(script));
+    /// script is never evicted. Other scripts are evicted until the cache fits into `budget` bytes.
+    ///
+    /// Returns `None` if the scripts that stay would exceed the budget.
+    pub fn insert(
+        &self,
+        script: Arc<Script>,
+        stays: bool,
+        steady_ms: i64,
+        budget: usize,
+    ) -> Option<Arc<Script>> {
+        let state = &mut *self.state.lock();
+        let cached = state.scripts.get(&script.sha).cloned();
+        let is_new = cached.is_none();
+        let script = cached.unwrap_or(script);
         script.used(steady_ms);
-        if stays {
-            script.stays.store(true, Ordering::Relaxed);
-        }
-        let evals = || scripts.values().filter(|s| !s.stays.load(Ordering::Relaxed));
-        // Every insertion checks the limit, so at most one script needs evicting.
-        if scripts.len() > MAX_EVAL_SCRIPTS && evals().count() > MAX_EVAL_SCRIPTS {
-            let oldest = evals()
-                .filter(|s| s.sha != script.sha)
-                .min_by_key(|s| s.used_ms.load(Ordering::Relaxed))
-                .map(|s| s.sha);
-            if let Some(old) = oldest.and_then(|sha| scripts.remove(&sha)) {
-                old.alive.store(false, Ordering::Release);
+        let place = state.evictable.iter().position(|s| s.sha == script.sha);
+        if stays && (is_new || place.is_some()) {
+            if state.loaded_bytes + script.memory() > budget {
+                return None;
             }
+            state.loaded_bytes += script.memory();
+            if let Some(place) = place {
+                state.evictable.swap_remove(place);
+            }
+        } else if is_new {
+            state.evictable.push(Arc::clone(&script));
         }
-        script
+        state.scripts.insert(script.sha, Arc::clone(&script));
+        state.evict(budget, &script.sha);
+        Some(script)
     }
 
     /// Removes all scripts.
     pub fn flush(&self) {
-        for (_, script) in self.scripts.lock().drain() {
+        let state = std::mem::take(&mut *self.state.lock());
+        for script in state.scripts.values() {
             script.alive.store(false, Ordering::Release);
         }
     }
 
     /// Returns the number of scripts and the total size of their sources in bytes.
     pub fn size(&self) -> (usize, usize) {
-        let scripts = self.scripts.lock();
+        let scripts = &self.state.lock().scripts;
         (scripts.len(), scripts.values().map(|s| s.source.len()).sum())
+    }
+}
+
+impl CachedScripts {
+    /// Evicts the least recently used scripts other than `kept` until the limits hold, and updates the charge.
+    fn evict(&mut self, budget: usize, kept: &Sha) {
+        let mut bytes = self.loaded_bytes + self.evictable.iter().map(|s| s.memory()).sum::<usize>();
+        while bytes > budget || self.evictable.len() > MAX_EVAL_SCRIPTS {
+            let others = self.evictable.iter().enumerate().filter(|(_, s)| s.sha != *kept);
+            let Some((oldest, _)) = others.min_by_key(|(_, s)| s.used_ms.load(Ordering::Relaxed)) else {
+                break;
+            };
+            let old = self.evictable.swap_remove(oldest);
+            old.alive.store(false, Ordering::Release);
+            self.scripts.remove(&old.sha);
+            bytes -= old.memory();
+        }
+        self.charge.set(bytes as u64);
     }
 }
 
@@ -164,19 +209,39 @@ mod tests {
     #[test]
     fn eval_scripts_are_evicted_but_loaded_scripts_stay() {
         let cache = ScriptCache::default();
-        let loaded = cache.insert(script("return 'loaded'"), true, 0);
-        let first = cache.insert(script("return 'first'"), false, 1);
+        let loaded = cache
+            .insert(script("return 'loaded'"), true, 0, usize::MAX)
+            .unwrap();
+        let first = cache
+            .insert(script("return 'first'"), false, 1, usize::MAX)
+            .unwrap();
         for i in 0..MAX_EVAL_SCRIPTS as i64 - 1 {
-            cache.insert(script(&format!("return {i}")), false, 2 + i);
+            cache
+                .insert(script(&format!("return {i}")), false, 2 + i, usize::MAX)
+                .unwrap();
         }
         assert!(first.is_alive());
         first.used(1 << 40);
         let second = cache.get(&sha_of(b"return 0")).unwrap();
-        cache.insert(script("return 'one more'"), false, 1 << 20);
+        cache
+            .insert(script("return 'one more'"), false, 1 << 20, usize::MAX)
+            .unwrap();
         assert!(first.is_alive() && loaded.is_alive() && !second.is_alive());
         assert_eq!(cache.size().0, MAX_EVAL_SCRIPTS + 1);
         cache.flush();
         assert!(!first.is_alive() && !loaded.is_alive());
         assert_eq!(cache.size(), (0, 0));
+    }
+
+    #[test]
+    fn loaded_scripts_displace_others_and_cannot_exceed_the_budget() {
+        let cache = ScriptCache::default();
+        let add = |i: usize, stays| cache.insert(script(&format!("{i:>4000}")), stays, 0, 10_000);
+        let (first, second) = (add(1, false).unwrap(), add(2, false).unwrap());
+        assert!(add(1, true).is_some() && add(3, true).is_some());
+        assert!(first.is_alive() && !second.is_alive());
+        assert!(add(4, true).is_none() && add(3, true).is_some());
+        assert!(add(4, false).is_some() && add(5, false).is_some());
+        assert_eq!(cache.size().0, 3, "EVAL still works");
     }
 }

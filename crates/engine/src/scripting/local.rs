@@ -17,6 +17,8 @@ use crate::REDIS_VERSION;
 
 /// Maximum number of compiled scripts per thread. The cache is cleared when it is full.
 const MAX_COMPILED_SCRIPTS: usize = 1024;
+/// Maximum total source length of a thread's compiled scripts, in bytes. A single script may be longer.
+const MAX_COMPILED_BYTES: usize = 4 << 20;
 /// The buffer `Local::reply` is freed after use if it is larger than this many bytes.
 const MAX_KEPT_REPLY_BYTES: usize = 256 << 10;
 
@@ -31,6 +33,8 @@ pub struct Local {
     pub reply: Reply,
     by_source: HashMap<u64, Rc<CompiledScript>, foldhash::fast::FixedState>,
     by_sha: HashMap<Sha, Rc<CompiledScript>, foldhash::fast::FixedState>,
+    /// Total source length of the compiled scripts, in bytes.
+    compiled_bytes: usize,
     hasher: foldhash::fast::RandomState,
 }
 
@@ -61,6 +65,7 @@ impl Local {
             reply: Reply::new(Vec::new(), Proto::Resp2),
             by_source: HashMap::default(),
             by_sha: HashMap::default(),
+            compiled_bytes: 0,
             hasher: foldhash::fast::RandomState::default(),
         })
     }
@@ -104,7 +109,10 @@ impl Local {
 
     /// Caches a script's compiled code.
     pub fn keep(&mut self, loaded: &Rc<CompiledScript>) {
-        if self.by_sha.len() >= MAX_COMPILED_SCRIPTS {
+        let bytes = loaded.script.source.len();
+        self.compiled_bytes += bytes;
+        if self.by_sha.len() >= MAX_COMPILED_SCRIPTS || self.compiled_bytes > MAX_COMPILED_BYTES {
+            self.compiled_bytes = bytes;
             self.by_sha.clear();
             self.by_source.clear();
         }

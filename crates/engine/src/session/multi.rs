@@ -31,7 +31,7 @@ impl Session {
                 return Flow::Continue;
             }
             let frame = frame.to_owned();
-            multi.memory += frame.memory();
+            multi.memory += crate::memory::size_class(frame.memory());
             if multi.memory > w.decode_limits.max_query_buffer && self.importing.is_none() {
                 return self.reject(w, "ERR the transaction's queue exceeds client-query-buffer-limit");
             }

@@ -174,18 +174,26 @@ impl Tracking {
         keys: impl Iterator<Item = &'k [u8]>,
         max_keys: usize,
     ) {
-        /// Maximum number of tracked keys that one command evicts to make space. The cron job handles the rest.
-        const MAX_EVICTIONS_PER_COMMAND: usize = 16;
+        /// Maximum number of tracked keys that one new key evicts. The cron job handles the rest.
+        const MAX_EVICTIONS_PER_KEY: usize = 16;
         for key in keys {
             self.table.remember(key, client.id, clients);
-        }
-        if self.table.is_over(max_keys) {
-            self.limit(clients, max_keys, MAX_EVICTIONS_PER_COMMAND);
+            self.limit(clients, max_keys, MAX_EVICTIONS_PER_KEY);
         }
     }
 
-    /// Evicts tracked keys until at most `max_keys` remain (0 means no limit), and sends invalidations to their
-    /// readers. One call evicts at most `steps` keys.
+    /// Sets the limit for [`Self::bytes`].
+    pub fn set_budget(&self, bytes: usize) {
+        self.table.budget.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the approximate memory of the tracked keys, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.table.bytes()
+    }
+
+    /// Evicts tracked keys until they fit the budget and at most `max_keys` remain (0 means any number). Sends
+    /// invalidations to their readers. One call evicts at most `steps` keys.
     pub fn limit(&self, clients: &Clients, max_keys: usize, steps: usize) {
         for _ in 0..steps {
             if !self.table.is_over(max_keys) {

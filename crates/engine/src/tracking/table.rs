@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
 use crate::client::{Clients, flag};
+use crate::memory::size_class;
 
 /// Ids of clients, ascending.
 pub type Ids = SmallVec<[u64; 3]>;
@@ -28,6 +29,9 @@ const MAX_KEYS_FREED_INLINE: usize = 10_000;
 /// repeats each time the list doubles. Otherwise a key that never changes would accumulate client ids forever.
 const PRUNE_THRESHOLD_IDS: usize = 32;
 
+/// Approximate memory of a tracked key without its name and its readers, in bytes.
+const KEY_OVERHEAD_BYTES: usize = 72;
+
 #[repr(align(128))]
 #[derive(Debug, Default)]
 struct Padded(Mutex<Part>);
@@ -39,6 +43,10 @@ pub struct TrackingTable {
     hasher: foldhash::fast::RandomState,
     keys: AtomicUsize,
     items: AtomicUsize,
+    /// Memory of the keys' names, in bytes.
+    name_bytes: AtomicUsize,
+    /// The limit for [`Self::bytes`].
+    pub budget: AtomicUsize,
     /// The partition to evict from next.
     next: AtomicUsize,
 }
@@ -50,6 +58,8 @@ impl Default for TrackingTable {
             hasher: foldhash::fast::RandomState::default(),
             keys: AtomicUsize::new(0),
             items: AtomicUsize::new(0),
+            name_bytes: AtomicUsize::new(0),
+            budget: AtomicUsize::new(usize::MAX),
             next: AtomicUsize::new(0),
         }
     }
@@ -67,6 +77,8 @@ impl TrackingTable {
             &mut part[at]
         } else {
             self.keys.fetch_add(1, Ordering::Relaxed);
+            self.name_bytes
+                .fetch_add(size_class(key.len()), Ordering::Relaxed);
             part.entry(key.into()).or_default()
         };
         if let Err(at) = ids.binary_search(&id) {
@@ -81,7 +93,9 @@ impl TrackingTable {
         }
     }
 
-    fn removed(&self, ids: &Ids) {
+    fn removed(&self, key: &[u8], ids: &Ids) {
+        self.name_bytes
+            .fetch_sub(size_class(key.len()), Ordering::Relaxed);
         self.keys.fetch_sub(1, Ordering::Relaxed);
         self.items.fetch_sub(ids.len(), Ordering::Relaxed);
     }
@@ -93,7 +107,7 @@ impl TrackingTable {
     pub fn forget(&self, key: &[u8], notify: impl FnOnce(&[u64])) {
         let mut part = self.part(key);
         if let Some(ids) = part.swap_remove(key) {
-            self.removed(&ids);
+            self.removed(key, &ids);
             notify(&ids);
         }
     }
@@ -110,7 +124,7 @@ impl TrackingTable {
             // Pick an arbitrary key. The keys are in no meaningful order.
             let at = (next / PARTS) % part.len();
             if let Some((key, ids)) = part.swap_remove_index(at) {
-                self.removed(&ids);
+                self.removed(&key, &ids);
                 notify(&key, &ids);
             }
             return;
@@ -125,15 +139,23 @@ impl TrackingTable {
         let removed: Vec<Part> = parts.iter_mut().map(|part| std::mem::take(&mut **part)).collect();
         let keys = self.keys.swap(0, Ordering::Relaxed);
         self.items.store(0, Ordering::Relaxed);
+        self.name_bytes.store(0, Ordering::Relaxed);
         drop(parts);
         if keys > MAX_KEYS_FREED_INLINE {
             let _freed_here_on_error = holdfast_threads::spawn("free-tracking", move || drop(removed));
         }
     }
 
-    /// Returns `true` if more than `max_keys` keys are tracked. 0 means no limit.
+    /// Returns `true` if the table exceeds its budget, or has more than `max_keys` keys. 0 allows any number.
     pub fn is_over(&self, max_keys: usize) -> bool {
-        max_keys > 0 && self.keys.load(Ordering::Relaxed) > max_keys
+        (max_keys > 0 && self.keys.load(Ordering::Relaxed) > max_keys)
+            || self.bytes() > self.budget.load(Ordering::Relaxed)
+    }
+
+    /// Returns the approximate memory of the table, in bytes.
+    pub fn bytes(&self) -> usize {
+        let (keys, items) = self.figures();
+        self.name_bytes.load(Ordering::Relaxed) + keys * KEY_OVERHEAD_BYTES + items * size_of::<u64>()
     }
 
     /// Returns the number of tracked keys and the number of (key, client) pairs.

@@ -98,6 +98,12 @@ impl Partial {
         self.line.len() + self.text.len() + self.big.len() + shared
     }
 
+    pub(super) fn allocated(&self) -> usize {
+        let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
+        let slots = self.slots.capacity() * size_of::<Slot>();
+        self.line.capacity() + self.text.capacity() + self.big.capacity() + slots + shared
+    }
+
     /// Resets for the next command, retaining a limited amount of capacity.
     pub(super) fn reset(&mut self) {
         self.stage = DecodeStage::Start;

@@ -150,3 +150,22 @@ fn commands_for_the_log() {
         .concat()
     );
 }
+
+#[test]
+fn large_replies_share_their_pool() {
+    let pool = Arc::<ReplyPool>::default();
+    pool.set_limit(3 << 20);
+    let [mut first, mut second] = [(); 2].map(|()| Reply::default().with_pool(Arc::clone(&pool)));
+    let fits = |reply: &mut Reply, bytes: usize| {
+        reply.clear();
+        reply.bulk(&vec![0; bytes]);
+        !reply.take_truncated()
+    };
+    assert!(fits(&mut first, 3_500_000));
+    assert!(fits(&mut second, 1_000_000), "small replies reserve nothing");
+    assert!(!fits(&mut second, 1_100_000));
+    first.release();
+    assert!(fits(&mut second, 3_500_000) && !fits(&mut first, 3_500_000));
+    drop(second);
+    assert!(fits(&mut first, 3_500_000));
+}

@@ -309,9 +309,7 @@ fn apply(server: &Server, param: Param) {
             }
         }
         Param::MaxmemoryClients | Param::Maxmemory => {
-            let config = &server.engine.config;
-            let (setting, maxmemory) = (config.int(Param::MaxmemoryClients), config.int(Param::Maxmemory));
-            server.engine.client_memory.set_limit(setting, maxmemory as u64);
+            server.engine.update_budgets();
             server.engine.client_memory.note_all(&server.engine.clients);
         }
         Param::ReplBacklogSize => {

@@ -20,6 +20,7 @@ use std::task::{Context, Poll, ready};
 use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
+use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::session::{Arrival, Flow, Session};
 use holdfast_engine::stats::Counters;
@@ -62,6 +63,8 @@ pub struct Connection {
     /// Buffered input. The bytes from index `taken` onward have not been executed yet.
     backlog: Vec<u8>,
     taken: usize,
+    /// The bytes of input and state that were last reported as client buffers.
+    held_bytes: usize,
     waiting: Waiting,
     /// Index of the event loop that serves this connection.
     lane: u16,
@@ -97,6 +100,7 @@ impl Connection {
             era: 0,
             backlog: Vec::new(),
             taken: 0,
+            held_bytes: 0,
             waiting: Waiting::Nothing,
             lane: 0,
             closing: false,
@@ -307,7 +311,10 @@ impl Connection {
             }
             self.send_reply(w, cx);
             match flow {
-                Flow::Continue if !input.is_empty() && self.pending() <= self.output_high() => continue,
+                Flow::Continue if !input.is_empty() && self.pending() <= self.output_high() => {
+                    self.note_memory();
+                    continue;
+                }
                 Flow::Continue => {}
                 Flow::Close => self.close_after_reply(),
                 Flow::Blocked(wait) => self.wait_for_keys(wait),
@@ -382,9 +389,23 @@ impl Connection {
         engine.stats.add(engine.rows.of(RowOwner::Shared), &mut counters);
     }
 
-    fn note_memory(&self) {
-        let engine = &self.session.engine;
-        engine.client_memory.note(&engine.clients, &self.session.client);
+    /// Enforces the limit on client memory, and keeps this connection's input and state from counting toward `maxmemory`.
+    fn note_memory(&mut self) {
+        let Session {
+            engine,
+            client,
+            decoder,
+            ..
+        } = &self.session;
+        engine.client_memory.note(&engine.clients, client);
+        let held = match self.backlog.capacity() + decoder.allocated() {
+            0 => client.state_bytes(),
+            input => client.state_bytes() + memory::size_class(input),
+        };
+        if held != self.held_bytes {
+            memory::note_unsent(held as i64 - std::mem::replace(&mut self.held_bytes, held) as i64);
+            memory::publish();
+        }
     }
 }
 
@@ -409,6 +430,7 @@ impl Drop for Connection {
             blocking::cancel(&self.session.engine, waiter);
         }
         self.session.close();
+        memory::note_unsent(-(self.held_bytes as i64));
     }
 }
 

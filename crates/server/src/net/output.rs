@@ -89,7 +89,7 @@ impl Output {
 
     /// Reports the buffer's size to the memory accounting, so that unsent replies do not count toward `maxmemory`.
     fn note_size(&mut self) {
-        let size = self.bytes.capacity();
+        let size = memory::size_class(self.bytes.capacity());
         if size != self.noted {
             memory::note_unsent(size as i64 - self.noted as i64);
             self.noted = size;

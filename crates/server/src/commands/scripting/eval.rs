@@ -217,11 +217,13 @@ pub(super) fn load(
         None => Arc::new(Script::new(source).map_err(|e| ServerError(format!("ERR {e}")))?),
     };
     let loaded = compile(local, script)?;
-    let script = server
-        .engine
-        .scripts
-        .cache
-        .insert(Arc::clone(&loaded.script), stays, steady_ms);
+    let (cache, budget) = (&server.engine.scripts.cache, server.engine.cache_budget());
+    let script = cache.insert(Arc::clone(&loaded.script), stays, steady_ms, budget).ok_or_else(|| {
+        ServerError(format!(
+            "OOM loaded scripts may take {budget} bytes, an eighth of maxmemory or of the machine's memory. Run SCRIPT \
+             FLUSH, or raise maxmemory"
+        ))
+    })?;
     let loaded = Rc::new(CompiledScript {
         script,
         code: loaded.code.clone(),

@@ -283,7 +283,7 @@ impl Connection {
             client = client.id,
             addr = client.addr,
             pending,
-            "closing a client: its output is over the hard limit"
+            "closing a client: its output exceeds client-output-buffer-limit or a quarter of the free memory"
         );
         self.count_overflow();
     }
