@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_body_in_small_parts_holds_no_read_buffers() {
-        let runtime = holdfast_threads::runtime().build().unwrap();
+        let runtime = holdfast_base_threads::runtime().build().unwrap();
         let body = EndlessBody(Bytes::from(vec![0_u8; 64]));
         let error = runtime.block_on(read_body(body, 10)).unwrap_err();
         assert_eq!(error.status, StatusCode::PAYLOAD_TOO_LARGE);

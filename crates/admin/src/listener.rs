@@ -54,7 +54,7 @@ pub fn start(
     } else {
         "http"
     };
-    let runtime = holdfast_threads::runtime()
+    let runtime = holdfast_base_threads::runtime()
         .thread_name("admin-metrics")
         .enable_all()
         .build()?;
@@ -72,7 +72,7 @@ pub fn start(
             Arc::clone(&connections),
         ));
     }
-    holdfast_threads::spawn("admin", move || runtime.block_on(service.record_history())).map(drop)
+    holdfast_base_threads::spawn("admin", move || runtime.block_on(service.record_history())).map(drop)
 }
 
 /// The open connections, oldest first.

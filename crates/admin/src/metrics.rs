@@ -47,7 +47,7 @@ impl MetricsCache {
         let (engine, backend) = (Arc::clone(engine), Arc::clone(backend));
         // Move the cache's lock guard into the job. If the HTTP request is cancelled, the cache stays locked until the
         // job finishes, so a second job cannot start.
-        let job = holdfast_threads::blocking(move || {
+        let job = holdfast_base_threads::blocking(move || {
             let mut page = MetricsPage::default();
             from_info::add(&mut page, &backend.info());
             from_engine::add(&mut page, &engine);

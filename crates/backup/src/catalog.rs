@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-use holdfast_topology::SlotSet;
+use holdfast_cluster_state::SlotSet;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, failed};

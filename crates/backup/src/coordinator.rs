@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
+use holdfast_cluster_state::SlotSet;
+use holdfast_cluster_state::state::Endpoint;
 use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::endpoint;
-use holdfast_topology::SlotSet;
-use holdfast_topology::state::Endpoint;
-use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 use crate::catalog::{self, BackupFile, BackupManifest};
 use crate::error::{BackupError, Result, failed, transient};

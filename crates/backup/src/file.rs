@@ -2,7 +2,7 @@
 
 use std::io::{self, BufReader, Read};
 
-use holdfast_files::encryption::{AllowedEnd, DecryptReader, KeyRing};
+use holdfast_persistence_files::encryption::{AllowedEnd, DecryptReader, KeyRing};
 use sha2::{Digest, Sha256};
 
 use crate::catalog::BackupFile;

@@ -5,9 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_base_net::outbound::PeerStream;
 use holdfast_engine::routing::check::LATE as LEASE_EXPIRED;
 use holdfast_resp::{RespValue, decode_value, encode_command};
-use holdfast_wire::outbound::PeerStream;
 
 use crate::error::{Result, failed, transient};
 

@@ -160,7 +160,7 @@ impl BackupPart {
     fn write(&self, replication: &Replication, folder: &BackupFolder<'_>) -> Result<BackupFile> {
         std::thread::scope(|scope| {
             let (sender, mut output) = scan::queue();
-            let scanner = holdfast_threads::spawn_scoped(scope, "backup-scan", move || {
+            let scanner = holdfast_base_threads::spawn_scoped(scope, "backup-scan", move || {
                 crash::contain(|| scan::run(replication, folder.keys, &self.control, sender))
             })?;
             let mut content = DigestReader::new(&mut output, |bytes| {

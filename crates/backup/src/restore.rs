@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
 use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
-use holdfast_files::encryption::KeyRing;
+use holdfast_persistence_files::encryption::KeyRing;
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{FileReader, RdbItem, RdbRecord};
 

@@ -7,16 +7,16 @@ use std::io::{self, Cursor, Read, Write};
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::time::Duration;
 
-use holdfast_files::encryption::{EncryptWriter, KeyRing};
-use holdfast_files::rdb::Watcher;
+use holdfast_cluster_state::SlotSet;
 use holdfast_persistence::Persistence;
 use holdfast_persistence::snapshots::{self, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use holdfast_persistence_files::encryption::{EncryptWriter, KeyRing};
+use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::file::FileWriter;
 use holdfast_replication::Replication;
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink, WalkProgress};
 use holdfast_storage::value::{Kind, ValueRef};
-use holdfast_topology::SlotSet;
 
 use crate::error::{BackupError, Result, failed, transient};
 use crate::marker;

@@ -9,11 +9,11 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use holdfast_cluster_consensus::runtime::BusAccess;
+use holdfast_cluster_state::state::{ClusterEntry, View};
 use holdfast_config::Param;
-use holdfast_consensus::runtime::BusAccess;
 use holdfast_engine::Engine;
 use holdfast_engine::acl::PasswordHash;
-use holdfast_topology::state::{ClusterEntry, View};
 use tokio::task::JoinHandle;
 
 use crate::Cluster;

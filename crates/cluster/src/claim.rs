@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_topology::state::{ClusterEntry, Route, View};
-use holdfast_topology::{SLOTS, SlotSet};
+use holdfast_cluster_state::state::{ClusterEntry, Route, View};
+use holdfast_cluster_state::{SLOTS, SlotSet};
 
 use super::{migration, react, slots};
 use crate::Cluster;
@@ -67,7 +67,7 @@ pub async fn unclaimed(cluster: &Arc<Cluster>) {
 /// Returns the number of keys in each slot.
 async fn count(cluster: &Arc<Cluster>) -> Option<Box<[u64]>> {
     let cluster = Arc::clone(cluster);
-    let counted = holdfast_threads::blocking(move || slots::count_all(&cluster.engine.keyspace));
+    let counted = holdfast_base_threads::blocking(move || slots::count_all(&cluster.engine.keyspace));
     counted.await.ok()
 }
 
@@ -115,7 +115,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
         }
     }
     let following = Arc::clone(cluster);
-    let _shown_by_cron_too = holdfast_threads::blocking(move || react::on_view_change(&following)).await;
+    let _shown_by_cron_too = holdfast_base_threads::blocking(move || react::on_view_change(&following)).await;
 }
 
 /// Schedules the removal of keys that slot migrations left behind. This node's saved cluster state may be older than

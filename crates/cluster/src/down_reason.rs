@@ -3,11 +3,11 @@
 
 use std::fmt::Write;
 
+use holdfast_cluster_state::SLOTS;
+use holdfast_cluster_state::election::DataSource;
+use holdfast_cluster_state::state::{Node, View};
 use holdfast_config::Config;
 use holdfast_engine::routing::endpoint;
-use holdfast_topology::SLOTS;
-use holdfast_topology::election::DataSource;
-use holdfast_topology::state::{Node, View};
 
 use super::{Cluster, history};
 

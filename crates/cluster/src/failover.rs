@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::NodeId;
+use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_config::Param;
 use holdfast_engine::WritePause;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
-use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, View};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -453,7 +453,7 @@ mod tests {
     }
 
     fn single_node() -> Arc<Cluster> {
-        let fs = Arc::new(holdfast_files::fs::MemoryFs::new());
+        let fs = Arc::new(holdfast_persistence_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(
             fs,
             &["--cluster-enabled", "yes"],

@@ -5,9 +5,9 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster_state::Feature;
 use holdfast_storage::features::DataFeature;
 use holdfast_storage::value::ExtensionKind;
-use holdfast_topology::Feature;
 
 use crate::Cluster;
 

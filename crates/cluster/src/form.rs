@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster_state::placement::plan;
+use holdfast_cluster_state::state::{ClusterEntry, Node};
 use holdfast_config::Param;
-use holdfast_topology::placement::plan;
-use holdfast_topology::state::{ClusterEntry, Node};
 
 use crate::Cluster;
 

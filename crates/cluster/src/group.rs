@@ -1,5 +1,5 @@
-//! The cluster control plane, implemented by the Raft group of `holdfast_consensus`. Must not know: clients, commands,
-//! data.
+//! The cluster control plane, implemented by the Raft group of `holdfast_cluster_consensus`. Must not know: clients,
+//! commands, data.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,20 +8,22 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use holdfast_config::Param;
-use holdfast_consensus::engine::{
+use holdfast_base_net::{bind, tls};
+use holdfast_cluster_consensus::engine::{
     self, ConsensusEvent, ConsensusLimits, DataPlaneReport, Founding, ProposeError,
 };
-use holdfast_consensus::runtime::{
+use holdfast_cluster_consensus::runtime::{
     self, AnonymousTls, BusCalls, ClusterHandle, Published, RuntimeOptions, RuntimeStartError, Security,
 };
-use holdfast_consensus::storage::StoreError;
+use holdfast_cluster_consensus::storage::StoreError;
+use holdfast_cluster_state::state::{
+    Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell,
+};
+use holdfast_cluster_state::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
+use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell};
-use holdfast_topology::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
-use holdfast_wire::{bind, tls};
 use rand::Rng;
 use rustls::{ClientConfig, ServerConfig};
 

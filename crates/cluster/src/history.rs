@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::election::DataSource;
+use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
 use holdfast_config::{Param, ReplicationAcks};
-use holdfast_log::ReplId;
 use holdfast_persistence::saving;
-use holdfast_topology::election::DataSource;
-use holdfast_topology::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
+use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
 
 use crate::Cluster;

@@ -15,9 +15,9 @@ pub mod watch;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_cluster_state::NodeId;
+use holdfast_cluster_state::state::View;
 use holdfast_replication::primary::{AttachedReplica, ReplicaStage};
-use holdfast_topology::NodeId;
-use holdfast_topology::state::View;
 
 use crate::Cluster;
 

@@ -48,14 +48,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_cluster_state::state::View;
+use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_config::{Config, Param};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
-use holdfast_topology::state::View;
-use holdfast_topology::{NodeId, SlotSet};
 use parking_lot::Mutex;
 
 use failover::ManualFailover;

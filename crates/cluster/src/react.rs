@@ -9,6 +9,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster_state::election::DataPlaneReport;
+use holdfast_cluster_state::state::{Route, View};
+use holdfast_cluster_state::{SLOTS, SlotSet};
 use holdfast_commands::args::Args;
 use holdfast_config::Param;
 use holdfast_engine::blocking;
@@ -23,9 +26,6 @@ use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::election::DataPlaneReport;
-use holdfast_topology::state::{Route, View};
-use holdfast_topology::{SLOTS, SlotSet};
 
 use super::{history, in_sync, migration, strays, wide};
 use crate::Cluster;

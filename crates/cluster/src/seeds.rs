@@ -1,7 +1,7 @@
 //! Parses the directive `cluster-seeds`.
 
+use holdfast_cluster_state::BusAddress;
 use holdfast_config::{Config, Param};
-use holdfast_topology::BusAddress;
 
 /// Parses `cluster-seeds`.
 ///

@@ -75,7 +75,7 @@ pub fn total(keyspace: &Keyspace) -> u64 {
 
 /// Returns the number of keys in each slot, locking one shard at a time.
 pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
-    let mut counts = vec![0u64; usize::from(holdfast_topology::SLOTS)].into_boxed_slice();
+    let mut counts = vec![0u64; usize::from(holdfast_cluster_state::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         let locked = keyspace.lock_one(shard as u16);
         for db in locked.shard_ref(shard as u16).dbs.iter() {
@@ -89,7 +89,7 @@ pub fn count_all(keyspace: &Keyspace) -> Box<[u64]> {
 
 /// Returns the number of keys in each slot. All shards must be locked.
 pub fn count_locked(keyspace: &Keyspace, locked: &Locked<'_>) -> Box<[u64]> {
-    let mut counts = vec![0u64; usize::from(holdfast_topology::SLOTS)].into_boxed_slice();
+    let mut counts = vec![0u64; usize::from(holdfast_cluster_state::SLOTS)].into_boxed_slice();
     for shard in 0..keyspace.shard_count() {
         for db in locked.shard_ref(shard as u16).dbs.iter() {
             for entry in db.table.iter() {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster_consensus::engine::can_hand_over_seat;
+use holdfast_cluster_state::placement::{could_spread, single_points_of_failure, swaps};
+use holdfast_cluster_state::state::{Node, View};
 use holdfast_config::Param;
-use holdfast_consensus::engine::can_hand_over_seat;
 use holdfast_engine::routing::{endpoint, failover_time};
-use holdfast_topology::placement::{could_spread, single_points_of_failure, swaps};
-use holdfast_topology::state::{Node, View};
 
 use crate::Cluster;
 

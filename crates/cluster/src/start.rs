@@ -3,17 +3,17 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use holdfast_cluster_consensus::engine::ConsensusEvent;
+use holdfast_cluster_state::NodeId;
 use holdfast_config::Param;
-use holdfast_consensus::engine::ConsensusEvent;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
-use holdfast_log::ReplId;
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
+use holdfast_replication_log::ReplId;
 use holdfast_search::SearchService;
 use holdfast_storage::effects::DatabaseChange;
-use holdfast_topology::NodeId;
 use tokio::sync::Notify;
 
 use super::bus_access::{BusRules, MemberKey};
@@ -148,8 +148,8 @@ impl ClusterHooks for Cluster {
 /// data to the control plane, several times per lease period.
 fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
     let cluster = Arc::clone(cluster);
-    let spawned = holdfast_threads::spawn("cluster-view", move || {
-        let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
+    let spawned = holdfast_base_threads::spawn("cluster-view", move || {
+        let Ok(runtime) = holdfast_base_threads::runtime().enable_time().build() else {
             return; // cron also applies the view, only later
         };
         runtime.block_on(async {

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::SlotSet;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, execute};
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::SlotSet;
 
 /// Number of keys removed per lock acquisition.
 const BATCH_KEYS: usize = 64;

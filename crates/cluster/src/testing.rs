@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
-use holdfast_topology::election::DataPlaneReport;
-use holdfast_topology::state::{
+use holdfast_cluster_state::election::DataPlaneReport;
+use holdfast_cluster_state::state::{
     Applied, ClusterEntry, ClusterState, Endpoint, FailoverProfile, Newcomer, View, ViewCell,
 };
-use holdfast_topology::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
+use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
+use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use parking_lot::Mutex;
 use rand::Rng;
 

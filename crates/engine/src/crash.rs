@@ -114,7 +114,7 @@ pub fn spawn_job<S: Send + 'static, R>(
     job: impl FnOnce(&S) -> R + Send + 'static,
     finish: impl FnOnce(&S, Result<R, String>) + Send + 'static,
 ) -> Result<(), String> {
-    let thread = holdfast_threads::spawn(name, move || finish(&state, contain(|| job(&state))));
+    let thread = holdfast_base_threads::spawn(name, move || finish(&state, contain(|| job(&state))));
     thread.map(drop).map_err(|error| {
         let text = format!("Can't start the thread '{name}': {error}");
         tracing::warn!("{text}");

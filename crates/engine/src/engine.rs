@@ -25,11 +25,11 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use holdfast_base_net::tls::Tls;
 use holdfast_config::{Config, Param};
-use holdfast_log::ReplicationLog;
+use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::keyspace::Keyspace;
-use holdfast_wire::tls::Tls;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -10,7 +10,7 @@ use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_commands::spec::{Flags, KeyFlags};
 use holdfast_config::Param;
-use holdfast_log::LogRecord;
+use holdfast_replication_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::RemovalCause;

@@ -8,7 +8,7 @@ mod empty_start;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use holdfast_log::ReplId;
+use holdfast_replication_log::ReplId;
 use rand::Rng;
 
 pub use deposed::Deposed;

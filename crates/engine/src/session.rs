@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use holdfast_acl::Login;
-use holdfast_log::Introduction;
+use holdfast_replication_log::Introduction;
 use holdfast_resp::{CommandDecoder, Frame, OwnedFrame, Proto};
 use holdfast_storage::keyspace::{HashedKey, WatchFlag};
 

@@ -1,12 +1,12 @@
-//! Configures encryption at rest: selects the keys used to write and read files. [`holdfast_files::encryption`] does
-//! the encryption.
+//! Configures encryption at rest: selects the keys used to write and read files.
+//! [`holdfast_persistence_files::encryption`] does the encryption.
 //!
 //! Must not know: how files are encrypted, which files exist.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use holdfast_files::encryption::{KeyFileError, KeyRing};
+use holdfast_persistence_files::encryption::{KeyFileError, KeyRing};
 
 use crate::Persistence;
 

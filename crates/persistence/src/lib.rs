@@ -1,4 +1,5 @@
-//! Snapshots, the append-only file and loading, for a running server. The file formats are in the crate `files`.
+//! Snapshots, the append-only file and loading, for a running server. The file formats are in the crate
+//! `persistence-files`.
 //!
 //! Must not know: replicas, other nodes, sockets.
 
@@ -24,8 +25,8 @@ use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::session::ServerCommands;
-use holdfast_files::fs::{Fs, RealFs};
-use holdfast_log::LogPosition;
+use holdfast_persistence_files::fs::{Fs, RealFs};
+use holdfast_replication_log::LogPosition;
 use holdfast_storage::effects::DatabaseChange;
 use holdfast_storage::keyspace::Locked;
 

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use holdfast_engine::definitions::DefinitionLoad;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::worker::Worker;
-use holdfast_files::rdb::RdbOpenError;
-use holdfast_log::ReplId;
+use holdfast_persistence_files::rdb::RdbOpenError;
 use holdfast_rdb::file::FileError;
+use holdfast_replication_log::ReplId;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;
 

@@ -1,7 +1,7 @@
 //! Schedules RDB saves and tracks their status.
 //!
 //! Each save runs on its own thread while the server keeps serving clients. The thread starts a snapshot, scans the
-//! data and writes the file (see [`crate::snapshots`] and [`holdfast_files::rdb`]).
+//! data and writes the file (see [`crate::snapshots`] and [`holdfast_persistence_files::rdb`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use holdfast_config::Param;
 use holdfast_engine::crash::{self, PanicPhase};
-use holdfast_files::encryption::EncryptedFs;
-use holdfast_files::fs::Fs;
-use holdfast_files::rdb::{self, SaveError};
+use holdfast_persistence_files::encryption::EncryptedFs;
+use holdfast_persistence_files::fs::Fs;
+use holdfast_persistence_files::rdb::{self, SaveError};
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::SnapshotError;
 
@@ -343,7 +343,7 @@ pub fn save_remaining_changes(persistence: &Persistence) {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_files::fs::MemoryFs;
+    use holdfast_persistence_files::fs::MemoryFs;
     use holdfast_storage::keyspace::ShardSet;
     use holdfast_storage::snapshot::Walker;
 

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use holdfast_config::Param;
 use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
-use holdfast_files::rdb::Watcher;
-use holdfast_log::SnapshotContent;
+use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
+use holdfast_replication_log::SnapshotContent;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::Walker;
@@ -435,7 +435,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_starts_only_when_the_log_is_applied() {
-        let persistence = crate::testing::persistence(Arc::new(holdfast_files::fs::MemoryFs::new()), &[]);
+        let persistence =
+            crate::testing::persistence(Arc::new(holdfast_persistence_files::fs::MemoryFs::new()), &[]);
         let log = &persistence.engine.log;
         log.unapplied_writer().unwrap().append(Some(0), b"write");
         std::thread::scope(|scope| {

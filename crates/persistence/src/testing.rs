@@ -8,7 +8,7 @@ use holdfast_config::{Invocation, parse_command_line};
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::{CommandRunner, ServerCommands};
-use holdfast_files::fs::Fs;
+use holdfast_persistence_files::fs::Fs;
 
 use crate::{DiskOptions, Persistence};
 

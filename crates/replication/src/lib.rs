@@ -1,8 +1,8 @@
 //! Tracks this server's role (primary or replica) and the replication history of its log.
 //!
-//! The rules for replication ids and offsets are in [`holdfast_log`], and the primary's side is in [`primary`]. A role
-//! change is triggered by REPLICAOF, FAILOVER or PSYNC ... FAILOVER. This module handles the consequences, such as
-//! updating the backlog and making replicas reconnect.
+//! The rules for replication ids and offsets are in [`holdfast_replication_log`], and the primary's side is in
+//! [`primary`]. A role change is triggered by REPLICAOF, FAILOVER or PSYNC ... FAILOVER. This module handles the
+//! consequences, such as updating the backlog and making replicas reconnect.
 
 #![forbid(unsafe_code)]
 
@@ -13,16 +13,16 @@ pub mod replica;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_cluster_state::NodeId;
 use holdfast_config::ReplicationAcks;
 use holdfast_engine::Engine;
 use holdfast_engine::role::{RoleOwner, new_id};
-use holdfast_log::{
-    History, LogPosition, LogReader, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second, Why,
-};
 use holdfast_persistence::loading::Loaded;
 use holdfast_persistence::{HistoryKeeper, Persistence};
+use holdfast_replication_log::{
+    History, LogPosition, LogReader, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second, Why,
+};
 use holdfast_storage::keyspace::Locked;
-use holdfast_topology::NodeId;
 use parking_lot::Mutex;
 
 use failover::Failover;
@@ -206,7 +206,7 @@ impl Replication {
             PsyncAnswer::Continue(offset) => {
                 state.restored_position = None; // the peer is sent our replication id
                 log.reader(offset).ok_or(Why::NotKept {
-                    wanted: holdfast_log::to_psync_offset(offset) as i64,
+                    wanted: holdfast_replication_log::to_psync_offset(offset) as i64,
                 })
             }
             PsyncAnswer::Full(why) => Err(why),
@@ -382,7 +382,7 @@ impl Replication {
             tracing::info!(
                 "The history {id} continues as {} from offset {}",
                 history.id(),
-                holdfast_log::to_psync_offset(offset)
+                holdfast_replication_log::to_psync_offset(offset)
             );
         }
     }

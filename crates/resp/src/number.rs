@@ -3,8 +3,8 @@
 #[cfg(test)]
 mod tests;
 
-use holdfast_algorithms::grisu;
-pub use holdfast_algorithms::numeric::parse_i64;
+use holdfast_base_algorithms::grisu;
+pub use holdfast_base_algorithms::numeric::parse_i64;
 
 /// Appends `value` in the format that Redis 8 and Valkey use for scores. Whole numbers up to 2^62 are written as
 /// integers. All other values are formatted by [`grisu::push`].

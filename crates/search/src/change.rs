@@ -2,7 +2,7 @@
 //!
 //! Must not know: the current catalog, sessions.
 
-use holdfast_query::schema::IndexDefinition;
+use holdfast_search_query::schema::IndexDefinition;
 
 use crate::entries::CatalogError;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use holdfast_engine::Engine;
-use holdfast_index::{IndexStats, SearchIndex};
-use holdfast_query::schema::IndexDefinition;
+use holdfast_search_index::{IndexStats, SearchIndex};
+use holdfast_search_query::schema::IndexDefinition;
 use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_engine::execute;
 use holdfast_engine::worker::Worker;
-use holdfast_index::SourceDocument;
+use holdfast_search_index::SourceDocument;
 use holdfast_storage::keyspace::Locked;
 
 use crate::jobs::{JobProgress, SearchJob};

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use holdfast_query::definition::DefinitionError;
-use holdfast_query::schema::IndexDefinition;
-use holdfast_query::synonyms::Synonyms;
+use holdfast_search_query::definition::DefinitionError;
+use holdfast_search_query::schema::IndexDefinition;
+use holdfast_search_query::synonyms::Synonyms;
 
 use crate::change::{CatalogChange, CatalogOperation};
 use crate::entries::CatalogEntryKind::{Alias, Dictionary, Index};

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_query::definition::DefinitionError;
-use holdfast_query::schema::IndexDefinition;
-use holdfast_query::synonyms::Synonyms;
+use holdfast_search_query::definition::DefinitionError;
+use holdfast_search_query::schema::IndexDefinition;
+use holdfast_search_query::synonyms::Synonyms;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of indexes, aliases and dictionaries together.
@@ -52,9 +52,9 @@ pub enum CatalogError {
     #[error(transparent)]
     Definition(#[from] DefinitionError),
     #[error("Invalid JSONPath '{0}': {1}")]
-    Path(String, holdfast_json::PathSyntaxError),
+    Path(String, holdfast_type_json::PathSyntaxError),
     #[error("Invalid FILTER: {0}")]
-    Filter(#[from] holdfast_aggregate::PipelineError),
+    Filter(#[from] holdfast_search_aggregate::PipelineError),
     #[error("ERR there can be at most {MAX_ENTRIES} indexes, aliases and dictionaries")]
     TooManyEntries,
     #[error("ERR a dictionary, or an index with its synonyms, can have at most {MAX_ENTRY_BYTES} bytes")]

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::Engine;
 use holdfast_engine::session::ServerError;
-use holdfast_index::{SearchIndex, SourceDocument};
-use holdfast_query::schema::IndexDefinition;
-use holdfast_query::synonyms::Synonyms;
+use holdfast_search_index::{SearchIndex, SourceDocument};
+use holdfast_search_query::schema::IndexDefinition;
+use holdfast_search_query::synonyms::Synonyms;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::{KeyHash, Locked};
 use holdfast_storage::slot::key_slot;

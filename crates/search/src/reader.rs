@@ -4,16 +4,16 @@
 
 mod json;
 
-use holdfast_aggregate::{RowExpression, RowValue};
-use holdfast_index::{DocumentSize, FieldInput, IndexingError, SourceDocument};
-use holdfast_json::{JsonDocument, JsonPath, WorkBudget};
-use holdfast_query::analysis::Language;
-use holdfast_query::schema::{IndexDefinition, IndexedType, SchemaField, SchemaFieldKind};
+use holdfast_search_aggregate::{RowExpression, RowValue};
+use holdfast_search_index::{DocumentSize, FieldInput, IndexingError, SourceDocument};
+use holdfast_search_query::analysis::Language;
+use holdfast_search_query::schema::{IndexDefinition, IndexedType, SchemaField, SchemaFieldKind};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::encoding::listpack::Item;
 use holdfast_storage::numeric::parse_f64;
 use holdfast_storage::types::hash::Hash;
 use holdfast_storage::value::ValueRef;
+use holdfast_type_json::{JsonDocument, JsonPath, WorkBudget};
 use smallvec::SmallVec;
 
 use crate::entries::CatalogError;

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_admin::row::InfoUnit::{Bytes, Number, Percent};
 use holdfast_admin::row::{InfoLines, fixed2, gauge};
-use holdfast_index::IndexStats;
-use holdfast_query::schema::IndexDefinition;
 use holdfast_resp::Reply;
+use holdfast_search_index::IndexStats;
+use holdfast_search_query::schema::IndexDefinition;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::SearchCatalog;

@@ -12,8 +12,8 @@ use holdfast_engine::memory::MemoryPool;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest};
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, acl, execute};
-use holdfast_query::schema::IndexDefinition;
 use holdfast_resp::OwnedFrame;
+use holdfast_search_query::schema::IndexDefinition;
 
 use crate::backfill;
 use crate::catalog::SearchCatalog;

@@ -14,7 +14,7 @@ use crate::startup::{self, ExitReason};
 pub fn run(args: &[OsString]) -> ExitCode {
     // Register the RDB codecs first, because the tools need them too.
     holdfast_rdb::extension::install(crate::extensions::CODECS);
-    if let Some(code) = holdfast_tools::run(args, manual_parts) {
+    if let Some(code) = holdfast_cli::run(args, manual_parts) {
         return code;
     }
     if let Some(code) = holdfast_backup::restore::run(args) {
@@ -54,11 +54,11 @@ pub fn parse_command_line(args: &[OsString], stdin: &mut dyn Read) -> Result<Inv
     config::parse_command_line(args, stdin, acl::check_declaration)
 }
 
-fn manual_parts() -> holdfast_tools::ManualParts {
+fn manual_parts() -> holdfast_cli::ManualParts {
     let documented = config::PARAMS
         .iter()
         .filter(|row| !row.hidden && row.status == config::Status::Used);
-    holdfast_tools::ManualParts {
+    holdfast_cli::ManualParts {
         directives: documented.map(|row| (row.name, row.doc)).collect(),
         tools: vec![holdfast_backup::restore::command_line()],
     }

@@ -131,7 +131,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
     let mut worker = Worker::new(Arc::clone(&server.engine), row);
     crash::note_row(row);
     let mut cron = Cron::new(server);
-    let Ok(runtime) = holdfast_threads::runtime().enable_time().build() else {
+    let Ok(runtime) = holdfast_base_threads::runtime().enable_time().build() else {
         tracing::error!(
             "Cannot start the runtime for the periodic jobs: expired keys are removed only when they are looked up"
         );

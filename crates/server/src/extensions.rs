@@ -5,18 +5,18 @@ use holdfast_rdb::extension::ExtensionCodec;
 
 /// The commands of each extension type.
 pub(crate) static COMMANDS: &[&[&Command]] = &[
-    holdfast_arrays::COMMANDS,
-    holdfast_bloom::COMMANDS,
-    holdfast_json::COMMANDS,
-    holdfast_vectors::COMMANDS,
+    holdfast_type_array::COMMANDS,
+    holdfast_type_bloom::COMMANDS,
+    holdfast_type_json::COMMANDS,
+    holdfast_type_vector_set::COMMANDS,
 ];
 
 /// The RDB encoding of each type.
 pub(crate) static CODECS: &[&ExtensionCodec] = &[
-    &holdfast_arrays::CODEC,
-    &holdfast_bloom::CODEC,
-    &holdfast_json::CODEC,
-    &holdfast_vectors::CODEC,
+    &holdfast_type_array::CODEC,
+    &holdfast_type_bloom::CODEC,
+    &holdfast_type_json::CODEC,
+    &holdfast_type_vector_set::CODEC,
 ];
 
 /// The name and version of each Redis module whose features are built in. Clients look for these names.

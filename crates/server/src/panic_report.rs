@@ -3,8 +3,8 @@
 use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_base_os::bug_report;
 use holdfast_engine::crash;
-use holdfast_process::bug_report;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::server::Server;
@@ -21,10 +21,10 @@ pub fn install() {
 /// needed because systemd's watchdog sends SIGABRT when the server's other threads are stuck.
 pub fn watch(server: &Arc<Server>) -> std::io::Result<()> {
     let _first = SERVER.set(Arc::downgrade(server));
-    let runtime = holdfast_threads::runtime().enable_io().build()?;
+    let runtime = holdfast_base_threads::runtime().enable_io().build()?;
     let mut aborts = runtime.block_on(async { signal(SignalKind::from_raw(nix::libc::SIGABRT)) })?;
     let server = Arc::clone(server);
-    let thread = holdfast_threads::spawn("abort-report", move || {
+    let thread = holdfast_base_threads::spawn("abort-report", move || {
         if runtime.block_on(aborts.recv()).is_some() {
             bug_report::on_abort_signal(|| server.engine.activity.describe_busy(&server.engine.clients));
         }
@@ -54,7 +54,7 @@ fn report(panic: &PanicHookInfo<'_>) {
     bug_report::log_panic(panic, &command);
     // The runtime catches a panic in a worker's task and drops that task's connection. Such a panic is fatal only if a
     // change to the data has not been logged.
-    let is_task = holdfast_threads::event_loop::in_task();
+    let is_task = holdfast_base_threads::event_loop::in_task();
     if crash::has_unlogged_change() {
         tracing::error!(
             "The data may differ from the log. The server is exiting; a restart loads what has been logged."

@@ -7,14 +7,14 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_backup::Backups;
+use holdfast_base_os::oom_score::OomScore;
+use holdfast_base_os::supervisor::Supervisor;
 use holdfast_cluster::Cluster;
 use holdfast_config::Config;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::Session;
 use holdfast_engine::{Engine, memory};
 use holdfast_persistence::{DiskOptions, Persistence};
-use holdfast_process::oom_score::OomScore;
-use holdfast_process::supervisor::Supervisor;
 use holdfast_replication::Replication;
 use holdfast_search::SearchService;
 use holdfast_storage::effects::Garbage;

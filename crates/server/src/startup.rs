@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, bail};
+use holdfast_base_net::bind::{self, Listening};
+use holdfast_base_os::logging;
+use holdfast_base_os::supervisor::Supervisor;
 use holdfast_config::{
     Config, LogLevel, Param, SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE,
     SHUTDOWN_SAVE,
@@ -13,11 +16,8 @@ use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
 use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
-use holdfast_process::logging;
-use holdfast_process::supervisor::Supervisor;
 use holdfast_replication::replica;
 use holdfast_storage::keyspace::ShardSet;
-use holdfast_wire::bind::{self, Listening};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -58,7 +58,7 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     let logfile = text(&config, Param::Logfile);
     let level = LogLevel::from_code(config.int(Param::Loglevel));
     logging::start(&config).with_context(|| format!("Can't open the log file {logfile}"))?;
-    holdfast_process::command_line::hide_secrets();
+    holdfast_base_os::command_line::hide_secrets();
     panic_report::install();
     banner(&config);
     match serve(config) {
@@ -126,12 +126,12 @@ fn serve(config: Config) -> anyhow::Result<()> {
         tracing::warn!(path, %error, "Failed to write PID file");
     }
     set_title(&server);
-    holdfast_process::health_file::write(&server.engine.config, false);
+    holdfast_base_os::health_file::write(&server.engine.config, false);
     tracing::info!("Server initialized");
 
     let reclaimer = {
         let server = Arc::clone(&server);
-        holdfast_threads::spawn("reclaim", move || {
+        holdfast_base_threads::spawn("reclaim", move || {
             let row = server.engine.rows.of(RowOwner::Reclaim);
             reclaim::run(&server.engine.reclaim, &garbage, |n| {
                 let mut counters = holdfast_engine::stats::Counters {
@@ -145,15 +145,15 @@ fn serve(config: Config) -> anyhow::Result<()> {
     drop(reclaimer); // exit without waiting for pending frees
     let cron = {
         let server = Arc::clone(&server);
-        holdfast_threads::spawn("cron", move || {
+        holdfast_base_threads::spawn("cron", move || {
             cron::run(&server, server.engine.rows.of(RowOwner::Cron))
         })?
     };
     let pool = workers::start(&server)?;
     holdfast_admin::start(Arc::clone(&server.engine), Arc::<Server>::clone(&server), admin)?;
     let watched = Arc::clone(&server);
-    let _ends_with_the_process = holdfast_threads::spawn("watchdog", move || watchdog::run(&watched))?;
-    let runtime = holdfast_threads::runtime().enable_all().build()?;
+    let _ends_with_the_process = holdfast_base_threads::spawn("watchdog", move || watchdog::run(&watched))?;
+    let runtime = holdfast_base_threads::runtime().enable_all().build()?;
     let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<RebindReply>();
     let _first = server.rebinds.set(rebind);
     runtime.block_on(async {
@@ -187,14 +187,14 @@ server.update_oom_score();
                     }
                     server.engine.check_empty_start();
                     server.engine.set_loading(false);
-                    holdfast_process::health_file::write(&server.engine.config, true);
+                    holdfast_base_os::health_file::write(&server.engine.config, true);
                     log_ready(&server.engine.config);
                     server.supervisor.ready();
                 }
                 Some(reply) = rebinds.recv() => {
                     let result = rebind_now(&server, &mut accepting).await;
                     if result.is_ok() {
-                        holdfast_process::health_file::write(&server.engine.config, loading.is_none());
+                        holdfast_base_os::health_file::write(&server.engine.config, loading.is_none());
                     }
                     let _asker_left = reply.send(result.map_err(|e| e.to_string()));
                 }
@@ -316,7 +316,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
         replica::follow(&server.replication, &mut all, &functions, host, port, None);
     }
     let server = Arc::clone(server);
-    holdfast_threads::spawn("load", move || {
+    holdfast_base_threads::spawn("load", move || {
         let result = aof::load::at_start(&server.persistence, &*server.replication);
         memory::publish();
         let _end_came_first = done.send(result.map_err(|e| e.to_string()));
@@ -346,7 +346,7 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
         return false; // the thread that started the shutdown completes it
     }
     let ends = Arc::clone(server);
-    let ended = holdfast_threads::blocking(move || shutdown::prepare(&ends, options)).await;
+    let ended = holdfast_base_threads::blocking(move || shutdown::prepare(&ends, options)).await;
     ended.unwrap_or(options.force)
 }
 

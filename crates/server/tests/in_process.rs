@@ -73,7 +73,7 @@ impl InProcess {
         Worker::install(Worker::new(Arc::clone(&server.engine), 0));
         Ok(InProcess {
             server,
-            runtime: holdfast_threads::runtime().enable_all().build()?,
+            runtime: holdfast_base_threads::runtime().enable_all().build()?,
             links: BTreeMap::new(),
         })
     }

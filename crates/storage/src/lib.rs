@@ -18,7 +18,7 @@ pub mod types;
 pub mod user_data;
 pub mod value;
 
-pub use holdfast_algorithms::{
+pub use holdfast_base_algorithms::{
     bitfield, bitops, digest, geo, geosearch, glob, grisu, hll, longdouble, numeric,
 };
 

@@ -7,52 +7,61 @@ mod workspace;
 
 /// Maps each crate to the crates directly below it. A crate may depend on those crates and on any crate below them.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("algorithms", &[]),
-    ("resp", &["algorithms"]),
-    ("storage", &["algorithms"]),
-    ("threads", &[]),
+    ("base-algorithms", &[]),
+    ("resp", &["base-algorithms"]),
+    ("storage", &["base-algorithms"]),
+    ("base-threads", &[]),
     ("rdb", &["storage"]),
-    ("log", &["resp"]),
+    ("replication-log", &["resp"]),
     ("scripting", &["resp"]),
-    ("topology", &[]),
-    ("consensus", &["threads", "topology"]),
-    ("files", &["resp", "rdb", "threads"]),
+    ("cluster-state", &[]),
+    ("cluster-consensus", &["base-threads", "cluster-state"]),
+    ("persistence-files", &["resp", "rdb", "base-threads"]),
     ("commands", &["resp", "rdb"]),
     ("acl", &["commands"]),
-    ("arrays", &["commands"]),
-    ("tools", &["files", "consensus"]),
+    ("type-array", &["commands"]),
+    ("cli", &["persistence-files", "cluster-consensus"]),
     ("config", &["resp", "rdb"]),
-    ("hnsw", &[]),
-    ("vectors", &["commands", "hnsw"]),
-    ("json", &["commands"]),
-    ("bloom", &["commands"]),
-    ("aggregate", &["algorithms"]),
-    ("query", &["algorithms"]),
-    ("index", &["query", "hnsw", "threads"]),
-    ("wire", &["config"]),
-    ("process", &["config"]),
+    ("base-hnsw", &[]),
+    ("type-vector-set", &["commands", "base-hnsw"]),
+    ("type-json", &["commands"]),
+    ("type-bloom", &["commands"]),
+    ("search-aggregate", &["base-algorithms"]),
+    ("search-query", &["base-algorithms"]),
+    ("search-index", &["search-query", "base-hnsw", "base-threads"]),
+    ("base-net", &["config"]),
+    ("base-os", &["config"]),
     (
         "engine",
         &[
             "acl",
             "scripting",
-            "log",
-            "threads",
-            "topology",
-            "wire",
-            "process",
+            "replication-log",
+            "base-threads",
+            "cluster-state",
+            "base-net",
+            "base-os",
         ],
     ),
     ("admin", &["engine"]),
-    ("persistence", &["engine", "files"]),
+    ("persistence", &["engine", "persistence-files"]),
     ("replication", &["persistence"]),
-    ("search", &["admin", "json", "index", "aggregate"]),
-    ("cluster", &["replication", "search", "consensus"]),
+    (
+        "search",
+        &["admin", "type-json", "search-index", "search-aggregate"],
+    ),
+    ("cluster", &["replication", "search", "cluster-consensus"]),
     ("backup", &["replication"]),
     (
         "server",
         &[
-            "admin", "arrays", "backup", "bloom", "cluster", "tools", "vectors",
+            "admin",
+            "type-array",
+            "backup",
+            "type-bloom",
+            "cluster",
+            "cli",
+            "type-vector-set",
         ],
     ),
     ("tests", &[]),
@@ -79,7 +88,7 @@ fn dependencies_point_downward() {
             );
         }
     }
-    assert!(!may_use("engine", "persistence") && !may_use("engine", "files"));
+    assert!(!may_use("engine", "persistence") && !may_use("engine", "persistence-files"));
 }
 
 fn short_name(package: &str) -> &str {
@@ -141,10 +150,10 @@ fn threads_are_started_where_their_memory_is_counted() {
         let is_test = path.contains("tests") || path.contains("/examples/");
         let start = starts.iter().find(|start| code.contains(*start));
         // The offline tools are exempt. They have no `maxmemory`, so their threads need no memory accounting.
-        let may = is_test || path.contains("crates/threads/") || path.contains("crates/tools/");
+        let may = is_test || path.contains("crates/base-threads/") || path.contains("crates/cli/");
         assert!(
             start.is_none() || may,
-            "{path} has {start:?}: start threads and runtimes with holdfast_threads"
+            "{path} has {start:?}: start threads and runtimes with holdfast_base_threads"
         );
     });
 }

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_base_net::outbound::{self, PeerStream};
+use holdfast_base_net::tls::Tls;
 use holdfast_config::{Config, Param};
-use holdfast_wire::outbound::{self, PeerStream};
-use holdfast_wire::tls::Tls;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_engine::RESTORE_CLIENT_NAME;
-use holdfast_files::aof::Commands;
+use holdfast_persistence_files::aof::Commands;
 use holdfast_rdb::file::RdbRecord;
 use holdfast_rdb::{Dialect, payload};
 use holdfast_resp::{RespValue, decode_value};

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::{SLOTS, SlotSet};
 use holdfast_rdb::file::RdbRecord;
 use holdfast_resp::{RespValue, decode_value};
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::{SLOTS, SlotSet};
 
 use super::connect::RestoreConnection;
 use super::node::RestoreNode;

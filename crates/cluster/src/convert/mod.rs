@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use holdfast_cluster_state::state::{ClusterEntry, Former, View};
+use holdfast_cluster_state::{BusAddress, NodeId, Seeds};
 use holdfast_config::{Config, Param};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
-use holdfast_topology::state::{ClusterEntry, Former, View};
-use holdfast_topology::{BusAddress, NodeId, Seeds};
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_cluster_state::state::{Former, MAX_NODES};
+use holdfast_cluster_state::{NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::BUS_PORT_OFFSET;
-use holdfast_topology::state::{Former, MAX_NODES};
-use holdfast_topology::{NodeId, SLOTS, SlotSet};
 
 /// A node listed in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-use holdfast_topology::NodeId;
+use holdfast_cluster_state::NodeId;
 
 /// Maximum time step, in ms. A longer gap between two calls to `step` is reduced to this value. Otherwise, suspending
 /// the primary's process would make the replicas appear to lag.

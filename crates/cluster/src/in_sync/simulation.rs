@@ -14,10 +14,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_topology::state::{
+use holdfast_cluster_state::state::{
     ClusterEntry, ClusterState, Endpoint, FailoverKind, Fence, Newcomer, NodeGroup,
 };
-use holdfast_topology::{ClusterId, NodeGroupId, NodeId, SlotSet};
+use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

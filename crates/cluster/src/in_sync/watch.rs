@@ -11,14 +11,14 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster_state::NodeId;
+use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
 use holdfast_config::{Param, ReplicationAcks};
 use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::OutgoingMessage;
 use holdfast_replication::primary::AttachedReplica;
-use holdfast_topology::NodeId;
-use holdfast_topology::state::{ClusterEntry, NodeGroup, View};
 use parking_lot::Mutex;
 
 use super::messages::HeldMessages;
@@ -343,7 +343,7 @@ impl Inner {
             least: self.least,
         };
         let (clock_ms, end) = (
-            holdfast_topology::monotonic_ms(),
+            holdfast_cluster_state::monotonic_ms(),
             cluster.engine.log.last_change_offset(),
         );
         self.rule.step(clock_ms, end, limits, &replicas)
@@ -352,7 +352,7 @@ impl Inner {
     /// Updates `is_blocked` from the replicas whose removal is due, and logs when it becomes true.
     fn note_removals(&mut self, cluster: &Cluster, due: &[NodeId]) {
         let (now_ms, end) = (
-            holdfast_topology::monotonic_ms(),
+            holdfast_cluster_state::monotonic_ms(),
             cluster.engine.log.last_change_offset(),
         );
         let delays_writes = |awaited: &Awaited| awaited.received < end && due.contains(&awaited.node);

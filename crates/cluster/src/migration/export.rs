@@ -17,17 +17,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::MigrationId;
+use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
 use holdfast_config::Param;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
-use holdfast_log::LogReader;
 use holdfast_persistence::snapshots::{Claim, Purpose};
 use holdfast_replication::primary::cron;
+use holdfast_replication_log::LogReader;
 use holdfast_storage::keyspace::ShardSet;
 use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
-use holdfast_topology::MigrationId;
-use holdfast_topology::state::{ClusterEntry, Migration, MigrationPhase, View};
 
 use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};
@@ -170,7 +170,7 @@ fn cancel_if_target_is_full(
 
 /// Proposes `entry` and blocks until the control plane answers.
 fn propose(cluster: &Cluster, entry: ClusterEntry) -> Result<(), PlaneError> {
-    let runtime = holdfast_threads::runtime().enable_time().build();
+    let runtime = holdfast_base_threads::runtime().enable_time().build();
     let runtime = runtime.map_err(|error| PlaneError::Failed(error.to_string()))?;
     runtime.block_on(cluster.plane().propose(entry)).map(drop)
 }

@@ -4,12 +4,12 @@
 //!
 //! Must not know: where the log comes from, where the output goes.
 
+use holdfast_cluster_state::SlotSet;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::KeyFlags;
 use holdfast_engine::registry::Registry;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::SlotSet;
 
 /// The reason the log cannot be filtered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

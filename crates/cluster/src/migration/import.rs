@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_cluster_state::MigrationId;
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::routing::import::Importing;
-use holdfast_topology::MigrationId;
-use holdfast_topology::state::ClusterEntry;
 
 use super::{Migrations, is_incoming};
 use crate::{Cluster, react};

@@ -26,10 +26,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use holdfast_cluster_state::state::{Migration, View};
+use holdfast_cluster_state::{MigrationId, SlotSet};
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
-use holdfast_topology::state::{Migration, View};
-use holdfast_topology::{MigrationId, SlotSet};
 use parking_lot::Mutex;
 
 use table::MigrationTable;

@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
 use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_resp::{encode_command, parse_i64};
-use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
 
 /// Timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

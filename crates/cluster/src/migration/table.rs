@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_topology::MigrationId;
-use holdfast_topology::state::{Migration, MigrationPhase, View};
+use holdfast_cluster_state::MigrationId;
+use holdfast_cluster_state::state::{Migration, MigrationPhase, View};
 use parking_lot::Mutex;
 
 use super::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};

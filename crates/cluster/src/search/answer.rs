@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_cluster_state::SLOTS;
+use holdfast_cluster_state::state::View;
 use holdfast_search::{NodeRefusal, NodeScope};
-use holdfast_topology::SLOTS;
-use holdfast_topology::state::View;
 use tokio_util::sync::CancellationToken;
 
 use super::messages::{self, NodeRequest, NodeResponse};
@@ -108,7 +108,7 @@ impl SearchNode {
         let search = Arc::clone(&self.search);
         let cancelled = CancellationToken::new();
         let _cancel_on_drop = cancelled.clone().drop_guard();
-        let run = holdfast_threads::blocking(move || {
+        let run = holdfast_base_threads::blocking(move || {
             let _thread = thread;
             search.answer(&query, &NodeScope::new(excluded, deadline, cancelled))
         });

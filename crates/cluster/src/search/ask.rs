@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_cluster_consensus::runtime::BusCallError;
+use holdfast_cluster_state::NodeId;
 use holdfast_config::Param;
-use holdfast_consensus::runtime::BusCallError;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
 use holdfast_search::QueryError;
-use holdfast_topology::NodeId;
 
 use super::SearchNode;
 use super::answer::NodeAnswer;
@@ -140,7 +140,7 @@ impl SearchNode {
                 .call(node, message, deadline, self.search.query_budget());
             Box::pin(async move { call.await.map(messages::decode) })
         };
-        let task = holdfast_threads::spawn_owned(self.calls.runtime(), response);
+        let task = holdfast_base_threads::spawn_owned(self.calls.runtime(), response);
         async move {
             let refused = |reason: &str| AttemptError::Refused(node, reason.to_owned());
             let called = task.await.map_err(|_| refused("is shutting down"))?;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use holdfast_topology::state::View;
+use holdfast_cluster_state::state::View;
 use parking_lot::Mutex;
 
 /// Holds the value for the most recently used view.

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_topology::state::{ClusterState, MigrationPhase, View};
-use holdfast_topology::{NodeId, SLOTS, SlotSet};
+use holdfast_cluster_state::state::{ClusterState, MigrationPhase, View};
+use holdfast_cluster_state::{NodeId, SLOTS, SlotSet};
 
 use super::messages::SlotCoverage;
 
@@ -147,8 +147,8 @@ pub(super) fn kept_its_keys(before: &View, now: &View) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use holdfast_topology::state::{ClusterEntry, Endpoint, Newcomer};
-    use holdfast_topology::{ClusterId, MigrationId, NodeGroupId};
+    use holdfast_cluster_state::state::{ClusterEntry, Endpoint, Newcomer};
+    use holdfast_cluster_state::{ClusterId, MigrationId, NodeGroupId};
 
     use super::*;
 

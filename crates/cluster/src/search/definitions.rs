@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_cluster_state::ClusterId;
+use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Rejected, View};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::session::ServerError;
 use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
-use holdfast_topology::ClusterId;
-use holdfast_topology::state::{ClusterEntry, ClusterState, Rejected, View};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -23,14 +23,14 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::Bytes;
-use holdfast_consensus::runtime::BusCalls;
+use holdfast_cluster_consensus::runtime::BusCalls;
+use holdfast_cluster_state::SLOTS;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_search::{
     CatalogEdit, ChangeOutcome, ClusterFuture, ExcludedSlots, SearchCluster, SearchService,
 };
-use holdfast_topology::SLOTS;
 use tokio::sync::Semaphore;
 
 use cache::ViewCache;

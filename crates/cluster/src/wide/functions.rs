@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_cluster_state::ClusterId;
+use holdfast_cluster_state::state::View;
 use holdfast_engine::Engine;
 use holdfast_engine::scripting::libraries::{Library, LibrarySet};
 use holdfast_engine::scripting::run::read_library;
-use holdfast_log::LogRecord;
+use holdfast_replication_log::LogRecord;
 use holdfast_resp::encode_command;
-use holdfast_topology::ClusterId;
-use holdfast_topology::state::View;
 use parking_lot::Mutex;
 
 /// Grace period after a library is deleted through another node. During this period, a client can repeat the deletion

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster_state::state::{ClusterEntry, View};
 use holdfast_engine::routing::plane::PlaneError;
-use holdfast_topology::state::{ClusterEntry, View};
 
 use super::{functions, settings, users};
 use crate::Cluster;

@@ -2,13 +2,13 @@
 //!
 //! Every command passes most of them, so each check is inlined. A check calls a separate function for any further work.
 
+use holdfast_cluster_state::Feature;
 use holdfast_commands::restores_array;
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{HashedKey, Locked};
-use holdfast_topology::Feature;
 
 use super::{Denial, ScriptState};
 use crate::acl::{self, Origin};

@@ -2,7 +2,7 @@
 //!
 //! Must not know: sockets, acknowledgements.
 
-use holdfast_log::UnappliedPause;
+use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::{Frame, parse_i64};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 

@@ -89,7 +89,7 @@ impl Engine {
     /// Returns the limit of which memory budgets are a fraction, in bytes: the lowest of `maxmemory`, the cgroup's limit
     /// and the machine's memory.
     pub fn memory_limit(&self) -> u64 {
-        holdfast_threads::budget::effective_limit(self.config.int(Param::Maxmemory) as u64)
+        holdfast_base_threads::budget::effective_limit(self.config.int(Param::Maxmemory) as u64)
     }
 
     /// Returns `true` on a replica that leaves eviction to its primary.

@@ -145,7 +145,7 @@ impl Engine {
 
     /// Records whether this server is now a replica.
     pub fn note_role(&self, is_replica: bool) {
-        holdfast_process::logging::set_log_role(is_replica);
+        holdfast_base_os::logging::set_log_role(is_replica);
         self.clear_deposed();
         self.set_refusal(refuse::REPLICA, is_replica);
     }

@@ -4,13 +4,13 @@
 //! A command is first routed before its keys are locked. If the decision may have become outdated while waiting for the
 //! locks, the command is routed again. With the locks held, the decision stays valid until the command runs.
 
+use holdfast_cluster_state::Feature;
+use holdfast_cluster_state::state::Route;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
-use holdfast_topology::Feature;
-use holdfast_topology::state::Route;
 
 use super::endpoint::ClientNetwork;
 use super::import::Importing;

@@ -4,9 +4,9 @@
 
 use std::net::IpAddr;
 
+use holdfast_cluster_state::state::{Endpoint, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 use holdfast_config::{ClusterVoting, Config, EndpointType, Param};
 use holdfast_resp::Reply;
-use holdfast_topology::state::{Endpoint, MAX_ADDRESS_BYTES, Node, Placement, Voting};
 
 use crate::client::{Client, flag};
 

@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_cluster_state::{MigrationId, SlotSet};
 use holdfast_resp::DecodeLimits;
-use holdfast_topology::{MigrationId, SlotSet};
 
 /// The state of an import session.
 #[derive(Debug)]

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use holdfast_cluster_state::state::View;
+use holdfast_cluster_state::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use holdfast_config::{Config, Param};
 use holdfast_storage::keyspace::Hidden;
-use holdfast_topology::state::View;
-use holdfast_topology::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use parking_lot::{Mutex, RwLock};
 
 use plane::ControlPlane;
@@ -128,7 +128,7 @@ impl SlotRouting {
         if !view.is_primary() {
             return false;
         }
-        let now = i64::try_from(holdfast_topology::monotonic_ms()).unwrap_or(i64::MAX);
+        let now = i64::try_from(holdfast_cluster_state::monotonic_ms()).unwrap_or(i64::MAX);
         let since = match self
             .down_since_ms
             .compare_exchange(0, now, Ordering::Relaxed, Ordering::Relaxed)

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_topology::election::DataPlaneReport;
-use holdfast_topology::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected, ViewCell};
-use holdfast_topology::{NodeId, Seeds};
+use holdfast_cluster_state::election::DataPlaneReport;
+use holdfast_cluster_state::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected, ViewCell};
+use holdfast_cluster_state::{NodeId, Seeds};
 
 /// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;

@@ -13,9 +13,9 @@
 //!
 //! Must not know: sessions, locks.
 
+use holdfast_cluster_state::state::{Node, Route, View};
 use holdfast_commands::spec::Flags;
 use holdfast_config::EndpointType;
-use holdfast_topology::state::{Node, Route, View};
 
 use super::endpoint;
 use crate::registry::CommandEntry;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_topology::state::ViewReader;
+use holdfast_cluster_state::state::ViewReader;
 
 use super::slot_pause::SlotPause;
 use crate::Engine;

@@ -10,9 +10,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_cluster_state::SlotSet;
 use holdfast_commands::spec::Flags;
 use holdfast_storage::keyspace::Keyspace;
-use holdfast_topology::SlotSet;
 use parking_lot::RwLock;
 
 use crate::registry::{CommandEntry, KeyPlan};

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::spec::Flags;
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::state::{Route, View};
 
 use super::endpoint;
 use crate::Engine;

@@ -87,7 +87,7 @@ impl ServerRequest<'_, '_> {
     ) -> ServerResult {
         let (waiter, blocked) = self.wait_for_job();
         let engine = Arc::clone(&self.session.engine);
-        holdfast_threads::event_loop::spawn(async move {
+        holdfast_base_threads::event_loop::spawn(async move {
             let reply = job.await;
             blocking::unblock(&engine, None, &waiter, reply.as_ref());
             // The reply may hold the charge for its copy in the mailbox. Keep it until the connection has run.

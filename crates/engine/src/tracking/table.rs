@@ -142,7 +142,7 @@ impl TrackingTable {
         self.name_bytes.store(0, Ordering::Relaxed);
         drop(parts);
         if keys > MAX_KEYS_FREED_INLINE {
-            let _freed_here_on_error = holdfast_threads::spawn("free-tracking", move || drop(removed));
+            let _freed_here_on_error = holdfast_base_threads::spawn("free-tracking", move || drop(removed));
         }
     }
 

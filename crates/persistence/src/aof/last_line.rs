@@ -13,8 +13,8 @@
 //! The byte count detects manual edits, such as removing a FLUSHALL. Replication must not resume after such an edit,
 //! because the data would differ from the replicas' data.
 
-use holdfast_files::aof::Note;
-use holdfast_log::{LogPosition, MAX_OFFSET, ReplId};
+use holdfast_persistence_files::aof::Note;
+use holdfast_replication_log::{LogPosition, MAX_OFFSET, ReplId};
 
 const NAME: &str = "HISTORY:";
 

@@ -12,8 +12,10 @@ use holdfast_config::{Param, PropagationErrors};
 use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
-use holdfast_files::aof::{AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending};
-use holdfast_log::{LogPosition, ReplId};
+use holdfast_persistence_files::aof::{
+    AofDir, AofError, AofReader, IncrementTail, Note, PartKind, Unnamed, ending,
+};
+use holdfast_replication_log::{LogPosition, ReplId};
 use holdfast_resp::Frame;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{Locked, ShardSet};

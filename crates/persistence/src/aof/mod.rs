@@ -33,9 +33,9 @@ use std::time::Instant;
 use holdfast_config::{Appendfsync, Param};
 use holdfast_engine::gate;
 use holdfast_engine::throttle::Cause;
-use holdfast_files::aof::{AofDir, AofDirError};
-use holdfast_files::fs::{Fs, WriteFile};
-use holdfast_log::{LogPosition, LogReader};
+use holdfast_persistence_files::aof::{AofDir, AofDirError};
+use holdfast_persistence_files::fs::{Fs, WriteFile};
+use holdfast_replication_log::{LogPosition, LogReader};
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
@@ -221,7 +221,7 @@ impl Aof {
         let (messages, inbox) = channel();
         let (own, for_writer, parts) = (messages.clone(), Arc::clone(persistence), Arc::clone(&dir));
         let (ready, began) = channel();
-        let thread = holdfast_threads::spawn("aof", move || {
+        let thread = holdfast_base_threads::spawn("aof", move || {
             let writer = Writer::new(&for_writer, parts, reader, inbox, own);
             let end = match writer {
                 Ok(mut writer) => {

@@ -11,8 +11,8 @@
 //! A torn write can make the position slightly wrong. It is therefore never used for a partial resync.
 
 use bytes::Bytes;
-use holdfast_files::aof::PositionMark;
-use holdfast_log::{MAX_OFFSET, ReplId};
+use holdfast_persistence_files::aof::PositionMark;
+use holdfast_replication_log::{MAX_OFFSET, ReplId};
 
 /// The position that a reader would compute at the end of the file that is being written.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ pub(super) fn read(mark: &PositionMark) -> Option<(ReplId, u64)> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_files::aof::AofReader;
+    use holdfast_persistence_files::aof::AofReader;
 
     use super::*;
 

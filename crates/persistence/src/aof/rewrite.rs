@@ -15,9 +15,9 @@ use std::time::Instant;
 
 use holdfast_config::Param;
 use holdfast_engine::crash;
-use holdfast_files::aof::{AofDir, write_commands};
-use holdfast_files::rdb;
-use holdfast_log::SnapshotContent;
+use holdfast_persistence_files::aof::{AofDir, write_commands};
+use holdfast_persistence_files::rdb;
+use holdfast_replication_log::SnapshotContent;
 use parking_lot::Mutex;
 
 use super::{Aof, AofState, Rotation};
@@ -436,7 +436,7 @@ fn has_grown(persistence: &Persistence) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_files::fs::{FailingFs, InjectedFault, MemoryFs};
+    use holdfast_persistence_files::fs::{FailingFs, InjectedFault, MemoryFs};
 
     use super::*;
 
@@ -478,7 +478,7 @@ mod tests {
         let mut set = Vec::new();
         holdfast_resp::encode_command(&mut set, &[b"SET", b"k", &[b'x'; 1000]]);
         let log = &persistence.engine.log;
-        log.append(holdfast_log::LogRecord {
+        log.append(holdfast_replication_log::LogRecord {
             db: 0,
             commands: &set,
         });

@@ -5,8 +5,8 @@ use std::sync::mpsc::{Sender, SyncSender, sync_channel};
 use std::thread::Thread;
 
 use holdfast_engine::memory;
-use holdfast_files::aof::Increment;
-use holdfast_files::fs::SyncFile;
+use holdfast_persistence_files::aof::Increment;
+use holdfast_persistence_files::fs::SyncFile;
 
 use super::AofPosition;
 use super::writer::Message;
@@ -38,7 +38,7 @@ impl Syncer {
     /// Starts the sync thread. After each sync, the thread sends the result to `outbox` and wakes the thread `asker`.
     pub fn start(outbox: Sender<Message>, asker: Thread) -> io::Result<Self> {
         let (jobs, todo) = sync_channel::<SyncJob>(1);
-        holdfast_threads::spawn("aof-sync", move || {
+        holdfast_base_threads::spawn("aof-sync", move || {
             while let Ok(mut job) = todo.recv() {
                 let result = job.handle.sync();
                 if outbox.send(Message::Synced(Done { job, result })).is_err() {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use holdfast_files::fs::MemoryFs;
-use holdfast_log::LogRecord;
+use holdfast_persistence_files::fs::MemoryFs;
+use holdfast_replication_log::LogRecord;
 
 use super::*;
 

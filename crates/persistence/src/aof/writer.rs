@@ -28,9 +28,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_config::Appendfsync;
 use holdfast_engine::memory;
-use holdfast_files::aof::{AofDir, AofDirError, Increment};
-use holdfast_files::fs::WriteFile;
-use holdfast_log::{LogPosition, LogReader, OffsetGone};
+use holdfast_persistence_files::aof::{AofDir, AofDirError, Increment};
+use holdfast_persistence_files::fs::WriteFile;
+use holdfast_replication_log::{LogPosition, LogReader, OffsetGone};
 use holdfast_resp::encode_command;
 use parking_lot::Mutex;
 

@@ -2,8 +2,8 @@
 //!
 //! Must not know: threads, where the keys come from.
 
-use holdfast_log as replication;
 use holdfast_rdb::file::{FileError, RdbRecord};
+use holdfast_replication_log as replication;
 use holdfast_resp::encode_command;
 use holdfast_storage::access;
 use holdfast_storage::data::{Data, NewValue};

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
 use holdfast_engine::{Engine, memory};
-use holdfast_log::{MAX_OFFSET, ReplId, ReplicationLog};
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem};
+use holdfast_replication_log::{MAX_OFFSET, ReplId, ReplicationLog};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::NewValue;
 use holdfast_storage::effects::Effects;
@@ -147,7 +147,8 @@ pub fn load_stream(
     let mut loaded = Loaded::default();
     let read = std::thread::scope(|scope| {
         let _close = CloseOnPanic(&shared.queue);
-        let spawn = |_| holdfast_threads::spawn_scoped(scope, "load-decode", || shared.decode_all()).ok();
+        let spawn =
+            |_| holdfast_base_threads::spawn_scoped(scope, "load-decode", || shared.decode_all()).ok();
         let threads: Vec<_> = (0..options.threads.max(1)).filter_map(spawn).collect();
         let read = read_all(file, &shared, threads.is_empty(), &mut loaded);
         shared.queue.close();

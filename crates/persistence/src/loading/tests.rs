@@ -1,9 +1,9 @@
 use std::io::{self, Read};
 
-use holdfast_log::ReplicationLog;
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
+use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::{Data, Expiry};
 use holdfast_storage::effects::{Effects, Event};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
+use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
-use holdfast_log::Introduction;
-use holdfast_topology::NodeId;
+use holdfast_replication_log::Introduction;
 
 /// A replica's synchronization stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,7 +11,7 @@ use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::throttle::Cause;
-use holdfast_log::{FullSyncThrottle, ThrottleSample};
+use holdfast_replication_log::{FullSyncThrottle, ThrottleSample};
 
 use super::{AttachedReplica, ReplicaStage, sync};
 use crate::Replication;
@@ -184,7 +184,7 @@ pub fn begin_pacing(replication: &Arc<Replication>) {
         return;
     }
     let paced = Arc::clone(replication);
-    let thread = holdfast_threads::spawn("sync-pace", move || pace(&paced));
+    let thread = holdfast_base_threads::spawn("sync-pace", move || pace(&paced));
     if let Err(error) = thread {
         primary.pacing.store(false, Ordering::Release);
         tracing::warn!(%error, "Cannot start the thread that throttles writers during a full synchronization");

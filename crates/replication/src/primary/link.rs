@@ -14,11 +14,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use holdfast_base_net::stream::ClientStream;
 use holdfast_config::Param;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
-use holdfast_log::LogReader;
-use holdfast_wire::stream::ClientStream;
+use holdfast_replication_log::LogReader;
 use smallvec::SmallVec;
 use tokio::io::ReadBuf;
 use tokio::sync::oneshot;
@@ -437,7 +437,7 @@ impl<'a> ReplicaLink<'a> {
 
 /// Reads the next chunk of a snapshot file on a blocking thread.
 fn read(mut file: File, left: u64) -> JoinHandle<io::Result<(File, Vec<u8>)>> {
-    holdfast_threads::blocking(move || {
+    holdfast_base_threads::blocking(move || {
         let mut part = Vec::with_capacity(CHUNK_BYTES);
         (&mut file)
             .take(left.min(CHUNK_BYTES as u64))

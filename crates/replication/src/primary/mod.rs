@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use holdfast_cluster_state::NodeId;
 use holdfast_config::Param;
 use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
-use holdfast_log::{LogReader, PsyncRequest, ReplconfOutcome, Why, to_psync_offset};
-use holdfast_topology::NodeId;
+use holdfast_replication_log::{LogReader, PsyncRequest, ReplconfOutcome, Why, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;

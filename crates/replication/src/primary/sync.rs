@@ -21,10 +21,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_config::Param;
 use holdfast_engine::{crash, memory};
-use holdfast_files::rdb::Watcher;
-use holdfast_log::{LogReader, ReplId, SnapshotContent};
 use holdfast_persistence::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::file::FileWriter;
+use holdfast_replication_log::{LogReader, ReplId, SnapshotContent};
 use holdfast_storage::snapshot::{WalkProgress, Walker};
 use parking_lot::Mutex;
 use rand::Rng;
@@ -333,7 +333,7 @@ fn sync_diskless(
     kind: SyncKind,
     mut targets: Vec<(Arc<AttachedReplica>, SyncTarget)>,
 ) -> Result<u64, String> {
-    let runtime = holdfast_threads::runtime()
+    let runtime = holdfast_base_threads::runtime()
         .enable_time()
         .build()
         .map_err(|e| e.to_string())?;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_config::Param;
-use holdfast_files::fs::{Fs, directory_of};
 use holdfast_persistence::Persistence;
+use holdfast_persistence_files::fs::{Fs, directory_of};
 
 /// Whether the data may differ from the primary's.
 #[derive(Debug)]

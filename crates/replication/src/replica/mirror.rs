@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::PropagationErrors;
 use holdfast_engine::apply::{Applier, ApplyError};
-use holdfast_log::replica::ReconnectBackoff;
+use holdfast_replication_log::replica::ReconnectBackoff;
 use holdfast_resp::Frame;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -50,7 +50,7 @@ pub fn run(
         let (_is_running, ended) = mpsc::channel();
         if mirror.is_cluster {
             let shared = &shared;
-            holdfast_threads::spawn_scoped(scope, "replica-standby", move || {
+            holdfast_base_threads::spawn_scoped(scope, "replica-standby", move || {
                 intake::stand_by(shared, &ended)
             })?;
         }

@@ -25,13 +25,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, O
 use std::thread::Thread;
 use std::time::Duration;
 
+use holdfast_cluster_state::NodeId;
 use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::scripting::libraries::Change;
-use holdfast_log::UnappliedPause;
+use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
-use holdfast_topology::NodeId;
 use parking_lot::{Condvar, Mutex};
 
 use super::ConfiguredRole;
@@ -362,7 +362,7 @@ pub fn follow(
         .replace(Some(Arc::new(PrimaryLink::new(host, port, node, down_since_ms))));
     if !replication.follower.has_thread.swap(true, Ordering::AcqRel) {
         let for_thread = Arc::clone(replication);
-        if let Err(error) = holdfast_threads::spawn("replica", move || primary_link::run(&for_thread)) {
+        if let Err(error) = holdfast_base_threads::spawn("replica", move || primary_link::run(&for_thread)) {
             replication.follower.has_thread.store(false, Ordering::Release);
             tracing::error!(%error, "Cannot start the replication thread");
         }
@@ -395,7 +395,7 @@ pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Ch
         tracing::warn!(
             "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
             second.id,
-            holdfast_log::to_psync_offset(second.end),
+            holdfast_replication_log::to_psync_offset(second.end),
             history.id()
         );
     }
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn the_end_of_the_load_wakes_the_thread_that_follows_the_primary() {
         const LONG: Duration = Duration::from_secs(3600);
-        let fs = Arc::new(holdfast_files::fs::MemoryFs::new());
+        let fs = Arc::new(holdfast_persistence_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(fs, &[]));
         replication.engine.set_loading(true);
         let link = Arc::new(PrimaryLink::new("127.0.0.1".into(), 1, None, 0));

@@ -10,11 +10,11 @@ use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::rows::RowOwner;
-use holdfast_log::replica::{
+use holdfast_replication_log::replica::{
     AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, ReconnectBackoff, ReplicaHandshake,
     ResumePoint,
 };
-use holdfast_log::{ReplId, to_psync_offset};
+use holdfast_replication_log::{ReplId, to_psync_offset};
 use rand::Rng;
 
 use super::super::failover;

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
+use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
 use holdfast_config::Param;
 use holdfast_engine::client::Client;
-use holdfast_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
 use holdfast_persistence::loading::LoadError;
-use holdfast_wire::outbound::{self, PeerStream, PeerTimeouts};
+use holdfast_replication_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
 
 use super::PrimaryLink;
 use super::scan::BadStream;
@@ -141,7 +141,7 @@ impl<'l> Socket<'l> {
         let (host, port, on) = (link.host.clone(), link.port, Arc::clone(replication));
         // Resolving the host and connecting both block and cannot be interrupted. Use a separate thread, which can be
         // abandoned if the link is stopped.
-        holdfast_threads::spawn("replica-connect", move || {
+        holdfast_base_threads::spawn("replica-connect", move || {
             let within = CONNECT_TIMEOUT.min(timeout(&on));
             let connect = |address| outbound::connect(&on.engine.config, address, within);
             let _stopped_meanwhile = sender.send(outbound::try_addresses(&host, port, connect));
@@ -364,7 +364,7 @@ mod tests {
     fn reads_remaining_data_from_a_dead_primary() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let fs = Arc::new(holdfast_files::fs::MemoryFs::new());
+        let fs = Arc::new(holdfast_persistence_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(fs, &[]));
         let link = PrimaryLink::new("127.0.0.1".into(), port, None, 0);
         let mut socket = Socket::connect(&replication, &link).unwrap();

@@ -6,12 +6,12 @@
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use holdfast_files::fs::Fs;
-use holdfast_files::writeback::Writeback;
-use holdfast_log::replica::{MARK, PayloadHeader};
 use holdfast_persistence::loading::{LoadError, LoadOptions, usable_bytes};
+use holdfast_persistence_files::fs::Fs;
+use holdfast_persistence_files::writeback::Writeback;
 use holdfast_rdb::crc64::Crc64;
 use holdfast_rdb::file::{FileError, FileReader, RdbItem};
+use holdfast_replication_log::replica::{MARK, PayloadHeader};
 
 use super::socket::LinkError;
 use super::transfer::Transfer;

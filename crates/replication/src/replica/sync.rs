@@ -17,10 +17,10 @@ use holdfast_engine::definitions::DefinitionLoad;
 use holdfast_engine::role::new_id;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::{Engine, memory};
-use holdfast_log::ReplId;
-use holdfast_log::replica::PayloadHeader;
 use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, Loaded, load_stream};
 use holdfast_persistence::snapshots::Purpose;
+use holdfast_replication_log::ReplId;
+use holdfast_replication_log::replica::PayloadHeader;
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
 
 use super::socket::{LinkError, Socket};

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::memory;
-use holdfast_log::replica::{MARK, PayloadHeader};
+use holdfast_replication_log::replica::{MARK, PayloadHeader};
 
 use super::PrimaryLink;
 use super::socket::{LinkError, Socket};

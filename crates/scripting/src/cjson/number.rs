@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use holdfast_algorithms::numeric::parse_f64_prefix;
+use holdfast_base_algorithms::numeric::parse_f64_prefix;
 
 /// Parses the number at the start of `text` and returns it with its length in bytes. Follows `strtod`, but does not
 /// skip whitespace. Accepts decimal, hexadecimal, `inf`, `infinity`, `nan` and `nan(...)`, each with an optional sign.

@@ -10,7 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::MemoryCharge;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
-use holdfast_index::{QueryDeadline, SearchStatistics};
+use holdfast_search_index::{QueryDeadline, SearchStatistics};
 
 use super::tasks::{ForwardedQuery, NodeWork, decode_all};
 use super::{SearchCluster, reply_later};
@@ -51,7 +51,7 @@ pub(crate) fn query(
         let parts = ask_primaries(&cluster, &query, forwarded, &client).await;
         let parts = parts.map_err(|error| query.explain_timeout(error))?;
         // Merging can take as long as a query, so it must not run in the worker's event loop.
-        let merge = holdfast_threads::blocking(move || {
+        let merge = holdfast_base_threads::blocking(move || {
             let requester = QueryRequester::Client(Arc::clone(&client));
             let merged = service.metered(query.meter_start(), requester, || {
                 query.finish(&service, &client, decode_all(parts)?, &mut reply)

@@ -4,10 +4,10 @@
 //!
 //! Must not know: hashes, indexes.
 
-use holdfast_aggregate::RowValue;
-use holdfast_index::{FieldInput, IndexingError};
-use holdfast_json::{JsonDocument, JsonNode, JsonPath, PathTooComplex};
-use holdfast_query::schema::{SchemaField, SchemaFieldKind};
+use holdfast_search_aggregate::RowValue;
+use holdfast_search_index::{FieldInput, IndexingError};
+use holdfast_search_query::schema::{SchemaField, SchemaFieldKind};
+use holdfast_type_json::{JsonDocument, JsonNode, JsonPath, PathTooComplex};
 use smallvec::SmallVec;
 
 use super::ReadLimits;

@@ -2,8 +2,8 @@
 //!
 //! Must not know: documents.
 
-use holdfast_query::schema::{IndexDefinition, SchemaField, SchemaFieldKind, VectorOptions};
 use holdfast_resp::{Proto, Reply};
+use holdfast_search_query::schema::{IndexDefinition, SchemaField, SchemaFieldKind, VectorOptions};
 
 /// A part of the reply.
 pub(super) enum InfoNode<'a> {

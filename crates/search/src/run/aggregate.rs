@@ -4,11 +4,11 @@
 
 use std::time::Instant;
 
-use holdfast_aggregate::{
+use holdfast_resp::{Proto, Reply};
+use holdfast_search_aggregate::{
     AggregateLimits, AggregateRows, PartialAggregate, PipelineRow, PipelineRun, RowValue,
 };
-use holdfast_index::{HitOrder, Scorer, SearchHit, SearchPlan};
-use holdfast_resp::{Proto, Reply};
+use holdfast_search_index::{HitOrder, Scorer, SearchHit, SearchPlan};
 use serde::{Deserialize, Serialize};
 
 use super::arguments::SharedArguments;

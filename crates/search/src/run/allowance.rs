@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use holdfast_index::QueryDeadline;
+use holdfast_search_index::QueryDeadline;
 
 use super::error::QueryError;
 use super::meter;

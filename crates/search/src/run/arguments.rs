@@ -2,11 +2,11 @@
 //!
 //! Must not know: the options of any single command, the keyspace.
 
-use holdfast_index::{HitOrder, Scorer, SearchIndex, SearchPlan};
-use holdfast_query::analysis::Language;
-use holdfast_query::parser::{QueryOptions, parse_query};
-use holdfast_query::schema::{FieldId, IndexDefinition, IndexedType, SchemaField};
-use holdfast_query::synonyms::Synonyms;
+use holdfast_search_index::{HitOrder, Scorer, SearchIndex, SearchPlan};
+use holdfast_search_query::analysis::Language;
+use holdfast_search_query::parser::{QueryOptions, parse_query};
+use holdfast_search_query::schema::{FieldId, IndexDefinition, IndexedType, SchemaField};
+use holdfast_search_query::synonyms::Synonyms;
 
 use super::error::{QueryError, quoted};
 use super::reader::OptionReader;

@@ -2,16 +2,16 @@
 //!
 //! Must not know: locks, any single command.
 
-use holdfast_aggregate::RowValue;
-use holdfast_index::{FieldInput, SearchHit, SourceDocument, StoredValue};
-use holdfast_json::{JsonDocument, JsonNode, JsonNumber, JsonPath};
-use holdfast_query::analysis::tokenize;
-use holdfast_query::schema::{IndexDefinition, SchemaFieldKind};
-use holdfast_query::tree::ParsedQuery;
+use holdfast_search_aggregate::RowValue;
+use holdfast_search_index::{FieldInput, SearchHit, SourceDocument, StoredValue};
+use holdfast_search_query::analysis::tokenize;
+use holdfast_search_query::schema::{IndexDefinition, SchemaFieldKind};
+use holdfast_search_query::tree::ParsedQuery;
 use holdfast_storage::data::Collection;
 use holdfast_storage::numeric::parse_f64;
 use holdfast_storage::types::hash::Hash;
 use holdfast_storage::value::ValueRef;
+use holdfast_type_json::{JsonDocument, JsonNode, JsonNumber, JsonPath};
 
 use super::allowance::QueryAllowance;
 use super::error::QueryError;

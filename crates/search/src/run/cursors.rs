@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_aggregate::AggregateRows;
+use holdfast_base_threads::budget::fair_share;
 use holdfast_engine::memory::{self, MemoryCharge};
 use holdfast_resp::Reply;
-use holdfast_threads::budget::fair_share;
+use holdfast_search_aggregate::AggregateRows;
 use parking_lot::Mutex;
 use rand::Rng;
 

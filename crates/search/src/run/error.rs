@@ -2,11 +2,11 @@
 //!
 //! Must not know: sessions, the keyspace.
 
-use holdfast_aggregate::{AggregateError, PipelineError};
-use holdfast_index::QueryTimeout;
-use holdfast_json::PathTooComplex;
-use holdfast_query::analysis::LanguageError;
-use holdfast_query::parser::QueryParseError;
+use holdfast_search_aggregate::{AggregateError, PipelineError};
+use holdfast_search_index::QueryTimeout;
+use holdfast_search_query::analysis::LanguageError;
+use holdfast_search_query::parser::QueryParseError;
+use holdfast_type_json::PathTooComplex;
 
 /// Maximum length of an argument that an error quotes, in bytes.
 const MAX_QUOTED_BYTES: usize = 128;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
-use holdfast_query::explain::explain;
+use holdfast_search_query::explain::explain;
 
 use super::arguments::{QueryEnvironment, SharedArguments};
 use super::cursors::{CursorOptions, QueryCursor};

@@ -2,9 +2,9 @@
 //!
 //! Must not know: locks, replies.
 
-use holdfast_index::{HitOrder, SearchHit, SearchPlan, StoredValue};
-use holdfast_json::JsonPath;
-use holdfast_query::schema::{FieldId, IndexedType, SchemaFieldKind};
+use holdfast_search_index::{HitOrder, SearchHit, SearchPlan, StoredValue};
+use holdfast_search_query::schema::{FieldId, IndexedType, SchemaFieldKind};
+use holdfast_type_json::JsonPath;
 
 use super::arguments::QueryEnvironment;
 use super::error::QueryError;

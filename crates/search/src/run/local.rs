@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_engine::Engine;
-use holdfast_index::{
+use holdfast_search_index::{
     QueryDeadline, ScoreExplanation, SearchHit, SearchHits, SearchPlan, SearchStatistics, StoredValue,
 };
 use holdfast_storage::keyspace::{KeyHash, Locked};

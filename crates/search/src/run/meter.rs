@@ -8,11 +8,11 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+use holdfast_base_threads::budget::{MIN_SHARE_BYTES, MemoryBudget};
 use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::{self, MemoryCharge};
-use holdfast_threads::budget::{MIN_SHARE_BYTES, MemoryBudget};
 use tokio_util::sync::CancellationToken;
 
 use super::error::QueryError;

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use holdfast_index::SearchPlan;
-use holdfast_query::schema::FieldId;
+use holdfast_search_index::SearchPlan;
+use holdfast_search_query::schema::FieldId;
 
 use super::aggregate::Aggregation;
 use super::arguments::{QueryEnvironment, SharedArguments};

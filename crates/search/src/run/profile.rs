@@ -4,9 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_query::schema::{FieldId, IndexDefinition};
-use holdfast_query::tree::{ParsedQuery, QueryNode, TermMatcher};
 use holdfast_resp::Reply;
+use holdfast_search_query::schema::{FieldId, IndexDefinition};
+use holdfast_search_query::tree::{ParsedQuery, QueryNode, TermMatcher};
 use serde::{Deserialize, Serialize};
 
 use super::error::quoted;

@@ -2,9 +2,9 @@
 //!
 //! Must not know: the keyspace, how rows are found.
 
-use holdfast_aggregate::RowValue;
-use holdfast_index::QueryTimeout;
 use holdfast_resp::{Proto, Reply};
+use holdfast_search_aggregate::RowValue;
+use holdfast_search_index::QueryTimeout;
 use serde::{Deserialize, Serialize};
 
 use super::error::QueryError;

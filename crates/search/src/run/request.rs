@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_aggregate::{AggregateLimits, AggregateRows};
 use holdfast_engine::client::Client;
 use holdfast_engine::memory;
 use holdfast_engine::session::ServerError;
-use holdfast_index::{QueryDeadline, QueryTimeout, SearchStatistics};
 use holdfast_resp::{Proto, Reply};
+use holdfast_search_aggregate::{AggregateLimits, AggregateRows};
+use holdfast_search_index::{QueryDeadline, QueryTimeout, SearchStatistics};
 use serde::{Deserialize, Serialize};
 
 use super::aggregate::{Aggregation, AggregationPart, write_rows};

@@ -4,8 +4,8 @@
 
 use std::cmp::Ordering;
 
-use holdfast_aggregate::RowValue;
-use holdfast_index::compare_keys;
+use holdfast_search_aggregate::RowValue;
+use holdfast_search_index::compare_keys;
 use serde::{Deserialize, Serialize};
 
 use super::error::QueryError;

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use holdfast_index::QueryDeadline;
-use holdfast_query::matching::edit_distance;
-use holdfast_query::tree::{QueryNode, TermMatcher};
 use holdfast_resp::{Proto, Reply};
+use holdfast_search_index::QueryDeadline;
+use holdfast_search_query::matching::edit_distance;
+use holdfast_search_query::tree::{QueryNode, TermMatcher};
 use serde::{Deserialize, Serialize};
 
 use super::arguments::SharedArguments;

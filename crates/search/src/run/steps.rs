@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_aggregate::{
+use holdfast_search_aggregate::{
     AggregatePipeline, PipelineBuilder, PipelineInput, PipelineRow, PipelineRun, PipelineScope, RowValue,
 };
 

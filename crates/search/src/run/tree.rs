@@ -2,7 +2,7 @@
 //!
 //! Must not know: commands, indexes.
 
-use holdfast_query::tree::{ParsedQuery, QueryNode, TermMatcher, TextFields};
+use holdfast_search_query::tree::{ParsedQuery, QueryNode, TermMatcher, TextFields};
 
 /// Returns the nodes of a query with their depths. A node precedes its children.
 pub(super) fn nodes(query: &ParsedQuery) -> impl Iterator<Item = (usize, &QueryNode)> {

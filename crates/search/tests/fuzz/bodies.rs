@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, LazyLock};
 
-use holdfast_index::SearchIndex;
-use holdfast_query::schema::IndexDefinition;
-use holdfast_query::synonyms::Synonyms;
 use holdfast_search::{QueryCommand, QueryEnvironment, QuerySettings};
+use holdfast_search_index::SearchIndex;
+use holdfast_search_query::schema::IndexDefinition;
+use holdfast_search_query::synonyms::Synonyms;
 
 const COMMANDS: [&str; 5] = [
     "ft.search",

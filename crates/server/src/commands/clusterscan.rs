@@ -19,6 +19,8 @@
 
 use std::sync::{Arc, OnceLock};
 
+use holdfast_cluster_state::SLOTS;
+use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_commands::{ScanOptions, flags};
@@ -27,8 +29,6 @@ use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Keyspace, Locked};
 use holdfast_storage::slot::key_slot;
-use holdfast_topology::SLOTS;
-use holdfast_topology::state::{Route, View};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;

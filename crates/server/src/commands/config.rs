@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_acl::Account;
+use holdfast_base_os::logging;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -12,7 +13,6 @@ use holdfast_config::{Param, SetError, UserLine};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
 use holdfast_persistence::encryption;
-use holdfast_process::logging;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, agreed, help};
 use crate::commands::Action;
@@ -224,7 +224,7 @@ pub(super) fn can_fail(param: Param) -> bool {
     matches!(
         param,
         Appendonly | Bind | Dir | EncryptionKeyFile | Maxclients | OomScoreAdj | OomScoreAdjValues | Port
-    ) || holdfast_wire::tls::is_tls_param(param)
+    ) || holdfast_base_net::tls::is_tls_param(param)
 }
 
 /// Applies the changed directives whose effects can fail. For example, `appendonly yes` may fail to start the AOF. If
@@ -246,7 +246,7 @@ fn apply_fallible(
             Param::EncryptionKeyFile => {
                 encryption::read_keys(&server.persistence).map_err(|e| (param, e.to_string()))?
             }
-            tls if holdfast_wire::tls::is_tls_param(tls) => {
+            tls if holdfast_base_net::tls::is_tls_param(tls) => {
                 server
                     .engine
                     .tls

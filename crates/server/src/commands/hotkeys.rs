@@ -2,6 +2,7 @@
 
 mod options;
 
+use holdfast_cluster_state::SLOTS;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -9,7 +10,6 @@ use holdfast_engine::observe::cpu_ms;
 use holdfast_engine::observe::hot_keys::{Report, Request};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
-use holdfast_topology::SLOTS;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;

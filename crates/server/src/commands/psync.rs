@@ -1,7 +1,7 @@
 //! PSYNC, SYNC, REPLCONF: the commands that a replica sends to its primary. Based on
 //! <https://redis.io/docs/latest/operate/oss_and_stack/management/replication/> and the replies of 7.0.15.
 //!
-//! The rules are in [`holdfast_log`] and the implementation is in [`holdfast_replication::primary`].
+//! The rules are in [`holdfast_replication_log`] and the implementation is in [`holdfast_replication::primary`].
 
 use std::sync::Arc;
 
@@ -13,9 +13,11 @@ use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
-use holdfast_log::{Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset};
 use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
 use holdfast_replication::replica;
+use holdfast_replication_log::{
+    Introduction, PsyncRequest, ReplId, ReplconfOutcome, SnapshotContent, to_psync_offset,
+};
 use holdfast_resp::parse_i64;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};

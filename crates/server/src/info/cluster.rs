@@ -1,9 +1,9 @@
 //! The `# Cluster` section of INFO, and the fields of CLUSTER INFO.
 
 use holdfast_cluster::{Cluster, in_sync, stall};
+use holdfast_cluster_state::placement::single_points_of_failure;
+use holdfast_cluster_state::state::View;
 use holdfast_config::Config;
-use holdfast_topology::placement::single_points_of_failure;
-use holdfast_topology::state::View;
 
 use super::row::InfoUnit::{Flag, Milliseconds, Number};
 use super::row::{InfoLine, InfoLines, counter, gauge, text};

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use holdfast_base_net::certificate;
+use holdfast_base_net::stream::ClientStream;
 use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
@@ -27,8 +29,6 @@ use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
 use holdfast_replication::primary::Attachment;
 use holdfast_replication::primary::link::ReplicaLink;
-use holdfast_wire::certificate;
-use holdfast_wire::stream::ClientStream;
 use tokio::io::ReadBuf;
 
 use crate::net::output::Output;

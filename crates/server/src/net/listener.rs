@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use holdfast_acl::Account;
 use holdfast_admin::HttpPeer;
+use holdfast_base_net::stream::ClientStream;
 use holdfast_config::Param;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
-use holdfast_wire::stream::ClientStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, UnixListener};
 
@@ -41,7 +41,7 @@ async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
         Accepted::Tls(stream, peer) => Box::pin(perform_handshake(&server, stream, peer))
             .await
             .inspect_err(|error| {
-                let cause = holdfast_wire::tls::explain(error);
+                let cause = holdfast_base_net::tls::explain(error);
                 tracing::warn!(
                     "Error accepting a client connection: TLS handshake failed: {cause} (addr={peer})"
                 );
@@ -138,7 +138,7 @@ fn enter(
         .config
         .flag(Param::ClusterAnnounceClientExternalOnly)
     {
-        let is_local = unix || client.addr.parse().is_ok_and(holdfast_wire::subnet::is_local);
+        let is_local = unix || client.addr.parse().is_ok_and(holdfast_base_net::subnet::is_local);
         client.set_flag(flag::LOCAL_SUBNET, is_local);
     }
     server.engine.apply_output_limit(&client);

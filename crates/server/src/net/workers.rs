@@ -6,10 +6,10 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
+use holdfast_base_threads::event_loop::EventLoop;
+use holdfast_base_threads::pool::{LoopPool, PoolOptions};
 use holdfast_engine::rows::STANDBY_THREADS;
 use holdfast_engine::worker::Worker;
-use holdfast_threads::event_loop::EventLoop;
-use holdfast_threads::pool::{LoopPool, PoolOptions};
 
 use crate::net::connection;
 use crate::panic_report::AbortOnPanic;
@@ -58,7 +58,7 @@ pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
 /// Starts event loop number `lane`.
 fn start_loop(server: &Arc<Server>, pool: &Arc<LoopPool>, lane: usize) -> io::Result<Arc<EventLoop>> {
     let (engine, server) = (Arc::clone(&server.engine), Arc::clone(server));
-    let runtime = holdfast_threads::runtime_with(move || connection::before_sleep(&server, lane))
+    let runtime = holdfast_base_threads::runtime_with(move || connection::before_sleep(&server, lane))
         .enable_all()
         .build()?;
     let event_loop = EventLoop::new(runtime);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use holdfast_config::{Appendfsync, Param};
 use holdfast_engine::role::RoleOwner;
 use holdfast_engine::session::Session;
-use holdfast_files::fs::{FailingFs, Fs, InjectedFault, MemoryFs, Survives};
 use holdfast_persistence::aof::{load, *};
 use holdfast_persistence::snapshots::Purpose;
+use holdfast_persistence_files::fs::{FailingFs, Fs, InjectedFault, MemoryFs, Survives};
 use holdfast_storage::keyspace::ShardSet;
 
 use crate::tests::ServerFixture;

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_cluster as cluster;
 use holdfast_cluster::testing::{Agreed, ENDLESS_LEASE};
+use holdfast_cluster_state::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
+use holdfast_cluster_state::{NodeGroupId, NodeId, SlotSet};
 use holdfast_config::Param;
 use holdfast_replication::ConfiguredRole;
-use holdfast_topology::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
-use holdfast_topology::{NodeGroupId, NodeId, SlotSet};
 
 use super::*;
 
@@ -55,8 +55,8 @@ impl Node {
         let lease = Arc::new(AtomicU64::new(ENDLESS_LEASE));
         let mut behind = Arc::default();
         let fixture = ServerFixture::with(&["--cluster-enabled", "yes"], |server| {
-            let state = holdfast_topology::state::ClusterState::founded(
-                holdfast_topology::ClusterId::from_bytes([9; 20]),
+            let state = holdfast_cluster_state::state::ClusterState::founded(
+                holdfast_cluster_state::ClusterId::from_bytes([9; 20]),
                 newcomer(1, SlotSet::from_ranges([(8192, 16_383)]).expect("a range")),
             );
             let plane = Agreed::new(name(1), state.expect("a first node"), Arc::clone(&lease));

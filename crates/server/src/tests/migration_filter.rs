@@ -1,8 +1,8 @@
 //! Tests the filter that extracts the commands for migrating slots from the log.
 
 use holdfast_cluster::migration::filter::{NoPart, SlotFilter};
+use holdfast_cluster_state::SlotSet;
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, encode_command};
-use holdfast_topology::SlotSet;
 use proptest::prelude::*;
 
 /// Creates a filter for slot 15495, the slot of `{a}`. `{b}` is in slot 3300.

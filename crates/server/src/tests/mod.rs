@@ -31,8 +31,8 @@ use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::throttle::Cause;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{blocking, execute};
-use holdfast_files::fs::MemoryFs;
 use holdfast_persistence::testing::disk;
+use holdfast_persistence_files::fs::MemoryFs;
 use holdfast_resp::encode_command;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::evict::EvictionPolicy;
@@ -76,7 +76,7 @@ impl ServerFixture {
     }
 
     /// Creates a fixture whose server stores its files in `fs`.
-    pub fn with_files(fs: Arc<dyn holdfast_files::fs::Fs>, more: &[&str]) -> Self {
+    pub fn with_files(fs: Arc<dyn holdfast_persistence_files::fs::Fs>, more: &[&str]) -> Self {
         let mut words: Vec<std::ffi::OsString> = ["--save", ""].map(Into::into).to_vec();
         words.extend(more.iter().map(Into::into));
         let Invocation::Run { config } =
@@ -93,7 +93,7 @@ impl ServerFixture {
             w: Worker::new(Arc::clone(&server.engine), 0),
             server,
             garbage,
-            runtime: holdfast_threads::runtime()
+            runtime: holdfast_base_threads::runtime()
                 .enable_all()
                 .build()
                 .expect("a runtime"),

@@ -1,4 +1,4 @@
-//! Tests row loading and cursors in FT.AGGREGATE. The pipeline steps are tested in the `aggregate` crate.
+//! Tests row loading and cursors in FT.AGGREGATE. The pipeline steps are tested in the `search-aggregate` crate.
 
 use anyhow::{Context, Result};
 use holdfast_tests::client::Client;

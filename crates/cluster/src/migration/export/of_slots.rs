@@ -2,11 +2,11 @@
 //!
 //! Must not know: how commands are encoded, where they are sent.
 
-use holdfast_files::aof::Commands;
+use holdfast_cluster_state::SlotSet;
+use holdfast_persistence_files::aof::Commands;
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::snapshot::{Element, KeyMeta, SnapshotSink};
 use holdfast_storage::value::{Kind, ValueRef};
-use holdfast_topology::SlotSet;
 
 /// A snapshot sink that writes only the keys in the given slots.
 pub(super) struct OfSlots<'a> {

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster_state::state::Migration;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::slot_pause::{SlotPause, SlotPauseGuard};
-use holdfast_topology::state::Migration;
 
 use super::super::Migrations;
 

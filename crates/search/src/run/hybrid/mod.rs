@@ -8,10 +8,10 @@ mod options;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use holdfast_aggregate::{AggregateLimits, AggregateRows, RowValue};
-use holdfast_index::SearchPlan;
-use holdfast_query::schema::DistanceMetric;
 use holdfast_resp::Reply;
+use holdfast_search_aggregate::{AggregateLimits, AggregateRows, RowValue};
+use holdfast_search_index::SearchPlan;
+use holdfast_search_query::schema::DistanceMetric;
 use serde::{Deserialize, Serialize};
 
 use super::error::QueryError;

@@ -2,9 +2,9 @@
 //!
 //! Must not know: the keyspace, replies.
 
-use holdfast_index::{HitOrder, SearchPlan};
-use holdfast_query::schema::{DistanceMetric, SchemaFieldKind};
-use holdfast_query::tree::{KnnClause, QueryNode, VectorRangeClause};
+use holdfast_search_index::{HitOrder, SearchPlan};
+use holdfast_search_query::schema::{DistanceMetric, SchemaFieldKind};
+use holdfast_search_query::tree::{KnnClause, QueryNode, VectorRangeClause};
 
 use super::{HybridSearch, ScoreFusion};
 use crate::run::arguments::SharedArguments;

@@ -4,10 +4,10 @@
 
 use std::collections::HashSet;
 
-use holdfast_aggregate::RowValue;
-use holdfast_query::highlight::{HighlightTags, Highlighter, MAX_MARKUP_BYTES, SummaryOptions};
-use holdfast_query::schema::{FieldId, SchemaFieldKind};
-use holdfast_query::tree::ParsedQuery;
+use holdfast_search_aggregate::RowValue;
+use holdfast_search_query::highlight::{HighlightTags, Highlighter, MAX_MARKUP_BYTES, SummaryOptions};
+use holdfast_search_query::schema::{FieldId, SchemaFieldKind};
+use holdfast_search_query::tree::ParsedQuery;
 
 use crate::run::arguments::QueryEnvironment;
 use crate::run::error::QueryError;

@@ -8,7 +8,7 @@ mod reply;
 
 use std::time::Instant;
 
-use holdfast_index::{HitOrder, SearchHit, SearchPlan};
+use holdfast_search_index::{HitOrder, SearchHit, SearchPlan};
 
 use super::error::QueryError;
 use super::layout::LoadLayout;

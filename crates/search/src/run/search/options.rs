@@ -5,8 +5,8 @@
 use std::collections::HashSet;
 use std::ops::Bound;
 
-use holdfast_index::{HitOrder, SearchPlan};
-use holdfast_query::tree::QueryNode;
+use holdfast_search_index::{HitOrder, SearchPlan};
+use holdfast_search_query::tree::QueryNode;
 use holdfast_storage::geo::{DistanceUnit, Point};
 use holdfast_storage::numeric::parse_f64;
 

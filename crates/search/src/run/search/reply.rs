@@ -2,8 +2,8 @@
 //!
 //! Must not know: the keyspace, how rows are found.
 
-use holdfast_aggregate::RowValue;
 use holdfast_resp::{Proto, Reply};
+use holdfast_search_aggregate::RowValue;
 use holdfast_storage::numeric::push_f64_17g;
 
 use super::DocumentSearch;

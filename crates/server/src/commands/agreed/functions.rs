@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use holdfast_cluster::wide::adopt;
 use holdfast_cluster::wide::functions::LibrarySync;
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::scripting::libraries::{AddError, Library};
-use holdfast_topology::state::ClusterEntry;
 
 use super::{Answer, later, propose};
 use crate::commands::{Call, ServerResult};

@@ -19,10 +19,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use holdfast_cluster::react;
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::blocking;
 use holdfast_engine::worker::{Source, Worker};
 use holdfast_resp::Reply;
-use holdfast_topology::state::ClusterEntry;
 
 use super::{Call, ServerError, ServerResult};
 use crate::server::Server;
@@ -72,7 +72,7 @@ where
     let work: Work = Box::pin(work);
     let serialized_work = serialized_work(Arc::clone(&server), client.id, work);
     let (job, blocked) = call.wait_for_job();
-    holdfast_threads::event_loop::spawn(async move {
+    holdfast_base_threads::event_loop::spawn(async move {
         let (outcome, ends) = serialized_work.await;
         let mut reply = Reply::new(Vec::new(), job.proto);
         write(&mut reply, outcome);
@@ -132,7 +132,7 @@ pub(super) async fn follow(server: &Server) {
     let Some(cluster) = server.cluster.get().cloned() else {
         return;
     };
-    let followed = holdfast_threads::blocking(move || react::on_view_change(&cluster)).await;
+    let followed = holdfast_base_threads::blocking(move || react::on_view_change(&cluster)).await;
     if let Err(error) = followed {
         tracing::error!("Failed to apply the cluster state: {error}");
     }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::wide::settings;
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, SetError};
 use holdfast_engine::routing::plane::PlaneError;
-use holdfast_topology::state::ClusterEntry;
 
 use super::{Answer, Outcome, follow, later, users};
 use crate::commands::{Call, ServerError, ServerResult, config};

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use holdfast_acl::{Account, User};
+use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::acl::{self, defaults};
-use holdfast_topology::state::ClusterEntry;
 
 use super::{Answer, Outcome, later, propose};
 use crate::commands::{Call, ServerResult};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{Cluster, failover, react};
+use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
+use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
-use holdfast_topology::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
-use holdfast_topology::{NodeGroupId, NodeId, SLOTS, SlotSet};
 
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};
@@ -538,7 +538,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// from its primary.
 async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     let following = Arc::clone(cluster);
-    let followed = holdfast_threads::blocking(move || react::on_view_change(&following)).await;
+    let followed = holdfast_base_threads::blocking(move || react::on_view_change(&following)).await;
     followed.map_err(|error| PlaneError::Failed(error.to_string()))?;
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     while cluster.is_flush_pending() {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster::Cluster;
+use holdfast_cluster_state::state::View;
 use holdfast_commands::args::Args;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::routing::endpoint::ClientNetwork;
@@ -16,7 +17,6 @@ use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
-use holdfast_topology::state::View;
 
 use super::super::{Call, ServerError, ServerResult};
 use super::{admin, keys, migration, setslot, show};

@@ -1,13 +1,13 @@
 //! The subcommands for keys and per-slot statistics: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, FLUSHSLOT, SLOT-STATS.
 
 use holdfast_cluster::{slots, strays};
+use holdfast_cluster_state::SLOTS;
+use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_config::Param;
 use holdfast_engine::READONLY;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
-use holdfast_topology::SLOTS;
-use holdfast_topology::state::Route;
 
 use super::super::{Call, ServerError, ServerResult, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};

@@ -12,12 +12,12 @@ pub use report::get_slot_migrations;
 use std::sync::Arc;
 
 use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
+use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
+use holdfast_cluster_state::{MigrationId, NodeId, SlotSet};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
-use holdfast_topology::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
-use holdfast_topology::{MigrationId, NodeId, SlotSet};
 use rand::Rng;
 
 use super::super::{ServerCommand, ServerError};
@@ -131,7 +131,7 @@ fn error(text: impl std::fmt::Display) -> ServerError {
 
 fn number(word: &[u8]) -> Result<u16, ServerError> {
     let slot = parse_i64(word).and_then(|slot| u16::try_from(slot).ok());
-    slot.filter(|slot| *slot < holdfast_topology::SLOTS)
+    slot.filter(|slot| *slot < holdfast_cluster_state::SLOTS)
         .ok_or_else(|| ServerError::new("ERR Invalid or out of range slot"))
 }
 

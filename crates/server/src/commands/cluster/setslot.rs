@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::{react, slots};
+use holdfast_cluster_state::state::{ClusterEntry, Fence};
+use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_engine::routing::plane::PlaneError;
-use holdfast_topology::state::{ClusterEntry, Fence};
-use holdfast_topology::{NodeId, SlotSet};
 
 use super::super::ServerError;
 use super::admin::{Outcome, agree, error, propose, slot, text};
@@ -51,7 +51,7 @@ fn with_timeout(reply: ClusterReply, timeout_ms: u64) -> ClusterReply {
     match reply {
         ClusterReply::Later(commit) if timeout_ms > 0 => ClusterReply::Later(Box::pin(async move {
             let (sender, result) = tokio::sync::oneshot::channel();
-            holdfast_threads::event_loop::spawn(async move { drop(sender.send(commit.await)) });
+            holdfast_base_threads::event_loop::spawn(async move { drop(sender.send(commit.await)) });
             match tokio::time::timeout(Duration::from_millis(timeout_ms), result).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) | Err(_) => Err(PlaneError::Unknown("the timeout has expired".to_owned())),

@@ -4,6 +4,8 @@
 //! Must not know: why the keys are here.
 
 use holdfast_cluster::strays;
+use holdfast_cluster_state::SlotSet;
+use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -11,8 +13,6 @@ use holdfast_engine::READONLY;
 use holdfast_engine::apply::Source;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
-use holdfast_topology::SlotSet;
-use holdfast_topology::state::Route;
 
 use super::admin::{error, expand_ranges};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};

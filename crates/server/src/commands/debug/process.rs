@@ -161,7 +161,7 @@ pub(super) fn change_repl_id(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResu
 // ---- deliberate crashes ----
 
 fn end(how: &str) -> ! {
-    holdfast_process::bug_report::crash(&format!("Terminating the process, as requested by DEBUG {how}"))
+    holdfast_base_os::bug_report::crash(&format!("Terminating the process, as requested by DEBUG {how}"))
 }
 
 pub(super) fn assert(_: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {

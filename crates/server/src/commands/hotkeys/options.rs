@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use holdfast_cluster_state::SLOTS;
 use holdfast_commands::args::{ArgCursor, Args};
 use holdfast_commands::error::CmdError;
 use holdfast_engine::observe::hot_keys::{MAX_REQUESTED_KEYS, Request};
-use holdfast_topology::SLOTS;
 
 /// Default number of keys reported per metric.
 const DEFAULT_COUNT: u64 = 10;

@@ -15,7 +15,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::OptionFuture;
+use holdfast_base_net::bind;
 use holdfast_cluster::KeyMoves;
+use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -29,8 +31,6 @@ use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
 use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
-use holdfast_topology::state::Route;
-use holdfast_wire::bind;
 use rustls::ClientConfig;
 
 use self::target::{Address, DumpedKey, MigrateTarget, TargetError};
@@ -359,8 +359,8 @@ fn migrate_blocking(plan: &MigrateRequest, locked: &mut Locked<'_>, w: &mut Work
 fn send_blocking(plan: &MigrateRequest, dumps: &[DumpedKey]) -> Result<Sent, ServerError> {
     let failed = |_| ServerError::new("ERR no thread could be started");
     std::thread::scope(|scope| {
-        let thread = holdfast_threads::spawn_scoped(scope, "migrate", || {
-            let runtime = holdfast_threads::runtime().enable_all().build()?;
+        let thread = holdfast_base_threads::spawn_scoped(scope, "migrate", || {
+            let runtime = holdfast_base_threads::runtime().enable_all().build()?;
             Ok(runtime.block_on(async {
                 match MigrateTarget::open(&plan.address).await {
                     Ok(mut target) => send(&mut target, dumps, plan.replace).await,

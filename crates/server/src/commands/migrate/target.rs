@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use holdfast_base_net::outbound::{AsyncPeerStream, PeerConnectError};
 use holdfast_rdb::RdbFormat;
 use holdfast_resp::encode_command;
-use holdfast_wire::outbound::{AsyncPeerStream, PeerConnectError};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 

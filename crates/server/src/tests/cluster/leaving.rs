@@ -3,6 +3,7 @@
 use std::thread;
 
 use holdfast_cluster::in_sync;
+use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::execute::Caller;
@@ -10,7 +11,6 @@ use holdfast_engine::registry::Run;
 use holdfast_engine::routing::slot_pause::SlotPause;
 use holdfast_engine::worker::Source;
 use holdfast_resp::OwnedFrame;
-use holdfast_topology::MigrationId;
 
 use super::*;
 

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing, table};
+use holdfast_cluster_state::SlotSet;
+use holdfast_cluster_state::state::MigrationPhase;
 use holdfast_resp::Reply;
-use holdfast_topology::SlotSet;
-use holdfast_topology::state::MigrationPhase;
 
 use super::{ClusterCall, ClusterReply, Outcome, named};
 
@@ -107,7 +107,7 @@ fn ranges(slots: &SlotSet) -> String {
     text.join(" ")
 }
 
-fn primary(ask: &ClusterCall<'_, '_>, node_group: holdfast_topology::NodeGroupId) -> String {
+fn primary(ask: &ClusterCall<'_, '_>, node_group: holdfast_cluster_state::NodeGroupId) -> String {
     let node_group = ask.view.state.node_groups.get(&node_group);
     node_group
         .map(|node_group| node_group.primary.to_string())

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster::migration::import;
 use holdfast_cluster::{in_sync, strays};
+use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
-use holdfast_topology::MigrationId;
 
 use super::super::off;
 use super::error;

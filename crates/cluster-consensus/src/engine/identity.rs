@@ -1,0 +1,401 @@
+//! Tells a node apart from copies of its directory (ADR 0051).
+//!
+//! Each start creates a *process* with a random ID. The leader accepts one process per member:
+//!
+//! ```text
+//! the restart counter was used before          the files are old: the process must raise its counter
+//! same address and same log file               a restart: accepted at once
+//! otherwise, the known process is silent       a move or a restore: accepted after one lease
+//! otherwise, the known process keeps running   a copy: refused
+//! ```
+//!
+//! A new leader knows no process yet, and neither do the voters that elect it. They ignore a process that may be a copy
+//! until its original has had time to make itself heard.
+//!
+//! An old copy of the log lacks entries and votes that other nodes rely on. A node whose log file is a copy therefore
+//! *abstains* from elections until it has caught up with a leader, or knows the logs of all other voters. The node
+//! recognizes a copy by the file's ID, or learns from another node that its log was once longer.
+//!
+//! Must not know: leases, data.
+
+use std::collections::BTreeMap;
+
+use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Endpoint, Node};
+use holdfast_cluster_state::{BusAddress, RaftId};
+
+use super::proposals::incarnation_of;
+use super::{ConsensusEngine, ConsensusEvent, HaltReason};
+use crate::codec::{self, Malformed};
+use crate::proto::{self, envelope::Payload};
+
+/// Interval at which a node reports that it abstains, in ticks.
+const ABSTENTION_REPORT_TICKS: u64 = 80;
+
+/// The identity of this process.
+#[derive(Debug)]
+pub(super) struct Identity {
+    pub(super) process: u64,
+    /// True once a leader has accepted this process.
+    pub(super) is_confirmed: bool,
+    /// Identifies the log file in use. It differs from `NodeMetadata::file_id` if the file is a copy that may still lack
+    /// entries.
+    file_id: u64,
+    /// While the file is such a copy: the term and index of the last log entry of each voter that has reported them.
+    logs: BTreeMap<RaftId, (u64, u64)>,
+    /// Time of the last message from each member's original process, on the `patient` clock.
+    originals: BTreeMap<RaftId, u64>,
+    /// The highest committed index that each voter is known to have had on disk.
+    stored: BTreeMap<RaftId, u64>,
+}
+
+/// The leader's record of the process that it accepts as a member.
+#[derive(Debug)]
+pub(super) struct AcceptedProcess {
+    process: proto::Process,
+    pub(super) feature_level: u32,
+    /// Index of the last log entry when the process was accepted. Earlier processes have proposed nothing after it.
+    pub(super) accepted_index: u64,
+    /// Time of the last message, on the `patient` clock.
+    last_contact: u64,
+    /// Another process that claims to be the member: its ID, its address, and the time of its first message on the
+    /// `eager` clock.
+    rival: Option<(u64, BusAddress, u64)>,
+}
+
+impl Identity {
+    pub(super) fn new(process: u64, file_id: u64) -> Self {
+        Self {
+            process,
+            is_confirmed: false,
+            file_id,
+            logs: BTreeMap::new(),
+            originals: BTreeMap::new(),
+            stored: BTreeMap::new(),
+        }
+    }
+
+    /// Forgets a node that has left the cluster.
+    pub(super) fn forget(&mut self, member: RaftId) {
+        self.originals.remove(&member);
+        self.stored.remove(&member);
+    }
+}
+
+/// Returns the highest restart counter of a member that the state records, or 0 if there is none.
+fn used_restart_counter(state: &ClusterState, node: &Node) -> u64 {
+    let led = state
+        .node_group_of(node.id)
+        .filter(|group| group.primary == node.id);
+    let proposed = state
+        .windows
+        .get(&node.raft_id)
+        .map(|window| incarnation_of(window.last));
+    proposed.max(led.map(|group| group.incarnation)).unwrap_or(0)
+}
+
+/// Returns `true` if every future leader can tell the process with the restart counter `boot` from earlier processes.
+pub(super) fn is_on_record(state: &ClusterState, node: &Node, boot: u64) -> bool {
+    boot == 1 || state.nodes.len() == 1 || used_restart_counter(state, node) >= boot
+}
+
+impl ConsensusEngine {
+    /// Describes this process for an outgoing message.
+    pub(super) fn own_process(&self) -> proto::Process {
+        proto::Process {
+            id: self.identity.process,
+            boot: self.meta.boot,
+            is_unconfirmed: !self.identity.is_confirmed,
+            has_copied_log: self.has_copied_log(),
+            last_index: self.raft.raft.raft_log.last_index(),
+        }
+    }
+
+    /// Returns `true` if the sender may be a copy of a running node. Its address and its votes must then be ignored. The
+    /// doubt ends if no leader and no original is heard for a while, because the nodes may have moved or been restored.
+    pub(super) fn may_be_copy(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+        let (process, now) = (envelope.process.unwrap_or_default(), self.clock.patient);
+        let Some(node) = self.member(envelope.from) else {
+            return false;
+        };
+        let is_restart = !process.has_copied_log && BusAddress::from(&node.endpoint) == at.into();
+        let is_replaced = process.boot < used_restart_counter(&self.state, node);
+        if !is_replaced && (is_restart || !process.is_unconfirmed) {
+            self.identity.originals.insert(envelope.from, now);
+            return false;
+        }
+        // A node that has lost its leader turns to all voters well within the fence time.
+        let heard = self.identity.originals.get(&envelope.from).copied().unwrap_or(0);
+        now < heard.max(self.contact.last_contact) + self.timing.fence_ms
+    }
+
+    fn member(&self, raft_id: RaftId) -> Option<&Node> {
+        self.state.nodes.get(self.members.get(&raft_id)?)
+    }
+
+    /// Returns `false` if the message must be ignored, because its sender has an old log and does not know it yet.
+    pub(super) fn accepts_log(&mut self, envelope: &proto::Envelope, at: &Endpoint) -> bool {
+        let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
+        let is_old = |node| {
+            process.boot <= used_restart_counter(&self.state, node)
+                || self
+                    .identity
+                    .stored
+                    .get(&from)
+                    .is_some_and(|index| process.last_index < *index)
+        };
+        if !process.is_unconfirmed || process.has_copied_log || !self.member(from).is_some_and(is_old) {
+            return true;
+        }
+        let refusal = proto::Refusal {
+            process: process.id,
+            has_old_log: true,
+            ..proto::Refusal::default()
+        };
+        self.reply_at(from, at, Payload::Refusal(refusal));
+        false
+    }
+
+    /// Returns how much of the committed log each voter has acknowledged to this leader.
+    pub(super) fn stored_indexes(&self) -> Vec<proto::StoredIndex> {
+        let raft = &self.raft.raft;
+        let stored = self.state.voters().filter_map(|node| {
+            let index = raft.prs().get(node.raft_id)?.matched.min(raft.raft_log.committed);
+            Some(proto::StoredIndex {
+                voter: node.raft_id,
+                index,
+            })
+        });
+        stored.collect()
+    }
+
+    /// Remembers the result of a leader's [`ConsensusEngine::stored_indexes`].
+    pub(super) fn note_stored(&mut self, stored: &[proto::StoredIndex]) {
+        for stored in stored
+            .iter()
+            .filter(|stored| self.members.contains_key(&stored.voter))
+        {
+            let known = self.identity.stored.entry(stored.voter).or_default();
+            *known = stored.index.max(*known);
+        }
+    }
+
+    pub(super) fn tick_identity(&mut self) {
+        if self.ticks.is_multiple_of(ABSTENTION_REPORT_TICKS) && self.leader().is_none() && self.lacks_logs()
+        {
+            self.out.events.push(ConsensusEvent::Abstaining);
+        }
+        // Any proposal records the restart counter, which a restarted primary needs for its first lease.
+        let primary = self
+            .member(self.meta.raft_id)
+            .filter(|node| self.state.is_primary(node.id));
+        if primary.is_some_and(|node| !is_on_record(&self.state, node, self.meta.boot))
+            && self.proposals.len() == 0
+        {
+            self.proposals.add(None, ClusterEntry::Barrier, self.ticks);
+        }
+    }
+
+    /// Handles a message whose sender has this node's own Raft ID. If the sender is this process, the message went to an
+    /// address that this node has taken over from the intended recipient.
+    pub(super) fn handle_own_id(&mut self, process: proto::Process, at: &Endpoint) {
+        if process.id != self.identity.process && process.is_unconfirmed && self.identity.is_confirmed {
+            let known = self.state.nodes.get(&self.meta.node).map(|node| &node.endpoint);
+            let original = known.unwrap_or(&self.config.endpoint).clone();
+            self.refuse_copy(self.meta.raft_id, process.id, at.into(), &original);
+        }
+    }
+
+    /// Returns `false` if this node leads and must ignore the message, because it accepts another process as the sender.
+    pub(super) fn accepts_process(
+        &mut self,
+        envelope: &proto::Envelope,
+        at: &Endpoint,
+        may_be_copy: bool,
+    ) -> bool {
+        let (from, process) = (envelope.from, envelope.process.unwrap_or_default());
+        let Some(leadership) = self
+            .leadership
+            .as_mut()
+            .filter(|_| self.members.contains_key(&from))
+        else {
+            return true;
+        };
+        let now = self.clock.patient;
+        let may_serve = leadership.may_serve(from, now);
+        let newest = AcceptedProcess {
+            process,
+            feature_level: envelope.feature_level,
+            accepted_index: self.raft.raft.raft_log.last_index(),
+            last_contact: now,
+            rival: None,
+        };
+        let Some(known) = leadership.processes.get_mut(&from) else {
+            if !may_be_copy {
+                leadership.processes.insert(from, newest);
+            }
+            return !may_be_copy;
+        };
+        if known.process.id == process.id {
+            if process.boot < known.process.boot {
+                return false;
+            }
+            (known.process, known.last_contact) = (process, now);
+            // An echo of a later stamp proves that this process was running after its rival had started. The arrival of
+            // a message proves nothing, because the message may have been delayed.
+            let is_echo = envelope.echo_term == leadership.term;
+            if let Some((rival, to, _)) = known
+                .rival
+                .take_if(|(_, _, since)| is_echo && envelope.echo > *since)
+            {
+                self.refuse_copy(from, rival, to, at);
+            }
+            return true;
+        }
+        if process.boot <= known.process.boot {
+            let refusal = proto::Refusal {
+                process: process.id,
+                min_boot: known.process.boot.saturating_add(1),
+                ..proto::Refusal::default()
+            };
+            self.reply_at(from, at, Payload::Refusal(refusal));
+            return false;
+        }
+        let is_same_address = self.learned.get(&from).map(BusAddress::from) == Some(at.into());
+        let is_restart = is_same_address && !process.has_copied_log;
+        let is_silent = now.saturating_sub(known.last_contact) >= self.timing.lease_over_ms;
+        if !is_restart && (!is_silent || may_serve) {
+            known
+                .rival
+                .get_or_insert((process.id, at.into(), self.clock.eager));
+            return false;
+        }
+        leadership.processes.insert(from, newest);
+        // The new process may lack entries that the previous one has acknowledged. Raft never expects that.
+        let next_index = self.raft.raft.raft_log.last_index() + 1;
+        if let Some(progress) = self.raft.raft.mut_prs().get_mut(from) {
+            progress.become_probe();
+            (progress.matched, progress.next_idx) = (0, next_index);
+        }
+        true
+    }
+
+    /// Returns the ID of the process that sent a status, or `None` if the cluster state shows that the node has used the
+    /// same restart counter before. The leader would then mistake the process for an earlier one that had more data.
+    pub(super) fn check_restart_counter(&mut self, from: RaftId) -> Option<u64> {
+        let process = match from == self.meta.raft_id {
+            true => self.own_process(),
+            false => self.leadership.as_ref()?.processes.get(&from)?.process,
+        };
+        let used = used_restart_counter(&self.state, self.member(from)?);
+        if process.boot > used || (process.boot == used && !process.is_unconfirmed) {
+            return Some(process.id);
+        }
+        let refusal = proto::Refusal {
+            process: process.id,
+            min_boot: used.saturating_add(1),
+            // The status may have been delayed, and the process may have used its own counter in the meantime.
+            only_if_unconfirmed: process.boot == used,
+            ..proto::Refusal::default()
+        };
+        match from == self.meta.raft_id {
+            true => self.raise_restart_counter(refusal.min_boot),
+            false => self.send(from, Payload::Refusal(refusal)),
+        }
+        None
+    }
+
+    fn refuse_copy(&mut self, member: RaftId, process: u64, to: BusAddress, original: &Endpoint) {
+        self.out.events.push(ConsensusEvent::Excluded(format!(
+            "The process with the bus address {}:{} was started from a copy of the directory of the running node at {}:{}",
+            to.host, to.port, original.ip, original.port
+        )));
+        let refusal = proto::Refusal {
+            process,
+            original: Some(codec::encode_endpoint(original)),
+            ..proto::Refusal::default()
+        };
+        self.send_address(member, to, Payload::Refusal(refusal));
+    }
+
+    pub(super) fn handle_refusal(&mut self, refusal: &proto::Refusal) -> Result<(), Malformed> {
+        if refusal.process != self.identity.process {
+            return Ok(());
+        }
+        if refusal.original.is_some() {
+            let original = codec::decode_endpoint(refusal.original.as_ref())?;
+            self.halt(HaltReason::Copy(format!("{}:{}", original.ip, original.port)));
+        } else if refusal.has_old_log {
+            // A confirmed process has received the answer to a delayed message.
+            if !self.identity.is_confirmed && !self.has_copied_log() {
+                self.meta.file_id = !self.identity.file_id;
+                self.persist_meta(false);
+                self.out.events.push(ConsensusEvent::Restored);
+            }
+        } else if refusal.min_boot > u32::MAX.into() {
+            return Err(Malformed("restart counter"));
+        } else if refusal.min_boot > self.meta.boot
+            && !(refusal.only_if_unconfirmed && self.identity.is_confirmed)
+        {
+            self.raise_restart_counter(refusal.min_boot);
+        }
+        Ok(())
+    }
+
+    /// Continues as if the node had just restarted for the `boot`-th time.
+    fn raise_restart_counter(&mut self, boot: u64) {
+        if std::mem::take(&mut self.identity.is_confirmed) {
+            self.proposals.abandon(&mut self.out);
+        }
+        self.proposals.renumber(boot);
+        self.serving.drop_lease();
+        self.meta.boot = boot;
+        self.persist_meta(false);
+        self.status_due = true;
+        self.out.events.push(ConsensusEvent::Restored);
+    }
+
+    /// Records that a leader with a valid lease has answered a status of this process. `applied` is the leader's index.
+    pub(super) fn confirm(&mut self, applied: u64) {
+        if !std::mem::replace(&mut self.identity.is_confirmed, true) {
+            self.out.events.push(ConsensusEvent::Confirmed);
+        }
+        if self.has_copied_log() && self.state.index >= applied {
+            self.meta.file_id = self.identity.file_id;
+            self.identity.logs.clear();
+            self.persist_meta(false);
+        }
+    }
+
+    fn has_copied_log(&self) -> bool {
+        self.meta.file_id != self.identity.file_id
+    }
+
+    /// Remembers the log of a voter that has no leader.
+    pub(super) fn note_log(&mut self, from: RaftId, status: &proto::Status) {
+        if self.has_copied_log() && self.state.node_of_raft(from).is_some() {
+            self.identity
+                .logs
+                .insert(from, (status.last_term, status.last_index));
+        }
+    }
+
+    /// Returns `true` if this node abstains from all elections, because it does not know the log of some voter.
+    pub(super) fn lacks_logs(&self) -> bool {
+        self.abstains((u64::MAX, u64::MAX))
+    }
+
+    /// Returns `true` if this node must not help to elect a candidate whose log ends with the given term and index.
+    ///
+    /// Every entry that a copy has lost is in the log of another voter, so the newest of their logs is complete. If a
+    /// voter never returns, an operator must end the wait (see `recovery`).
+    pub(super) fn abstains(&self, log: (u64, u64)) -> bool {
+        let mut others = self.state.voters().filter(|node| node.id != self.meta.node);
+        self.has_copied_log()
+            && others.any(|node| {
+                self.identity
+                    .logs
+                    .get(&node.raft_id)
+                    .is_none_or(|other| *other > log)
+            })
+    }
+}

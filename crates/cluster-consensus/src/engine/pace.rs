@@ -1,0 +1,173 @@
+//! Adapts the failover time, and with it all leases and election timeouts, to round trips and stalls (ADR 0051).
+//!
+//! Every node measures how long its lease had to last until the next one arrived. The leader also measures this for its
+//! own lease. It chooses a failover time that suits itself and all primaries, and announces it in every message. Without
+//! a leader, a node lengthens its timeouts when elections keep failing.
+//!
+//! Must not know: why a longer lease is safe (see `fence`).
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+
+use super::{ConsensusEngine, ConsensusEvent, timing};
+use crate::proto;
+
+/// Length of a measuring period, in ticks. Only the worst delay of each period counts, because one stall delays many
+/// messages.
+const PERIOD_TICKS: u64 = 10;
+/// Number of periods that are remembered.
+const REMEMBERED_PERIODS: usize = 120;
+/// A delay counts only if it occurred in `MIN_PERIODS` of `WINDOW_PERIODS` consecutive periods. An outage affects one or
+/// two periods however long it lasts, so outages that are seconds apart do not slow later failovers.
+const MIN_PERIODS: usize = 4;
+const WINDOW_PERIODS: usize = 16;
+/// Interval at which the leader may halve the failover time, in ticks.
+const SHRINK_TICKS: u64 = 200;
+/// Number of terms that may pass without a working leader before each further term doubles the failover time.
+const FREE_TERMS: u64 = 2;
+
+/// A node's measurements.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// The failover time that the worst delay of each period in the window called for, newest first, in ms.
+    window: VecDeque<u64>,
+    /// The failover time that the window called for at the end of each remembered period, newest first, in ms.
+    periods: VecDeque<u64>,
+    /// The failover time that the worst delay of the current period calls for, in ms.
+    worst_ms: u64,
+    /// The failover time that repeated delays call for, in ms.
+    pub(super) needed_ms: u64,
+    /// On the leader: the longest failover time that was needed since the last chance to shrink it, in ms.
+    peak_ms: u64,
+    /// The term of the newest grant, and the time at which its status was sent.
+    last_grant: (u64, u64),
+    /// On the leader: the term, and the newest stamp that a majority has echoed in it.
+    last_echo: (u64, u64),
+    /// The last term that had a working leader, or that has already doubled the failover time.
+    counted_term: Option<u64>,
+    /// Time since Raft's last tick, in ms.
+    raft_elapsed_ms: u64,
+}
+
+/// Records a lease that began at `start`. Returns the time from the start of the previous lease until `now`, or 0 if the
+/// lease is not newer. The gap between two terms is not measured, because it is a failure and not a delay.
+fn renewal_gap(last: &mut (u64, u64), term: u64, start: u64, now: u64) -> u64 {
+    if (term, start) <= *last {
+        return 0;
+    }
+    let (last_term, last_start) = std::mem::replace(last, (term, start));
+    now.saturating_sub(if last_term == term { last_start } else { start })
+}
+
+impl ConsensusEngine {
+    /// Ticks Raft, less often if the failover time has grown. Heartbeats keep their interval, so that more of them can be
+    /// lost without effect.
+    pub(super) fn tick_raft(&mut self) {
+        self.pace.raft_elapsed_ms += self.timing.tick_ms;
+        if self.pace.raft_elapsed_ms >= self.timing.raft_tick_ms {
+            self.pace.raft_elapsed_ms %= self.timing.raft_tick_ms;
+            self.raft.tick();
+        }
+        let is_stretched = self.timing.raft_tick_ms > self.timing.tick_ms;
+        if is_stretched && self.ticks.is_multiple_of(timing::HEARTBEAT_TICKS as u64) {
+            self.raft.ping();
+        }
+    }
+
+    pub(super) fn tick_pace(&mut self) {
+        self.measure_majority();
+        if self.ticks.is_multiple_of(PERIOD_TICKS) {
+            self.pace.end_period();
+        }
+        let term = self.raft.raft.term;
+        let counted_term = self.pace.counted_term.get_or_insert(term);
+        if term > *counted_term + FREE_TERMS && !self.has_working_leader(term) {
+            self.pace.counted_term = Some(term - FREE_TERMS);
+            self.set_failover_time(self.timing.failover_ms * 2);
+        }
+        if self.leadership.is_none() {
+            return;
+        }
+        self.need_failover_time(self.pace.needed_ms);
+        if self.ticks.is_multiple_of(SHRINK_TICKS) {
+            let peak_ms = std::mem::take(&mut self.pace.peak_ms);
+            self.set_failover_time(peak_ms.max(self.timing.failover_ms / 2));
+        }
+        self.note_fence(self.timing.fence_ms);
+    }
+
+    /// Returns `true` if the leader of `term` works: it has answered a status of this node, or a majority echoes it.
+    fn has_working_leader(&self, term: u64) -> bool {
+        self.pace.last_grant.0 == term || self.pace.last_echo.0 == term
+    }
+
+    /// Measures how long a lease had to last until `grant` arrived.
+    pub(super) fn measure_grant(&mut self, grant: &proto::Grant) {
+        let pace = &mut self.pace;
+        let gap_ms = renewal_gap(&mut pace.last_grant, grant.term, grant.sent, self.clock.eager);
+        let needed_ms = (2 * gap_ms).saturating_mul(self.timing.failover_ms) / self.timing.lease_ms;
+        pace.worst_ms = pace.worst_ms.max(needed_ms);
+        pace.counted_term = Some(grant.term);
+    }
+
+    /// Measures how long the leader's own lease had to last until a majority renewed it.
+    fn measure_majority(&mut self) {
+        let Some(leadership) = &self.leadership else {
+            return;
+        };
+        let now = self.clock.eager;
+        let echo = |voter| match voter == self.meta.raft_id {
+            true => now,
+            false => leadership.echo_of(voter),
+        };
+        let mut echoes: Vec<u64> = self.state.voters().map(|node| echo(node.raft_id)).collect();
+        echoes.sort_unstable_by_key(|stamp| Reverse(*stamp));
+        if let Some(stamp) = echoes.get(echoes.len() / 2).filter(|stamp| **stamp > 0) {
+            let gap_ms = renewal_gap(&mut self.pace.last_echo, leadership.term, *stamp, now);
+            let needed_ms =
+                (3 * gap_ms / 2).saturating_mul(self.timing.failover_ms) / self.timing.leader_lease_ms;
+            self.pace.worst_ms = self.pace.worst_ms.max(needed_ms);
+        }
+    }
+
+    /// Makes the leader use a failover time of at least `needed_ms` for a while.
+    pub(super) fn need_failover_time(&mut self, needed_ms: u64) {
+        self.pace.peak_ms = self.pace.peak_ms.max(needed_ms);
+        self.set_failover_time(self.timing.failover_ms.max(needed_ms));
+    }
+
+    /// Changes the failover time to `wanted_ms`, rounded up to the next step and kept within its limits.
+    pub(super) fn set_failover_time(&mut self, wanted_ms: u64) {
+        let (configured_ms, step_ms) = self.failover_steps();
+        let max_ms = self.limits.max_failover_ms.clamp(configured_ms, u32::MAX.into());
+        let above_ms = wanted_ms.min(max_ms).saturating_sub(configured_ms);
+        let failover_ms = max_ms.min(configured_ms + above_ms.next_multiple_of(step_ms));
+        if failover_ms != self.timing.failover_ms {
+            self.timing = self.timing.stretched(failover_ms);
+            self.out.events.push(ConsensusEvent::FailoverTime(failover_ms));
+        }
+    }
+
+    /// Returns the shortest failover time and the step by which it grows, in ms. There are few steps, because voters
+    /// write each change to disk.
+    pub(super) fn failover_steps(&self) -> (u64, u64) {
+        let configured_ms = self
+            .config
+            .failover_ms
+            .max(holdfast_cluster_state::MIN_FAILOVER_MS);
+        (configured_ms, configured_ms / 2)
+    }
+}
+
+impl Pace {
+    fn end_period(&mut self) {
+        self.window.push_front(std::mem::take(&mut self.worst_ms));
+        self.window.truncate(WINDOW_PERIODS);
+        let mut worst = Vec::from(self.window.clone());
+        worst.sort_unstable_by_key(|ms| Reverse(*ms));
+        self.periods
+            .push_front(worst.get(MIN_PERIODS - 1).copied().unwrap_or(0));
+        self.periods.truncate(REMEMBERED_PERIODS);
+        self.needed_ms = self.periods.iter().copied().max().unwrap_or(0);
+    }
+}

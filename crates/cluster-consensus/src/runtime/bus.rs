@@ -1,0 +1,350 @@
+//! The cluster bus: one outbound message stream per peer, plus inbound streams. A message is dropped if the peer does
+//! not accept it in time. The engine resends important messages.
+//!
+//! Must not know: what the messages mean.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster_state::{BusAddress, NodeId};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::{Channel, Server};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::accept;
+use super::answer::{Answering, is_for};
+use super::auth::Security;
+use super::chunks::Chunks;
+use super::connect::connect;
+use super::driver::DriverCommand;
+use super::handle::DriverShared;
+use super::notices::{chain, chain_of_status};
+use super::peers::{Peers, unix_ms};
+use crate::engine::Outgoing;
+use crate::proto::bus_client::BusClient;
+use crate::proto::bus_server::{Bus, BusServer};
+use crate::proto::envelope::Payload;
+use crate::proto::{CallChunk, Envelope, Publish, SendEnd};
+
+/// Maximum message size, in bytes. It is large because a snapshot is sent as one message.
+pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// Maximum number of queued messages per peer.
+pub(super) const MAX_QUEUED_MESSAGES: usize = 1024;
+/// Maximum number of open HTTP/2 streams per connection. Each request in progress uses one stream.
+const MAX_STREAMS: u32 = 128;
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which an unanswered ping closes an inbound connection. It only frees resources, because the sender decides
+/// when to reconnect.
+const INBOUND_TIMEOUT: Duration = Duration::from_secs(15);
+const BACK_OFF: Duration = Duration::from_millis(50);
+const MAX_BACK_OFF: Duration = Duration::from_millis(500);
+/// Timeout after which an idle connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The resources needed to start the bus.
+pub(super) struct Parts {
+    pub listeners: Vec<TcpListener>,
+    pub security: Security,
+    pub inputs: mpsc::Sender<DriverCommand>,
+    /// Queue for pub/sub messages received from other nodes.
+    pub published: mpsc::Sender<Publish>,
+    pub calls: Arc<Answering>,
+}
+
+/// The sending side: a queue and a task for each address.
+pub(super) struct BusSender {
+    security: Security,
+    shared: Arc<DriverShared>,
+    /// The registry that tracks this sender's connections.
+    peers: Arc<Peers>,
+    queues: BTreeMap<BusAddress, mpsc::Sender<Envelope>>,
+}
+
+impl BusSender {
+    pub(super) fn new(security: Security, shared: Arc<DriverShared>, peers: Arc<Peers>) -> Self {
+        Self {
+            security,
+            shared,
+            peers,
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the send queue for an address. It holds at most [`MAX_QUEUED_MESSAGES`] messages.
+    pub(super) fn queue(&mut self, to: &BusAddress) -> mpsc::Sender<Envelope> {
+        if self.queues.get(to).is_none_or(mpsc::Sender::is_closed) {
+            self.queues.retain(|_, queue| !queue.is_closed());
+        }
+        if let Some(queue) = self.queues.get(to) {
+            return queue.clone();
+        }
+        let (queue, messages) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let peer = PeerSender {
+            address: to.clone(),
+            security: self.security.clone(),
+            shared: Arc::clone(&self.shared),
+            peers: Arc::clone(&self.peers),
+        };
+        tokio::spawn(peer.run(messages));
+        self.queues.insert(to.clone(), queue.clone());
+        queue
+    }
+
+    pub(super) fn send(&mut self, message: Outgoing) {
+        let Outgoing { to, node, envelope } = message;
+        if to.port == 0 || to.host.is_empty() {
+            return;
+        }
+        let queue = self.queue(&to);
+        let waiting = MAX_QUEUED_MESSAGES - queue.capacity();
+        match queue.try_send(envelope) {
+            Ok(()) => Peers::count(&self.shared.peers.sent),
+            Err(_) => Peers::count(&self.shared.peers.dropped),
+        }
+        if let Some(node) = node {
+            self.shared.peers.note(node, |seen| {
+                seen.queued = waiting;
+                if seen.address.as_ref() != Some(&to) {
+                    seen.address = Some(to);
+                }
+            });
+        }
+    }
+}
+
+/// One peer's sending task.
+struct PeerSender {
+    address: BusAddress,
+    security: Security,
+    shared: Arc<DriverShared>,
+    peers: Arc<Peers>,
+}
+
+impl PeerSender {
+    async fn run(self, mut messages: mpsc::Receiver<Envelope>) {
+        let mut back_off = BACK_OFF;
+        loop {
+            let Ok(Some(first)) = tokio::time::timeout(IDLE_TIMEOUT, messages.recv()).await else {
+                self.peers.forget_address(&self.address);
+                return;
+            };
+            let reached = connect(&self.address, &self.security, &self.shared, KEEPALIVE_INTERVAL).await;
+            if let Err(error) = &reached {
+                let (notice, why) = (self.notice(), chain(error));
+                if self.shared.notices.due(&format!("{notice}: {why}")) {
+                    tracing::warn!("Cluster bus: {notice} is unreachable: {why}");
+                }
+                self.peers.record_failure(&self.address, why);
+            }
+            if let Ok(client) = reached {
+                let client = client.max_encoding_message_size(MAX_MESSAGE_BYTES);
+                back_off = BACK_OFF;
+                self.shared.notices.over(&format!("{}:", self.notice()));
+                self.peers.open.lock().insert(self.address.clone(), unix_ms());
+                let idle = self.stream(client, first, &mut messages).await;
+                if idle {
+                    self.peers.forget_address(&self.address);
+                    return;
+                }
+                self.peers.open.lock().remove(&self.address);
+            }
+            // Drop the queued messages, which will be stale by the time the peer is back.
+            tokio::time::sleep(back_off).await;
+            back_off = (back_off * 2).min(MAX_BACK_OFF);
+            while messages.try_recv().is_ok() {
+                Peers::count(&self.peers.dropped);
+            }
+        }
+    }
+
+    fn notice(&self) -> String {
+        format!("peer {}:{}", self.address.host, self.address.port)
+    }
+
+    /// Logs a warning if a stream ended with an error. The warning is rate-limited, even across reconnects.
+    fn ended(&self, result: &Result<Response<SendEnd>, Status>) {
+        let Err(status) = result else { return };
+        let notice = self.notice();
+        let why = chain_of_status(status);
+        if self.shared.notices.due(&format!("{notice} broke off")) {
+            tracing::warn!("Cluster bus: {notice} broke off: {why}");
+        }
+        self.peers
+            .record_failure(&self.address, format!("it broke off: {why}"));
+    }
+
+    /// Sends messages until the stream breaks or the idle timeout expires. Returns `true` on idle timeout.
+    async fn stream(
+        &self,
+        mut client: BusClient<Channel>,
+        first: Envelope,
+        messages: &mut mpsc::Receiver<Envelope>,
+    ) -> bool {
+        let (into, stream) = mpsc::channel(16);
+        let call = client.send(ReceiverStream::new(stream));
+        tokio::pin!(call);
+        let mut next = Some(first);
+        loop {
+            if let Some(message) = next.take() {
+                tokio::select! {
+                    biased;
+                    result = &mut call => {
+                        self.ended(&result);
+                        return false;
+                    }
+                    sent = into.send(message) => if sent.is_err() {
+                        let result = call.await;
+                        self.ended(&result);
+                        return false;
+                    },
+                }
+            }
+            tokio::select! {
+                message = messages.recv() => match message {
+                    Some(message) => next = Some(message),
+                    None => return true,
+                },
+                result = &mut call => {
+                    self.ended(&result);
+                    return false;
+                }
+                () = tokio::time::sleep(IDLE_TIMEOUT) => return true,
+            }
+        }
+    }
+}
+
+/// The receiving side.
+struct Receiver {
+    published: mpsc::Sender<Publish>,
+    calls: Arc<Answering>,
+    inputs: mpsc::Sender<DriverCommand>,
+    shared: Arc<DriverShared>,
+}
+
+/// A guard that unregisters an inbound stream on drop, so that the cleanup also runs after an error.
+struct Inbound {
+    shared: Arc<DriverShared>,
+    /// Start time of the stream, in Unix milliseconds.
+    since: u64,
+    node: Option<NodeId>,
+}
+
+impl Drop for Inbound {
+    fn drop(&mut self) {
+        if let Some(node) = self.node {
+            self.shared.peers.note(node, |seen| {
+                // Clear `inbound` only if it holds this stream's start time. The peer may already have opened a newer
+                // stream.
+                seen.inbound = seen.inbound.filter(|since| *since != self.since);
+            });
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Bus for Receiver {
+    type CallStream = Chunks;
+
+    async fn call(&self, request: Request<Streaming<CallChunk>>) -> Result<Response<Chunks>, Status> {
+        self.calls.answer(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn send(&self, request: Request<Streaming<Envelope>>) -> Result<Response<SendEnd>, Status> {
+        let ip = |address: SocketAddr| address.ip().to_canonical().to_string();
+        let from = request.remote_addr().map(ip);
+        let mut inbound = Inbound {
+            shared: Arc::clone(&self.shared),
+            since: unix_ms(),
+            node: None,
+        };
+        let to = request.local_addr().map(ip).unwrap_or_default();
+        let mut stream = request.into_inner();
+        while let Some(mut envelope) = stream.message().await? {
+            if let Some(ip) = &from {
+                fill_address(&mut envelope, ip);
+            }
+            envelope.reached_at = match &envelope.payload {
+                Some(Payload::Meet(_)) => to.clone(),
+                Some(_) | None => String::new(),
+            };
+            Peers::count(&self.shared.peers.received);
+            if let Some(Payload::Publish(message)) = envelope.payload {
+                let is_ours = is_for(&self.shared.view.get(), &envelope.cluster, envelope.to);
+                if is_ours && self.published.send(message).await.is_err() {
+                    return Err(Status::unavailable("the node is shutting down"));
+                }
+                continue;
+            }
+            if let Some(node) = NodeId::parse(&envelope.node) {
+                let offset = match &envelope.payload {
+                    Some(Payload::Status(status)) => Some(status.offset),
+                    Some(_) | None => None,
+                };
+                inbound.node = Some(node);
+                self.shared.peers.note(node, |seen| {
+                    seen.last_contact_ms = unix_ms();
+                    seen.inbound.get_or_insert(inbound.since);
+                    seen.offset = offset.unwrap_or(seen.offset);
+                });
+            }
+            if self
+                .inputs
+                .send(DriverCommand::Message(Box::new(envelope)))
+                .await
+                .is_err()
+            {
+                return Err(Status::unavailable("the node is shutting down"));
+            }
+        }
+        Ok(Response::new(SendEnd {}))
+    }
+}
+
+/// Replaces an empty sender IP in the message with `ip`, the source IP of the connection. A sender leaves its IP empty
+/// if it does not know its own address.
+fn fill_address(envelope: &mut Envelope, ip: &str) {
+    let fill = |endpoint: &mut Option<crate::proto::Endpoint>| {
+        if let Some(endpoint) = endpoint
+            && endpoint.ip.is_empty()
+        {
+            endpoint.ip = ip.to_owned();
+        }
+    };
+    fill(&mut envelope.endpoint);
+    if let Some(Payload::Join(request)) = &mut envelope.payload {
+        fill(&mut request.reply_to);
+        if let Some(newcomer) = &mut request.newcomer {
+            fill(&mut newcomer.endpoint);
+        }
+    }
+}
+
+/// Starts listening. Must be called inside a tokio runtime.
+pub(super) fn start(parts: Parts, shared: Arc<DriverShared>) -> std::io::Result<BusSender> {
+    for listener in parts.listeners {
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let receiver = Receiver {
+            published: parts.published.clone(),
+            calls: Arc::clone(&parts.calls),
+            inputs: parts.inputs.clone(),
+            shared: Arc::clone(&shared),
+        };
+        let service = BusServer::new(receiver).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let server = Server::builder()
+            .max_concurrent_streams(MAX_STREAMS)
+            .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+            .http2_keepalive_timeout(Some(INBOUND_TIMEOUT));
+        let admitted = accept::admitted(listener, parts.security.clone(), Arc::clone(&shared));
+        tokio::spawn(async move {
+            if let Err(error) = server.serve_with_incoming(service, admitted).await {
+                tracing::error!("the cluster bus: {error}");
+            }
+        });
+    }
+    let peers = Arc::clone(&shared.peers);
+    Ok(BusSender::new(parts.security, shared, peers))
+}

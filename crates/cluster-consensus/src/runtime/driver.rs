@@ -1,0 +1,375 @@
+//! The engine's thread. It feeds inputs to the engine one at a time and performs the resulting actions.
+//!
+//! Must not know: what the inputs and actions mean.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_base_threads::budget::MemoryCharge;
+use holdfast_cluster_state::election::Verdict;
+use holdfast_cluster_state::state::{
+    Applied, ClusterChange, ClusterEntry, Endpoint, FailoverKind, FailoverProfile,
+};
+use holdfast_cluster_state::{BusAddress, NodeGroupId, NodeId, Seeds, monotonic_ms};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::MissedTickBehavior;
+
+use super::bus;
+use super::handle::{DriverShared, MeetError};
+use crate::engine::{
+    ConsensusEngine, ConsensusEvent, ConsensusInput, ConsensusLimits, ConsensusOutput, DataPlaneReport,
+    NO_ANSWER, Persist, ProposeError, Token,
+};
+use crate::proto;
+
+/// A request to the driver.
+pub(super) enum DriverCommand {
+    Message(Box<proto::Envelope>),
+    Propose(ClusterEntry, oneshot::Sender<Result<Applied, ProposeError>>),
+    Recover(oneshot::Sender<Result<Applied, ProposeError>>),
+    Meet(BusAddress, oneshot::Sender<Result<(), MeetError>>),
+    Reset(Option<NodeId>, NodeGroupId, oneshot::Sender<()>),
+    Report(DataPlaneReport),
+    Profile(FailoverProfile),
+    Stalled(bool),
+    Endpoint(Endpoint),
+    Limits(ConsensusLimits),
+    ManualFailover(u64, u64, bool),
+    Offer(NodeId),
+    Seeds(Seeds),
+    StepDown,
+}
+
+/// A pending CLUSTER MEET.
+pub(super) struct PendingMeet {
+    address: BusAddress,
+    answer: oneshot::Sender<Result<(), MeetError>>,
+}
+
+pub(super) struct Driver {
+    pub engine: ConsensusEngine,
+    pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
+    pub shared: Arc<DriverShared>,
+    pub writer: std::sync::mpsc::Sender<Persist>,
+    pub queue: mpsc::Receiver<DriverCommand>,
+    pub written: mpsc::UnboundedReceiver<u64>,
+    pub waiting: HashMap<Token, oneshot::Sender<Result<Applied, ProposeError>>>,
+    pub next_token: Token,
+    pub meetings: Vec<PendingMeet>,
+    /// `Some` while a CLUSTER RESET is in progress. The driver replies on this channel after it has published the new
+    /// view.
+    pub resetting: Option<oneshot::Sender<()>>,
+    /// Keeps the log and the state from counting toward `maxmemory`.
+    pub charge: MemoryCharge,
+}
+
+/// Maximum number of pending meet requests.
+const MAX_MEETINGS: usize = 1000;
+
+/// Runs the driver until `stop` fires or its sender is dropped.
+pub(super) fn run(
+    mut driver: Driver,
+    parts: bus::Parts,
+    first: ConsensusOutput,
+    stop: oneshot::Receiver<()>,
+    ready: oneshot::Sender<std::io::Result<()>>,
+) {
+    let runtime = match holdfast_base_threads::runtime().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            let _ = ready.send(Err(error));
+            return;
+        }
+    };
+    runtime.block_on(async move {
+        let bus = bus::start(parts, Arc::clone(&driver.shared));
+        let mut bus = match bus {
+            Ok(bus) => bus,
+            Err(error) => {
+                let _ = ready.send(Err(error));
+                return;
+            }
+        };
+        driver.perform(&mut bus, first);
+        let _ = ready.send(Ok(()));
+        driver.work(&mut bus, stop).await;
+    });
+}
+
+impl Driver {
+    async fn work(&mut self, bus: &mut bus::BusSender, mut stop: oneshot::Receiver<()>) {
+        let mut ticks = tokio::time::interval(Duration::from_millis(self.engine.timing().tick_ms));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let input = tokio::select! {
+                // The `stop` future also completes when the cluster handle is dropped.
+                _ = &mut stop => return,
+                _ = ticks.tick() => {
+                    self.publish_status();
+                    ConsensusInput::Tick
+                }
+                number = self.written.recv() => match number {
+                    Some(number) => ConsensusInput::Persisted(number),
+                    None => return,
+                },
+                command = self.queue.recv() => match command {
+                    Some(command) => self.input_of(command),
+                    None => return,
+                },
+            };
+            let output = self.engine.step(monotonic_ms(), input);
+            self.perform(bus, output);
+            let is_behind = self.engine.is_behind();
+            self.shared.is_behind.store(is_behind, Ordering::Relaxed);
+            if let Some(answer) = self.resetting.take() {
+                let _ = answer.send(());
+            }
+        }
+    }
+
+    fn publish_status(&self) {
+        let status = self.engine.status();
+        if status.is_stale || status.halted.is_some() {
+            self.shared.contact_at.store(0, Ordering::Relaxed);
+        } else if status.in_contact && status.leader.is_some() {
+            self.shared.contact_at.store(monotonic_ms(), Ordering::Relaxed);
+        }
+        *self.shared.status.lock() = status;
+    }
+
+    /// Converts a command to an engine input.
+    fn input_of(&mut self, command: DriverCommand) -> ConsensusInput {
+        match command {
+            DriverCommand::Message(envelope) => ConsensusInput::Message(envelope),
+            DriverCommand::Propose(entry, answer) => ConsensusInput::Propose {
+                token: self.token_for(answer),
+                entry,
+            },
+            DriverCommand::Recover(answer) => ConsensusInput::Recover {
+                token: self.token_for(answer),
+            },
+            DriverCommand::Meet(address, answer) => {
+                if self.meetings.len() < MAX_MEETINGS {
+                    self.meetings.push(PendingMeet {
+                        address: address.clone(),
+                        answer,
+                    });
+                }
+                ConsensusInput::Meet(address)
+            }
+            DriverCommand::Reset(node, node_group, answer) => {
+                self.resetting = Some(answer);
+                ConsensusInput::Reset { node, node_group }
+            }
+            DriverCommand::Report(report) => ConsensusInput::Report(report),
+            DriverCommand::Profile(profile) => ConsensusInput::Profile(profile),
+            DriverCommand::Stalled(is_stalled) => ConsensusInput::Stalled(is_stalled),
+            DriverCommand::Endpoint(endpoint) => ConsensusInput::Endpoint(endpoint),
+            DriverCommand::ManualFailover(epoch, offset, is_indexing) => ConsensusInput::ManualFailover {
+                epoch,
+                offset,
+                is_indexing,
+            },
+            DriverCommand::Limits(limits) => ConsensusInput::Limits(limits),
+            DriverCommand::Offer(to) => ConsensusInput::Offer { to },
+            DriverCommand::Seeds(seeds) => ConsensusInput::Seeds(seeds),
+            DriverCommand::StepDown => ConsensusInput::StepDown,
+        }
+    }
+
+    fn token_for(&mut self, answer: oneshot::Sender<Result<Applied, ProposeError>>) -> Token {
+        self.next_token += 1;
+        self.waiting.insert(self.next_token, answer);
+        self.next_token
+    }
+
+    fn perform(&mut self, bus: &mut bus::BusSender, output: ConsensusOutput) {
+        if !output.persist.is_empty() || output.view.is_some() {
+            self.charge.set(self.engine.memory_bytes() as u64);
+        }
+        for persist in output.persist {
+            // Ignore the error. Sending fails only if the log thread has exited, and in that case the driver stops too.
+            let _ = self.writer.send(persist);
+        }
+        if let Some(until) = output.lease_until_ms {
+            // The lease and the view are published separately, so a thread may see one of them updated but not the
+            // other. The shorter lease must apply in between. Therefore store a shortened lease before the view, and an
+            // extended lease after it.
+            self.shared.lease_until.fetch_min(until, Ordering::SeqCst);
+        }
+        if let Some(view) = output.view {
+            *self.shared.node.lock() = view.me;
+            self.shared.view.set(view);
+        }
+        if let Some(until) = output.lease_until_ms {
+            self.shared.lease_until.store(until, Ordering::SeqCst);
+        }
+        for message in output.messages {
+            bus.send(message);
+        }
+        for event in output.events {
+            self.note(&event);
+            (self.observer)(&event);
+        }
+    }
+
+    fn note(&mut self, event: &ConsensusEvent) {
+        match event {
+            ConsensusEvent::Answer { token, result } => {
+                if let Some(answer) = self.waiting.remove(token) {
+                    let _ = answer.send(result.clone());
+                }
+            }
+            ConsensusEvent::Down(nodes) => self.note_down(nodes),
+            ConsensusEvent::Readable(nodes) => *self.shared.peers.readable.lock() = Some(nodes.clone()),
+            ConsensusEvent::Met { with } => self.met(with, Ok(())),
+            ConsensusEvent::JoinRefused { with, reason } => {
+                let mut reason = reason.clone();
+                if reason.starts_with(NO_ANSWER)
+                    && let Some(why) = self.shared.peers.no_reply_reason(with)
+                {
+                    reason = format!("{reason}: {why}");
+                }
+                let nobody_asked = !self.meetings.iter().any(|meeting| meeting.address == *with);
+                if nobody_asked && self.shared.notices.due(&format!("join {reason}")) {
+                    let BusAddress { host, port } = with;
+                    tracing::warn!("This node was not admitted to the cluster of {host}:{port}: {reason}");
+                }
+                self.met(with, Err(MeetError::Refused(reason)));
+            }
+            ConsensusEvent::JoinUnanswered { with } => {
+                if self.shared.notices.due("join unanswered") {
+                    let BusAddress { host, port } = with;
+                    tracing::warn!(
+                        "This node is joining the cluster of {host}:{port}, but none of its nodes answers. \
+                         Retrying until CLUSTER RESET"
+                    );
+                }
+            }
+            ConsensusEvent::Recovered => tracing::warn!(
+                "An operator has recovered the cluster from a lost majority, and this node now has the recovered \
+                 state. Changes that only the lost voters had committed are discarded, and so are the writes that a \
+                 replaced primary has accepted since"
+            ),
+            ConsensusEvent::Replaced => {
+                self.shared.peers.down.lock().clear();
+                *self.shared.peers.readable.lock() = None;
+            }
+            ConsensusEvent::Leader(leader) => tracing::debug!("Cluster leader: {leader:?}"),
+            ConsensusEvent::Refused(why) => {
+                if self.shared.notices.due(&why.to_string()) {
+                    tracing::warn!("a message on the cluster bus was refused: {why}");
+                }
+            }
+            ConsensusEvent::Halted(why) => {
+                self.publish_status();
+                tracing::error!("This node takes no part in the cluster: {why}");
+            }
+            ConsensusEvent::Excluded(why) => {
+                if self.shared.notices.due(why) {
+                    tracing::warn!("{why}, and was refused");
+                }
+            }
+            ConsensusEvent::Confirmed => self.publish_status(),
+            ConsensusEvent::Restored => tracing::warn!(
+                "This node's cluster-config-file is older than what the cluster has seen of this node. Catching up"
+            ),
+            ConsensusEvent::Abstaining => {
+                if self.shared.notices.due("abstaining") {
+                    tracing::warn!(
+                        "This node does not vote, because its cluster-config-file is a copy and may lack changes that \
+                         only the unreachable voters have. Start all voters. If some are lost, send CLUSTER FAILOVER \
+                         TAKEOVER to one node"
+                    );
+                }
+            }
+            ConsensusEvent::Election { primary, verdict } => log_verdict(*primary, *verdict),
+            ConsensusEvent::FailoverTime(ms) => {
+                if self
+                    .engine
+                    .leader()
+                    .is_none_or(|leader| leader == self.engine.node_id())
+                {
+                    tracing::info!(
+                        "The failover time is now {ms} ms, to suit the recent round trips and stalls"
+                    );
+                }
+            }
+            ConsensusEvent::Changed { changes, .. } => {
+                if let [ClusterChange::FeatureLevel(level)] = changes[..] {
+                    tracing::info!("The cluster's feature level is now {level}");
+                }
+            }
+            ConsensusEvent::ManualFailover { .. } | ConsensusEvent::Offer { .. } => {}
+        }
+    }
+
+    /// Logs the nodes that have gone down or come back.
+    fn note_down(&self, nodes: &[NodeId]) {
+        let before = std::mem::replace(&mut *self.shared.peers.down.lock(), nodes.to_vec());
+        for node in nodes.iter().filter(|node| !before.contains(node)) {
+            if *node == self.engine.node_id() {
+                tracing::warn!(
+                    "The other nodes have not heard from this one for longer than cluster-failover-time \
+                     allows: this process, its machine or the network stalled"
+                );
+            } else {
+                let view = self.shared.view.get();
+                let endpoint = view.state.nodes.get(node).map(|node| &node.endpoint);
+                let address = endpoint.map_or_else(
+                    || "address unknown".to_owned(),
+                    |at| format!("{}:{}", at.ip, if at.port == 0 { at.tls_port } else { at.port }),
+                );
+                tracing::warn!(
+                    "Marking node {node} ({address}) as failing: no message from it for longer than cluster-failover-time allows"
+                );
+            }
+        }
+        for node in before.iter().filter(|node| !nodes.contains(node)) {
+            tracing::info!("Clear FAIL state for node {node}: it is reachable again or has left the cluster");
+        }
+    }
+
+    fn met(&mut self, with: &BusAddress, result: Result<(), MeetError>) {
+        let (these, others) = std::mem::take(&mut self.meetings)
+            .into_iter()
+            .partition(|meeting| meeting.address == *with);
+        self.meetings = others;
+        let these: Vec<PendingMeet> = these;
+        for meeting in these {
+            let _ = meeting.answer.send(result.clone());
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.shared.lease_until.store(0, Ordering::SeqCst);
+        for (_, answer) in self.waiting.drain() {
+            let _ = answer.send(Err(ProposeError::Unknown));
+        }
+    }
+}
+
+/// Logs the leader's verdict for a node group whose primary does not serve.
+fn log_verdict(primary: NodeId, verdict: Verdict) {
+    let text = match verdict {
+        Verdict::Resume => return,
+        Verdict::Promote(node, FailoverKind::Lossy) => {
+            format!("node {node} takes over. It has the longest history, but it may lack acknowledged writes")
+        }
+        Verdict::Promote(node, _) => format!("node {node} takes over"),
+        Verdict::WaitFor(node) => format!(
+            "waiting for node {node}, which may have newer data (cluster-primary-wait-time, min-in-sync-replicas). \
+             To stop waiting, send CLUSTER FAILOVER FORCE to a replica, or CLUSTER FORGET a lost replica"
+        ),
+        Verdict::Blocked(node) => format!(
+            "node {node} has the longest history, but it cannot be promoted automatically \
+             (cluster-replica-no-failover, replica-priority). Send it CLUSTER FAILOVER FORCE, or CLUSTER FORGET it"
+        ),
+        Verdict::NoCandidate => "no replica with data can be promoted automatically".to_owned(),
+    };
+    tracing::warn!("Primary {primary} is down or has restarted: {text}");
+}
