@@ -1,5 +1,5 @@
 //! Starts threads and runtimes so that their memory counts towards `maxmemory`. No other server code may start a thread
-//! or build a runtime; `tests/tests/architecture` checks that.
+//! or build a runtime; `tests/e2e/architecture` checks that.
 //!
 //! The allocator counts allocated and freed bytes per thread. One thread may allocate a buffer that another thread
 //! frees, so only the sum over all threads is meaningful. That sum is correct only if every thread publishes its

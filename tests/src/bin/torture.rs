@@ -1,4 +1,4 @@
-//! The long version of the crash test. The short version is `tests/tests/torture.rs`.
+//! The long version of the crash test. The short version is `tests/e2e/persistence/crashes.rs`.
 //!
 //! `cargo run -p holdfast-tests --bin torture -- --rounds 200 --policy always [--encrypted] [--convert] [--oracle]`
 

@@ -1,0 +1,6 @@
+//! Tests what an operator uses: the admin port, the configuration, logs and certificates.
+
+mod config_rewrite;
+mod directives;
+mod http;
+mod operations;

@@ -1,0 +1,16 @@
+//! Tests cluster mode: membership, failovers, slot migration and the bus.
+
+mod acknowledged_writes;
+mod atomic_slot_migration;
+mod bus;
+mod cluster_wide;
+mod faults;
+mod lifecycle;
+mod node_reports;
+mod promotion;
+mod pubsub;
+mod redis_cli_fix;
+mod reshard;
+mod single_node;
+mod takeover;
+mod torture;

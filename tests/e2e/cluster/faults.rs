@@ -1,0 +1,187 @@
+//! Tests six-node clusters whose primaries fail under write load. The faults are kills, partitions, frozen processes,
+//! slow links, skewed clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin
+//! cluster -- --rounds 20`, then run it again with `--partitions`.
+//!
+//! These tests do not depend on timing. They check that only the right node acknowledges a write, and that no
+//! acknowledged write is lost.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use holdfast_tests::cluster::kills::campaign;
+use holdfast_tests::cluster::moved;
+use holdfast_tests::cluster::odd::{CLOCKS, clocks_jump, log_on_a_full_disk};
+use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
+use holdfast_tests::cluster::{Cluster, Setup, load};
+use holdfast_tests::server::Role;
+use holdfast_tests::wait::wait_until;
+
+use crate::run_exclusively;
+
+/// Returns a setup with long timeouts, because a node can stall on a busy machine and would otherwise be declared dead.
+fn setup() -> Setup {
+    Setup::new(Role::Subject)
+        .directive("cluster-failover-time", "3000")
+        .directive("replica-lag-max", "3000")
+}
+
+fn check_no_loss(outcome: Outcome) -> Result<()> {
+    ensure!(outcome.acked > 60, "{outcome:?}");
+    ensure!(outcome.lost.is_empty(), "{outcome:?}");
+    ensure!(outcome.late == 0, "{outcome:?}");
+    Ok(())
+}
+
+#[test]
+fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()> {
+    let _one = run_exclusively();
+    let report = campaign(setup(), 3)?;
+    ensure!(report.rounds.iter().any(|round| round.leader), "{report:?}");
+    ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
+    Ok(())
+}
+
+/// Scenario: a primary restarts without its data files, before the cluster has detected the failure. A node that has
+/// the data must take over.
+#[test]
+fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
+    let _one = run_exclusively();
+    let mut cluster = Cluster::start(setup())?;
+    let writers = load::writers(&cluster);
+    for leads in [true, false] {
+        for writer in &writers {
+            writer.wait_for(30)?;
+        }
+        let leader = cluster.leader();
+        let primaries = cluster.primaries();
+        let one = primaries.iter().find(|node| (Some(**node) == leader) == leads);
+        // If the test wants a primary that is also the Raft leader, there may be none, because the leader can be a
+        // replica. Fall back to the first primary.
+        let Some(&primary) = one.or(primaries.first()) else {
+            bail!("no primaries");
+        };
+        cluster.kill(primary);
+        cluster.restart_node(primary)?;
+        load::wait_until_writable(&cluster, &load::PROBES, Instant::now())?;
+        cluster.wait_until_healthy()?;
+    }
+    let (count, lost) = load::check(&cluster, writers)?;
+    ensure!(count > 100 && lost.is_empty(), "{count} writes, lost: {lost:?}");
+    Ok(())
+}
+
+#[test]
+fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Result<()> {
+    let _one = run_exclusively();
+    check_no_loss(cut_off(setup(), Cut::Both)?)
+}
+
+/// Cuts only the link between a primary and the Raft leader, for longer than the failover time. The primary must keep
+/// its role.
+#[test]
+fn one_broken_link_replaces_no_primary() -> Result<()> {
+    const LINK_DOWN_TIME: Duration = Duration::from_secs(6);
+    let _one = run_exclusively();
+    let cluster = Cluster::start(setup().on_hosts())?;
+    let leader = cluster.leader().context("a leader")?;
+    let primaries = cluster.primaries();
+    let other = primaries.iter().find(|node| **node != leader);
+    let writers = load::writers(&cluster);
+    writers.iter().try_for_each(|writer| writer.wait_for(20))?;
+    cluster.network()?.cut(leader, *other.context("another primary")?);
+    let begin = Instant::now();
+    while begin.elapsed() < LINK_DOWN_TIME {
+        writers.iter().try_for_each(|writer| writer.wait_for(20))?;
+        let now = cluster.primaries();
+        ensure!(
+            now == primaries,
+            "{primaries:?} became {now:?}: {}",
+            cluster.logs()
+        );
+    }
+    cluster.network()?.heal_all();
+    cluster.wait_until_healthy()?;
+    let (count, lost) = load::check(&cluster, writers)?;
+    ensure!(count > 60 && lost.is_empty(), "{count} writes, lost: {lost:?}");
+    Ok(())
+}
+
+#[test]
+fn primary_with_one_way_partition_is_replaced() -> Result<()> {
+    let _one = run_exclusively();
+    check_no_loss(cut_off(setup(), Cut::Deaf)?)?;
+    check_no_loss(cut_off(setup(), Cut::Mute)?)
+}
+
+#[test]
+fn resumed_primary_rejects_queued_writes() -> Result<()> {
+    let _one = run_exclusively();
+    check_no_loss(freeze_primary(setup())?)
+}
+
+#[test]
+fn slow_links_cause_no_failover() -> Result<()> {
+    let _one = run_exclusively();
+    let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
+    check_no_loss(slow_links(patient, Duration::from_millis(20))?)
+}
+
+#[test]
+fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
+    let _one = run_exclusively();
+    let mut setup = Setup::new(Role::Subject).on_hosts();
+    setup.replicas = 0;
+    let cluster = Cluster::start(setup)?;
+    let network = cluster.network()?;
+    (0..cluster.count()).for_each(|node| network.slow(node, Duration::from_millis(125)));
+    for node in 0..cluster.count() {
+        wait_until("the node has adapted and serves", || {
+            let failover_ms: u64 = cluster.cluster_info(node, "cluster_failover_time_ms")?.parse()?;
+            Ok(failover_ms >= 2000 && cluster.cluster_info(node, "cluster_state")? == "ok")
+        })
+        .with_context(|| cluster.logs())?;
+    }
+    // Continue for longer than any lease that was granted before the network became slow.
+    let mut client = cluster.connect(0)?;
+    let begin = Instant::now();
+    wait_until("a write succeeds after three seconds", || {
+        let reply = client.call(&["SET", "b", "1"])?;
+        Ok(begin.elapsed() > Duration::from_secs(3) && !reply.is_error())
+    })
+}
+
+#[test]
+fn wall_clock_jumps_cause_no_failover() -> Result<()> {
+    let _one = run_exclusively();
+    let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
+    let (acked, lost) = clocks_jump(patient)?;
+    ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
+    Ok(())
+}
+
+/// Checks that failover works when the nodes' wall clocks differ. Failure detection and leases must not depend on
+/// wall-clock time.
+#[test]
+fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
+    let _one = run_exclusively();
+    let report = campaign(setup().clocks(&CLOCKS), 3)?;
+    ensure!(report.acked > 60 && report.lost.is_empty(), "{report:?}");
+    check_no_loss(freeze_primary(setup().clocks(&CLOCKS))?)
+}
+
+#[test]
+fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
+    let _one = run_exclusively();
+    let (acked, lost) = log_on_a_full_disk(setup())?;
+    ensure!(acked > 60 && lost.is_empty(), "{acked} writes, lost: {lost:?}");
+    Ok(())
+}
+
+/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin cluster -- --moved 20`.
+#[test]
+fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
+    let _one = run_exclusively();
+    let report = moved::campaign(setup(), 1..=3, Duration::ZERO)?;
+    ensure!(report.keys > 100 && report.lost.is_empty(), "{report:?}");
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! A short version of the torture run (`docs/torture.md`). Each run takes a new seed, and `TORTURE_SEED` repeats one.
+//!
+//! A slow machine just injects fewer faults. The settings promise every acknowledged write even if a stall adds a fault,
+//! and an outage counts only if it lasts for a minute.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::cluster::torture::{self, FaultSchedule, FixedSettings, RunLength, TortureSettings};
+
+#[test]
+fn single_faults_leave_every_slot_writable() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Single),
+        replicas: Some(2),
+        min_in_sync_replicas: Some(1),
+        persistence: None,
+    };
+    check("torture-single", fixed)
+}
+
+#[test]
+fn overlapping_faults_cause_no_anomaly() -> Result<()> {
+    let fixed = FixedSettings {
+        schedule: Some(FaultSchedule::Overlapping),
+        replicas: Some(1),
+        ..FixedSettings::default()
+    };
+    check("torture-overlapping", fixed)
+}
+
+fn check(folder: &str, fixed: FixedSettings) -> Result<()> {
+    let seed = match std::env::var("TORTURE_SEED") {
+        Ok(text) => text.parse().context("TORTURE_SEED must be a number")?,
+        Err(_) => u64::from(rand::random::<u32>()),
+    };
+    let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join(folder);
+    let settings = TortureSettings {
+        failover_time: Duration::from_secs(3),
+        outage_limit: Duration::from_secs(60),
+        ..TortureSettings::new(seed, fixed, RunLength::Time(Duration::from_secs(40)), output)?
+    };
+    println!(
+        "{settings}; to repeat: TORTURE_SEED={seed} ./run-tests --workspace --test e2e cluster::torture::"
+    );
+    let report = torture::run(&settings)?;
+    println!("{report}\n{:?}", report.faults);
+    let read = |name| std::fs::read_to_string(settings.output.join(name)).unwrap_or_default();
+    ensure!(
+        report.is_clean(),
+        "{:.4000}\n{}",
+        read("anomalies.log"),
+        read("faults.log")
+    );
+    ensure!(
+        !report.faults.is_empty() && report.writes > 0,
+        "the run tested nothing"
+    );
+    Ok(())
+}

@@ -1,0 +1,19 @@
+//! Tests commands and connections on one server, and compares the replies with those of Redis and Valkey.
+
+mod arrays;
+mod client_memory;
+mod client_suites;
+mod common_clients;
+mod concurrency;
+mod differential;
+mod dump_and_restore;
+mod expiry;
+mod introspection;
+mod large_commands;
+mod memory;
+mod migrate_keys;
+mod panics;
+mod scripts;
+mod tracking;
+mod transcript_coverage;
+mod transcripts;

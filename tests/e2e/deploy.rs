@@ -1,0 +1,81 @@
+//! Tests everything in docs/install.md with Docker: the image, the Compose profiles, the packages and the Helm chart.
+
+mod compose;
+mod guide;
+mod image;
+mod project;
+mod writer;
+
+use std::process::Command;
+
+use anyhow::Result;
+use holdfast_tests::docker::{Container, Images, repository, run};
+use holdfast_tests::server::{Binary, Role};
+use holdfast_tests::{machine_lock, page};
+
+use self::guide::INSTALL;
+
+/// Builds a command that runs `program` in the repository root. Its PATH includes the tools that
+/// `tests/docker/install-tools` installs.
+fn with_tools(program: &str) -> Result<Command> {
+    let _installing = machine_lock::acquire("deploy-tools")?;
+    let path = run(&mut Command::new(repository().join("tests/docker/install-tools")))?;
+    let mut command = Command::new(program);
+    command.env("PATH", path).current_dir(repository());
+    Ok(command)
+}
+
+#[test]
+fn packages_run_under_systemd_and_never_delete_data() -> Result<()> {
+    let [build, install, status] = page::block::<3>(INSTALL, "Debian package")?;
+    let install = [install, status].join("\n");
+    let replace = page::block::<3>(INSTALL, "Replacing redis-server")?.join("\n");
+    let packages = tempfile::tempdir()?;
+    for revision in ["1", "2"] {
+        run(Command::new(repository().join(build))
+            .envs([("DEB_REVISION", revision), ("DEB_COMPRESSION", "none")])
+            .arg(Binary::find(Role::Subject)?.path())
+            .arg(packages.path().join(revision)))?;
+    }
+    let mount = format!("--volume={}:/packages:ro", packages.path().display());
+    // systemd needs these capabilities to mount its control groups and to sandbox services.
+    let options = [
+        &mount,
+        "--cap-add=SYS_ADMIN",
+        "--cap-add=SYS_PTRACE",
+        "--security-opt=apparmor=unconfined",
+        "--cgroupns=private",
+        "--network=none",
+        "--tmpfs=/run",
+        "--env=container=docker",
+    ];
+    let boot = "umount -R /sys/fs/cgroup && exec /lib/systemd/systemd";
+    let machine = Container::start("systemd", &options, &Images::get()?.base, &["sh", "-c", boot])?;
+    machine
+        .exec(&[
+            "bash",
+            "-c",
+            include_str!("deploy/package.sh"),
+            "package.sh",
+            &install,
+            &replace,
+        ])
+        .map(drop)
+}
+
+fn check_chart(mode: &str) -> Result<()> {
+    let image = &Images::get()?.server;
+    let [install] = page::block::<1>(INSTALL, "Kubernetes")?;
+    let template = page::substitute(install, "helm install ", "helm template ")?;
+    run(with_tools("python3")?.args(["tests/e2e/deploy/chart.py", image, mode, &template])).map(drop)
+}
+
+#[test]
+fn chart_runs_a_standalone_server_needs_helm() -> Result<()> {
+    check_chart("standalone")
+}
+
+#[test]
+fn chart_runs_a_cluster_with_tls_needs_helm() -> Result<()> {
+    check_chart("cluster")
+}

@@ -1,0 +1,167 @@
+//! Tests each Compose profile with clients on the host and in a container. While the clients write, the tests stop
+//! primaries and disconnect them from the network.
+//!
+//! The host's writer runs in the host's network namespace. The tests check that it is given only published ports,
+//! because Docker Desktop offers nothing else.
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::docker::{poll_slowly, repository};
+use holdfast_tests::page;
+
+use super::guide::INSTALL;
+use super::project::Project;
+use super::writer::ContainerWriter;
+
+const NODES: [&str; 6] = ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6"];
+const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
+const SENTINELS: [&str; 3] = ["sentinel-1", "sentinel-2", "sentinel-3"];
+
+#[test]
+fn single_server_keeps_its_data() -> Result<()> {
+    let project = Project::start("single", &["single"])?;
+    poll_slowly("the host writes", || {
+        Ok(project.ask("single", "SET key kept") == "OK")
+    })?;
+    assert!(project.metrics("single")?.contains("redis_connected_clients"));
+    project.down()?;
+    project.up()?;
+    poll_slowly(
+        "the host reads",
+        || Ok(project.ask("single", "GET key") == "kept"),
+    )?;
+    let client = project.idle_container("client")?;
+    assert_eq!(
+        client.exec(&["redis-cli", "-h", "holdfast", "GET", "key"])?,
+        "kept"
+    );
+    Ok(())
+}
+
+#[test]
+fn cluster_loses_no_acknowledged_write() -> Result<()> {
+    let project = Project::start("cluster", &NODES)?;
+    exercise_cluster(&project).with_context(|| project.logs())
+}
+
+#[test]
+fn sentinel_loses_no_replicated_write() -> Result<()> {
+    let project = Project::start("sentinel", &[SERVERS, SENTINELS].concat())?;
+    exercise_sentinel(&project).with_context(|| project.logs())
+}
+
+fn exercise_cluster(project: &Project) -> Result<()> {
+    wait_for_cluster(project)?;
+    let ports = NODES.map(|node| project.ports[node].to_string());
+    let [_, set, _] = page::block::<3>(INSTALL, "Docker Compose")?;
+    let set = page::substitute(set, "7001", &ports[0])?;
+    page::run(&[(set, "OK".to_owned())], &repository(), str::to_owned)?;
+    let view = project.ask("node-1", "CLUSTER NODES");
+    ensure!(
+        ports
+            .iter()
+            .all(|port| view.contains(&format!(" 127.0.0.1:{port}@"))),
+        "{view}"
+    );
+    let ids = NODES.map(|node| project.ask(node, "CLUSTER MYID"));
+    let from_host = format!("ports=({}); echo -c -p ${{ports[n % 6]}}", ports.join(" "));
+    let writers = [
+        ContainerWriter::start("cluster-host", "host", &from_host, 0)?,
+        ContainerWriter::start(
+            "cluster-app",
+            &project.network(),
+            "echo -c -h node-$((n % 6 + 1))",
+            0,
+        )?,
+    ];
+    fail_primaries(project, &NODES, &writers, wait_for_cluster)?;
+
+    // Recreate the containers of all nodes, but keep their volumes. Start an unrelated container first, so that it
+    // takes an IP address that a node had before.
+    project.compose(&["rm", "--stop", "--force"])?;
+    let _takes_an_address = project.idle_container("filler")?;
+    project.up()?;
+    wait_for_cluster(project)?;
+    assert_eq!(NODES.map(|node| project.ask(node, "CLUSTER MYID")), ids);
+    writers.iter().try_for_each(ContainerWriter::verify)?;
+    ensure!(project.metrics("node-6")?.contains("redis_connected_clients"));
+    Ok(())
+}
+
+fn exercise_sentinel(project: &Project) -> Result<()> {
+    let port = project.ports["sentinel-2"];
+    let target =
+        format!("printf -- '-h %s -p %s' $(redis-cli -p {port} sentinel get-master-addr-by-name mymaster)");
+    let shared = format!("container:{}", project.container("sentinel-client")?);
+    let writers = [
+        ContainerWriter::start("sentinel-host", "host", &target, 1)?,
+        ContainerWriter::start("sentinel-app", &shared, &target, 1)?,
+    ];
+    fail_primaries(project, &SERVERS, &writers, wait_for_sentinels)?;
+    writers.iter().try_for_each(ContainerWriter::verify)
+}
+
+/// Causes two failovers: first by stopping a primary, then by disconnecting a primary from the network. Each time,
+/// checks that a replica takes over and that all writers make progress.
+fn fail_primaries(
+    project: &Project,
+    servers: &[&'static str],
+    writers: &[ContainerWriter],
+    wait_until_healthy: fn(&Project) -> Result<()>,
+) -> Result<()> {
+    let progress = || writers.iter().try_for_each(ContainerWriter::wait_for_progress);
+    let is_primary = |server: &&str| project.ask(server, "INFO replication").contains("role:master");
+    progress()?;
+    for disconnect in [false, true] {
+        wait_until_healthy(project)?;
+        let primaries: Vec<_> = servers.iter().copied().filter(is_primary).collect();
+        let failed = *primaries.first().context("there is no primary")?;
+        let failover = || {
+            poll_slowly("a replica takes over", || {
+                let others = servers.iter().copied().filter(|server| *server != failed);
+                Ok(others.filter(is_primary).count() == primaries.len())
+            })?;
+            progress()
+        };
+        match disconnect {
+            true => project.while_disconnected(failed, failover)?,
+            false => project.while_stopped(failed, failover)?,
+        }
+    }
+    wait_until_healthy(project)
+}
+
+fn count(project: &Project, services: &[&str], command: &str, text: &str) -> usize {
+    services
+        .iter()
+        .filter(|service| project.ask(service, command).contains(text))
+        .count()
+}
+
+fn wait_for_cluster(project: &Project) -> Result<()> {
+    poll_slowly("every primary has an in-sync replica", || {
+        let is_protected = |node: &&str| {
+            project.ask(node, "INFO replication").contains("role:master")
+                && project
+                    .ask(node, "CLUSTER INFO")
+                    .contains("cluster_in_sync_replicas:1")
+        };
+        Ok(count(project, &NODES, "CLUSTER INFO", "cluster_state:ok") == 6
+            && count(project, &NODES, "INFO replication", "master_link_status:up") == 3
+            && NODES.into_iter().filter(is_protected).count() == 3)
+    })
+}
+
+fn wait_for_sentinels(project: &Project) -> Result<()> {
+    poll_slowly("every sentinel knows two connected replicas", || {
+        Ok(
+            count(project, &SERVERS, "INFO replication", "master_link_status:up") == 2
+                && count(
+                    project,
+                    &SENTINELS,
+                    "INFO sentinel",
+                    "status=ok,address=127.0.0.1:",
+                ) == 3
+                && count(project, &SENTINELS, "INFO sentinel", "slaves=2,sentinels=3") == 3,
+        )
+    })
+}

@@ -1,0 +1,138 @@
+//! Runs one profile of docker-compose.yml on free ports.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+use holdfast_tests::client::Client;
+use holdfast_tests::docker::{Container, Images, docker, run};
+use holdfast_tests::page;
+use holdfast_tests::ports::free_port;
+
+use super::guide::INSTALL;
+
+/// A Compose project. Its containers, network and volumes are removed on drop.
+pub struct Project {
+    name: String,
+    profile: &'static str,
+    /// The ports published on the host, by name. Compose receives each port in an environment variable: `node-1-admin`
+    /// becomes `NODE_1_ADMIN_PORT`.
+    pub ports: BTreeMap<String, u16>,
+}
+
+impl Project {
+    pub fn start(profile: &'static str, services: &[&str]) -> Result<Self> {
+        let mut ports = BTreeMap::new();
+        for service in services {
+            ports.insert((*service).to_owned(), free_port()?);
+            ports.insert(format!("{service}-admin"), free_port()?);
+        }
+        let name = format!("holdfast-test-{}-{profile}", std::process::id());
+        let project = Self { name, profile, ports };
+        project.up()?;
+        Ok(project)
+    }
+
+    pub fn up(&self) -> Result<()> {
+        let [up, _, _] = page::block::<3>(INSTALL, "Docker Compose")?;
+        // Compose 1 has no --wait.
+        let wait = match self.compose(&["version", "--short"])?.starts_with("1.") {
+            true => "",
+            false => "--wait --wait-timeout=180",
+        };
+        self.follow_guide(&page::substitute(up, "--wait", wait)?)
+    }
+
+    pub fn down(&self) -> Result<()> {
+        let [_, _, down] = page::block::<3>(INSTALL, "Docker Compose")?;
+        self.follow_guide(down)
+    }
+
+    /// Runs a Compose command of docs/install.md with this project's profile.
+    fn follow_guide(&self, command: &str) -> Result<()> {
+        let arguments = page::substitute(command, "docker compose --profile cluster ", "")?;
+        let words: Vec<_> = arguments.split_whitespace().collect();
+        self.compose(&words).map(drop)
+    }
+
+    pub fn compose(&self, words: &[&str]) -> Result<String> {
+        let variable = |name: &str| format!("{}_PORT", name.to_uppercase().replace('-', "_"));
+        run(super::with_tools("docker-compose")?
+            .env("HOLDFAST_IMAGE", &Images::get()?.server)
+            .env("HOLDFAST_BUS_SECRET", "a test secret")
+            .env("FAILOVER_TIME_MS", "5000")
+            .envs(
+                self.ports
+                    .iter()
+                    .map(|(name, port)| (variable(name), port.to_string())),
+            )
+            .args(["-p", &self.name, "--profile", self.profile])
+            .args(words))
+    }
+
+    pub fn container(&self, service: &str) -> Result<String> {
+        self.compose(&["ps", "-aq", service])
+    }
+
+    pub fn network(&self) -> String {
+        format!("{}_default", self.name)
+    }
+
+    /// Starts an idle container on the project's network.
+    pub fn idle_container(&self, name: &str) -> Result<Container> {
+        Container::start(
+            name,
+            &["--network", &self.network()],
+            &Images::get()?.base,
+            &["sleep", "3600"],
+        )
+    }
+
+    /// Sends a command from the host. Returns the reply or the connection error as text.
+    pub fn ask(&self, service: &str, command: &str) -> String {
+        let reply = Client::connect(([127, 0, 0, 1], self.ports[service]).into()).and_then(|mut client| {
+            client.set_timeout(Duration::from_secs(10));
+            client.command(command)
+        });
+        match reply {
+            Ok(reply) => reply.text().map_or_else(|| format!("{reply:?}"), str::to_owned),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    pub fn metrics(&self, service: &str) -> Result<String> {
+        let url = format!(
+            "http://localhost:{}/metrics",
+            self.ports[&format!("{service}-admin")]
+        );
+        run(Command::new("curl").args(["-fsS", "--noproxy", "*", &url]))
+    }
+
+    /// Runs `action` while the service is stopped.
+    pub fn while_stopped(&self, service: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
+        let container = self.container(service)?;
+        docker(&["stop", &container])?;
+        action()?;
+        docker(&["start", &container]).map(drop)
+    }
+
+    /// Disconnects the service from the network, runs `action`, and reconnects the service with a new IP address.
+    pub fn while_disconnected(&self, service: &str, action: impl FnOnce() -> Result<()>) -> Result<()> {
+        let (container, network) = (self.container(service)?, self.network());
+        docker(&["network", "disconnect", &network, &container])?;
+        action()?;
+        let _takes_the_address = self.idle_container(service)?;
+        docker(&["network", "connect", "--alias", service, &network, &container]).map(drop)
+    }
+
+    pub fn logs(&self) -> String {
+        self.compose(&["logs", "--tail=25"]).unwrap_or_default()
+    }
+}
+
+impl Drop for Project {
+    fn drop(&mut self) {
+        let _gone_already = self.compose(&["down", "-v", "--remove-orphans", "-t", "0"]);
+    }
+}

@@ -1,0 +1,181 @@
+//! Tests backing up a cluster during migrations and failovers. Also tests restoring a backup into a different topology.
+
+use anyhow::Result;
+use holdfast_tests::nodes::{self, Node};
+use holdfast_tests::server::Server;
+use holdfast_tests::wait::wait_until;
+
+use super::support::*;
+
+/// Starts a cluster of `count` nodes. Node `i` gets the slots in `ranges[i]`. Any further nodes get no slots.
+fn cluster(count: usize, ranges: &[&str], destination: &str) -> Result<Vec<Node>> {
+    let nodes = nodes::start(
+        count,
+        &[
+            ("backup-destination", destination),
+            ("repl-diskless-sync-delay", "0"),
+            // Use a long timeout, so that high CPU load on the test machine does not trigger a failover.
+            ("cluster-failover-time", "5000"),
+            ("cluster-databases", "2"),
+            ("enable-protected-configs", "yes"),
+        ],
+    )?;
+    for (node, range) in nodes.iter().zip(ranges) {
+        run(node.server()?, &[&format!("CLUSTER ADDSLOTSRANGE {range}")])?;
+    }
+    for node in &nodes {
+        wait_for_reply(node.server()?, "CLUSTER INFO", "cluster_state:ok")?;
+    }
+    Ok(nodes)
+}
+
+fn wait_for_reply(server: &Server, line: &str, part: &str) -> Result<()> {
+    wait_until(part, || Ok(reply(server, line)?.contains(part)))
+}
+
+/// Fills a cluster from a single server's backup. Returns the digest of the data.
+fn fill(node: &Server) -> Result<String> {
+    let (_dir, path) = directory()?;
+    let source = start(&[("backup-destination", &path)])?;
+    let library = "FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('f', function() return 7 end)\"";
+    run(
+        &source,
+        &[
+            "DEBUG POPULATE 6000",
+            library,
+            "SELECT 2",
+            "SET other 1",
+            "BACKUP START WAIT",
+        ],
+    )?;
+    assert_has(&restore_error(&path, node, &[])?, "cluster-databases");
+    run(&source, &["SWAPDB 1 2", "BACKUP START WAIT"])?;
+    restore(&path, node, &[])?;
+    digest(&source)
+}
+
+/// Checks that the newest backup has each key once.
+fn assert_complete(coordinator: &Server, path: &str, expected: &str) -> Result<()> {
+    assert_has(&final_status(coordinator)?, "\"ok\"");
+    assert_has(&reply(coordinator, "BACKUP LIST")?, ":6001 ");
+    let target = start(&[])?;
+    restore(path, &target, &[])?;
+    assert_eq!(digest(&target)?, expected);
+    assert_eq!(reply(&target, "FCALL f 0")?, ":7");
+    Ok(())
+}
+
+#[test]
+fn every_node_refuses_clients_during_a_restore() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
+    run(nodes[0].server()?, &[SET_MARKER])?;
+    for node in &nodes {
+        wait_for_reply(node.server()?, "SCAN 0", INCOMPLETE)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn slots_that_move_are_backed_up_once() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let nodes = cluster(2, &["0 8000", "8001 16383"], &path)?;
+    let (first, second) = (nodes[0].server()?, nodes[1].server()?);
+    let second_id = nodes[1].text(&["CLUSTER", "MYID"])?;
+    let expected = fill(first)?;
+
+    // Scenario: some slots end up in the backup files of both nodes. A slow BGSAVE delays the second node's backup.
+    // Meanwhile, the first node writes its file and then migrates slots to the second node.
+    run(second, &[SLOW, "BGSAVE"])?;
+    run(first, &["BACKUP START"])?;
+    wait_until("the first file is written", || {
+        Ok(info(first, "backup_bytes_written")? != "0")
+    })?;
+    run(
+        first,
+        &[&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 999 NODE {second_id}")],
+    )?;
+    // This key is in slot 0.
+    wait_for_reply(second, "EXISTS {06S}", ":0")?;
+    run(second, &[FAST])?;
+    assert_complete(first, &path, &expected)?;
+    assert_has(&first.log(), "slot 0 is in two files");
+
+    run(
+        first,
+        &[
+            &format!("CLUSTER SETSLOT 5000 MIGRATING {second_id}"),
+            "BACKUP START",
+        ],
+    )?;
+    wait_until("the backup waits", || {
+        Ok(first.log().contains("is MIGRATING or IMPORTING"))
+    })?;
+    run(first, &["CLUSTER SETSLOT 5000 STABLE"])?;
+    assert_complete(first, &path, &expected)?;
+
+    let (_other, other_path) = directory()?;
+    run(second, &[&format!("CONFIG SET backup-destination {other_path}")])?;
+    assert_has(&reply(first, "BACKUP START WAIT")?, "must share");
+
+    let (_third, path_of_three) = directory()?;
+    let three = cluster(3, &["0 99", "100 12000", "12001 16383"], &path_of_three)?;
+    restore(&path, three[1].server()?, &[])?;
+    for node in &three {
+        run(node.server()?, &["SCAN 0"])?;
+    }
+    back_up(three[2].server()?)?;
+    assert_complete(three[2].server()?, &path_of_three, &expected)
+}
+
+#[test]
+fn backups_and_the_schedule_survive_a_failover() -> Result<()> {
+    let (dir, path) = directory()?;
+    let mut nodes = cluster(3, &["0 8000", "8001 16383"], &path)?;
+    nodes[2].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    wait_for_reply(nodes[2].server()?, "INFO replication", "master_link_status:up")?;
+    let expected = fill(nodes[2].server()?)?;
+    for node in &nodes {
+        run(node.server()?, &["CONFIG SET backup-interval 2000000000"])?;
+    }
+    wait_for_reply(nodes[0].server()?, "INFO persistence", "backup_last_status:ok")?;
+
+    run(nodes[0].server()?, &[SLOW])?;
+    run(nodes[1].server()?, &["BACKUP START"])?;
+    wait_for_snapshot(nodes[0].server()?)?;
+    wait_for_reply(nodes[0].server()?, "CLUSTER INFO", "cluster_in_sync_replicas:1")?;
+    nodes[0].kill();
+    assert_complete(nodes[1].server()?, &path, &expected)?;
+    wait_for_reply(nodes[2].server()?, "INFO persistence", "backup_last_status:ok")?;
+    assert_eq!(
+        entries(&dir)?.len(),
+        2,
+        "one scheduled backup and one manual backup"
+    );
+    Ok(())
+}
+
+#[test]
+fn restore_is_incomplete_until_the_replicas_have_the_keys() -> Result<()> {
+    let (_dir, path) = directory()?;
+    let source = start(&[("backup-destination", &path)])?;
+    run(&source, &["DEBUG POPULATE 100", "BACKUP START WAIT"])?;
+    let nodes = cluster(2, &["0 16383"], &path)?;
+    let (primary, replica) = (nodes[0].server()?, nodes[1].server()?);
+    nodes[1].text(&["CLUSTER", "REPLICATE", &nodes[0].text(&["CLUSTER", "MYID"])?])?;
+    wait_for_reply(primary, "INFO replication", "state=online")?;
+    // The replica stays a live member, but cannot connect to its primary.
+    run(
+        primary,
+        &["ACL SETUSER default -psync", "CLIENT KILL TYPE replica"],
+    )?;
+    assert_has(
+        &restore_error(&path, primary, &["--timeout", "5"])?,
+        "0 of 1 replicas",
+    );
+    assert_eq!(info(primary, "restore_incomplete")?, "1");
+    run(primary, &["ACL SETUSER default +psync"])?;
+    restore(&path, primary, &[])?;
+    assert_eq!(reply(replica, "DBSIZE")?, ":100");
+    Ok(())
+}

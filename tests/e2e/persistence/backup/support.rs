@@ -1,0 +1,145 @@
+//! Helpers for the backup tests. They start servers, create a destination directory and run `holdfast restore`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::ask;
+use holdfast_tests::page::{self, Page};
+use holdfast_tests::server::{Options, Role, Server};
+use holdfast_tests::wait::{wait_for, wait_until};
+use tempfile::TempDir;
+
+pub const ACCESS_KEY: &str = "test-access-key";
+pub const SECRET_KEY: &str = "test-secret-key";
+/// Slows snapshots down, so that a test can interfere with them.
+pub const SLOW: &str = "CONFIG SET rdb-key-save-delay 10000";
+pub const FAST: &str = "CONFIG SET rdb-key-save-delay 0";
+/// Marks a restore as incomplete, as `holdfast restore` does.
+pub const SET_MARKER: &str =
+    "FUNCTION LOAD \"#!lua name=holdfast_restore_incomplete\\nredis.register_function('f', function() end)\"";
+pub const INCOMPLETE: &str = "LOADING A restore is incomplete";
+
+pub fn directory() -> Result<(TempDir, String)> {
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().display().to_string();
+    Ok((dir, path))
+}
+
+pub fn entries(dir: impl AsRef<Path>) -> Result<Vec<PathBuf>> {
+    let mut paths = std::fs::read_dir(dir)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}
+
+pub fn start(directives: &[(&str, &str)]) -> Result<Server> {
+    let options = directives.iter().fold(Options::new(), |options, (name, value)| {
+        options.directive(name, value)
+    });
+    Server::start(Role::Subject, &options)
+}
+
+/// Returns the reply as one line, even if it is an error.
+pub fn reply(server: &Server, line: &str) -> Result<String> {
+    ask::text(&mut server.connect()?, line)
+}
+
+pub fn run(server: &Server, lines: &[&str]) -> Result<()> {
+    let mut client = server.connect()?;
+    for line in lines {
+        let reply = client.command(line)?;
+        ensure!(!reply.is_error(), "{line}: {reply:?}");
+    }
+    Ok(())
+}
+
+pub fn info(server: &Server, field: &str) -> Result<String> {
+    ask::persistence(&mut server.connect()?, field)
+}
+
+pub fn digest(server: &Server) -> Result<String> {
+    ask::digest(&mut server.connect()?)
+}
+
+pub fn back_up(server: &Server) -> Result<String> {
+    server.connect()?.text(&["BACKUP", "START", "WAIT"])
+}
+
+pub fn wait_for_snapshot(server: &Server) -> Result<()> {
+    wait_until("a snapshot runs", || {
+        Ok(info(server, "current_save_keys_processed")? != "0")
+    })
+}
+
+/// Waits for the end of the job and returns BACKUP STATUS.
+pub fn final_status(server: &Server) -> Result<String> {
+    wait_for("the job ends", || {
+        Ok(Some(reply(server, "BACKUP STATUS")?).filter(|status| !status.contains("running")))
+    })
+}
+
+#[track_caller]
+pub fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text:?}");
+}
+
+/// Runs `holdfast restore` against `target`. A `--port` in `options` overrides the target's port. On failure, the error
+/// holds the tool's stderr.
+pub fn restore(destination: &str, target: &Server, options: &[&str]) -> Result<()> {
+    let mut tool = Command::new(target.binary().path());
+    tool.args(["restore", destination]).args(options);
+    if !options.contains(&"--port") {
+        tool.args(["--port", &target.address().port().to_string()]);
+    }
+    let output = tool
+        .env("AWS_ACCESS_KEY_ID", ACCESS_KEY)
+        .env("AWS_SECRET_ACCESS_KEY", SECRET_KEY)
+        .output()?;
+    ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(())
+}
+
+pub fn restore_error(destination: &str, target: &Server, options: &[&str]) -> Result<String> {
+    Ok(restore(destination, target, options)
+        .err()
+        .context("the restore succeeded")?
+        .to_string())
+}
+
+/// Writes a self-signed certificate for 127.0.0.1 and its key. Returns their paths.
+pub fn certificate(dir: &str) -> Result<(String, String)> {
+    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let (cert, key) = (format!("{dir}/public.crt"), format!("{dir}/private.key"));
+    std::fs::write(&cert, pair.cert.pem())?;
+    std::fs::write(&key, pair.signing_key.serialize_pem())?;
+    Ok((cert, key))
+}
+
+/// Runs the commands from the given sections of docs/backups.md. The guide's example destination, `store.0`, is
+/// replaced with `store.1`.
+pub fn follow_guide(headings: &[&str], source: &Server, store: (&str, &str)) -> Result<()> {
+    let target = start(&[])?;
+    let program = target.binary().path().display();
+    let adapt = |word: &str| match word {
+        "6379" => source.address().port().to_string(),
+        "6380" => target.address().port().to_string(),
+        "holdfast" => format!("AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY={SECRET_KEY} {program}"),
+        _ => word.replace(store.0, store.1),
+    };
+    let mut guide = Page::new(include_str!("../../../../docs/backups.md"));
+    for heading in ["Back up", "Restore", "S3"] {
+        let lines = guide.step(heading)?;
+        if headings.contains(&heading) {
+            page::run(&lines, target.dir(), |line| {
+                line.split(' ').map(adapt).collect::<Vec<_>>().join(" ")
+            })?;
+        }
+    }
+    guide.end()
+}

@@ -1,0 +1,6 @@
+//! Tests TLS, encryption at rest, and hostile input.
+
+mod encryption;
+mod hostile_clients;
+mod hostile_logs;
+mod tls;

@@ -1,8 +1,0 @@
-//! Tests JSON documents, search indexes and Bloom filters in running servers.
-
-mod benchmark;
-mod bloom;
-mod cluster;
-mod indexes;
-mod json;
-mod queries;
