@@ -15,7 +15,7 @@ fn the_benchmark_runs() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let tables = dir.path().join("benchmarks.md");
     let output = Command::new(env!("CARGO_BIN_EXE_bench"))
-        .args(["--smoke", "--out"])
+        .args(["report", "--smoke", "--out"])
         .arg(&tables)
         .env("HOLDFAST_BIN", Binary::find(Role::Subject)?.path())
         .output()?;

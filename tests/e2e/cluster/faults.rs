@@ -1,6 +1,6 @@
 //! Tests six-node clusters whose primaries fail under write load. The faults are kills, partitions, frozen processes,
 //! slow links, skewed clocks and full disks. For the long version, run `cargo run --release -p holdfast-tests --bin
-//! cluster -- --rounds 20`, then run it again with `--partitions`.
+//! torture -- cluster-failover --rounds 20`, then run it again with `--partitions`.
 //!
 //! These tests do not depend on timing. They check that only the right node acknowledges a write, and that no
 //! acknowledged write is lost.
@@ -177,7 +177,8 @@ fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
     Ok(())
 }
 
-/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin cluster -- --moved 20`.
+/// For the long version of this test, run `cargo run --release -p holdfast-tests --bin torture --
+/// cluster-failover --moved 20`.
 #[test]
 fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
     let _one = run_exclusively();

@@ -1,7 +1,7 @@
 //! Sends 80,000 random commands to Holdfast and the oracles, and compares every reply and the final data.
 //!
 //! `HOLDFAST_DIFFERENTIAL_COMMANDS` sets the number of commands per seed. To replay a single seed, run `cargo run -p
-//! holdfast-tests --bin differential -- --against redis8 --seed N`.
+//! holdfast-tests --bin torture -- differential --against redis8 --seed N`.
 
 use anyhow::Result;
 use holdfast_tests::differential::oracle::Oracle;

@@ -1,4 +1,4 @@
-//! A few rounds of the crash test. For the long version, run `cargo run -p holdfast-tests --bin torture`.
+//! A few rounds of the crash test. For the long version, run `cargo run -p holdfast-tests --bin torture -- crash`.
 
 use std::time::Duration;
 

@@ -72,7 +72,7 @@ fn roles_swap_without_a_full_sync() -> Result<()> {
     Ok(())
 }
 
-/// For the long version of this test, run `cargo run -p holdfast-tests --bin failover`.
+/// For the long version of this test, run `cargo run -p holdfast-tests --bin torture -- failover`.
 #[test]
 fn no_acknowledged_write_is_lost() -> Result<()> {
     let plan = Plan {

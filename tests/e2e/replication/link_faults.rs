@@ -324,7 +324,7 @@ fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
 }
 
 /// Checks that a replica recovers from forced disconnects with partial resyncs only. For the long version of this test,
-/// run `cargo run --release -p holdfast-tests --bin resync`.
+/// run `cargo run --release -p holdfast-tests --bin torture -- resync`.
 #[test]
 fn forced_disconnects_under_load_use_partial_resync() -> Result<()> {
     for (of, at) in [(Role::Subject, Role::Oracle), (Role::Oracle, Role::Subject)] {

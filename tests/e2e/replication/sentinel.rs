@@ -1,5 +1,5 @@
 //! Runs Holdfast under Debian's `redis-sentinel`. For the long version, run `cargo run -p holdfast-tests --bin
-//! sentinel`.
+//! torture -- sentinel`.
 
 use anyhow::Result;
 use holdfast_tests::ask::text;

@@ -32,7 +32,7 @@ pub fn record(config: &Config) -> Result<PathBuf> {
     let version = output(server.binary().path(), "--version")?;
     let date = output(Path::new("date"), "+%F")?;
     let mut text = format!(
-        "# {version}\n# Recorded on {date} by `differential --record --seed {}`.\n",
+        "# {version}\n# Recorded on {date} by `torture differential --record --seed {}`.\n",
         config.seed
     );
     let mut count = 0;

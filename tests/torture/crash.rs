@@ -1,16 +1,17 @@
 //! The long version of the crash test. The short version is `tests/e2e/persistence/crashes.rs`.
 //!
-//! `cargo run -p holdfast-tests --bin torture -- --rounds 200 --policy always [--encrypted] [--convert] [--oracle]`
+//! `cargo run -p holdfast-tests --bin torture -- crash --rounds 200 --policy always [--encrypted] [--convert]
+//! [--oracle]`
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::server::Role;
 use holdfast_tests::torture::{Config, Policy, run};
 
 /// Repeatedly kills a server under load and checks for lost or partially applied writes.
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub struct Arguments {
     /// Random seed, which determines the steps and the kill times.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -37,8 +38,7 @@ struct Arguments {
     oracle: bool,
 }
 
-fn main() -> anyhow::Result<()> {
-    let arguments = Arguments::parse();
+pub fn main(arguments: Arguments) -> anyhow::Result<()> {
     let config = Config {
         seed: arguments.seed,
         rounds: arguments.rounds,

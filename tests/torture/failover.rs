@@ -1,13 +1,13 @@
 //! Runs the failover test of [`holdfast_tests::failover`] on Holdfast and on redis-server: `cargo run --release -p
-//! holdfast-tests --bin failover -- --failovers 20`.
+//! holdfast-tests --bin torture -- failover --failovers 20`.
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::failover::{Plan, Report, campaign, median_and_worst};
 use holdfast_tests::server::Role;
 
 /// Repeatedly swaps the roles of two servers with FAILOVER, under write load.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// Number of failovers to run on each server (Holdfast and Redis).
     #[arg(long, default_value_t = 20)]
     failovers: usize,
@@ -25,8 +25,7 @@ struct Options {
     alone: bool,
 }
 
-fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub fn main(options: Arguments) -> anyhow::Result<()> {
     let mut sides = vec![("holdfast", Role::Subject, Report::default())];
     if !options.alone {
         sides.push(("redis", Role::Oracle, Report::default()));

@@ -1,18 +1,17 @@
 //! Replays one seed of the differential test, or looks for as many differences as it can find.
 //!
-//! `cargo run -p holdfast-tests --bin differential -- --against redis8 --seed 7 --families strings,lists`
+//! `cargo run -p holdfast-tests --bin torture -- differential --against redis8 --seed 7 --families strings,lists`
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::differential::families::Family;
 use holdfast_tests::differential::oracle::Oracle;
 use holdfast_tests::differential::{Config, recording, run};
 
 /// Sends a random stream of commands to the server under test and to an oracle, and compares every reply.
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub struct Arguments {
     /// The server to compare with.
     #[arg(long, value_enum, default_value = "redis7")]
     against: Oracle,
@@ -51,8 +50,7 @@ struct Arguments {
     threads: usize,
 }
 
-fn main() -> anyhow::Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub fn main(arguments: Arguments) -> anyhow::Result<()> {
     let config = Config {
         seed: arguments.seed,
         commands: arguments.commands,
@@ -67,12 +65,12 @@ fn main() -> anyhow::Result<ExitCode> {
     };
     if arguments.record {
         println!("wrote {}", recording::record(&config)?.display());
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     if arguments.replay {
         recording::replay(config.against)?;
         println!("all replies match the recording");
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let report = run(&config)?;
     println!(
@@ -89,9 +87,6 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("\n=== {kind} ({count} times)\n{text}");
     }
     println!("\n{} kinds of unexplained differences", report.differences.len());
-    Ok(if report.differences.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    anyhow::ensure!(report.differences.is_empty(), "the servers differ");
+    Ok(())
 }

@@ -1,14 +1,14 @@
 //! Runs the resynchronization tests of [`holdfast_tests::resync`] with every primary/replica combination of Holdfast
-//! and redis-server: `cargo run --release -p holdfast-tests --bin resync -- --keys 2000000`.
+//! and redis-server: `cargo run --release -p holdfast-tests --bin torture -- resync --keys 2000000`.
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::failover::median_and_worst;
 use holdfast_tests::resync::{Plan, run};
 use holdfast_tests::server::Role;
 
 /// Repeatedly disconnects a replica under load.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// Number of keys in the data set. The keys cover all data types.
     #[arg(long, default_value_t = 2_000_000)]
     keys: u64,
@@ -23,8 +23,7 @@ struct Options {
     share: f64,
 }
 
-fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub fn main(options: Arguments) -> anyhow::Result<()> {
     let (ours, theirs) = (Role::Subject, Role::Oracle);
     for (name, of, at) in [
         ("redis behind holdfast", ours, theirs),

@@ -1,12 +1,12 @@
 //! Runs every command with up to 100,000 arguments and compares the cost with redis-server: `cargo run --release -p
-//! holdfast-tests --bin large_commands [-- --only BITOP]`.
+//! holdfast-tests --bin bench -- large-commands [--only BITOP]`.
 //!
 //! Measures how long each command delays other clients and how much memory use grows. Fails if either figure is more
 //! than three times that of redis-server.
 //!
 //! With `--products`, runs the commands of search, JSON and the other types whose cost could be a product of two sizes.
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::large_commands::{Cost, Plan, Row, Selection, run, run_products};
 
 /// Measurements below these thresholds are treated as noise.
@@ -15,8 +15,8 @@ const FLOOR_MB: f64 = 20.0;
 const MAX_RATIO_TO_REDIS: f64 = 3.0;
 
 /// Sends each command with 1, 1,000 and 100,000 arguments to both servers.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// Run only the commands that contain this text.
     #[arg(long)]
     only: Option<String>,
@@ -73,8 +73,8 @@ fn check_products(only: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn main() -> anyhow::Result<()> {
-    let Options { only, products } = Options::parse();
+pub fn main(arguments: Arguments) -> anyhow::Result<()> {
+    let Arguments { only, products } = arguments;
     if products {
         return check_products(&only.unwrap_or_default());
     }

@@ -1,13 +1,13 @@
-//! The long-running version of [`holdfast_tests::slots::torture`]: `cargo run -p holdfast-tests --bin slots -- --rounds
-//! 100 --seed 7`. With `--reshard 300`, it times `redis-cli --cluster reshard` instead.
+//! The long-running version of [`holdfast_tests::slots::torture`]: `cargo run -p holdfast-tests --bin torture --
+//! slot-migration --rounds 100 --seed 7`. With `--reshard 300`, it times `redis-cli --cluster reshard` instead.
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::server::{Binary, Role};
 use holdfast_tests::slots::{reshard, torture};
 
 /// Migrates slots under load, and kills the source or the target during the migration.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// Number of rounds.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -23,8 +23,7 @@ struct Options {
     keys: Vec<usize>,
 }
 
-fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub fn main(options: Arguments) -> anyhow::Result<()> {
     if let Some(slots) = options.reshard {
         return compare_reshard(slots, &options.keys);
     }

@@ -1,9 +1,9 @@
 //! Runs the failure tests of [`holdfast_tests::cluster`] on Holdfast and on redis-server clusters: `cargo run --release
-//! -p holdfast-tests --bin cluster -- --rounds 20`.
+//! -p holdfast-tests --bin torture -- cluster-failover --rounds 20`.
 
 use std::time::Duration;
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::cluster::Setup;
 use holdfast_tests::cluster::partitions::{Cut, Outcome, cut_off, freeze_primary, slow_links};
 use holdfast_tests::cluster::{kills, moved};
@@ -12,8 +12,8 @@ use holdfast_tests::server::Role;
 
 /// Repeatedly kills, partitions or freezes a primary in a six-node cluster (three primaries) while clients write with
 /// WAIT 1.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// How many times to kill a primary in the Holdfast cluster.
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -42,8 +42,7 @@ struct Options {
     redis: bool,
 }
 
-fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub fn main(options: Arguments) -> anyhow::Result<()> {
     if let Some(rounds) = options.moved {
         return all_moved(&options, rounds);
     }
@@ -84,7 +83,7 @@ fn main() -> anyhow::Result<()> {
 /// After the last node has restarted, every slot must be served again within this time.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(15);
 
-fn all_moved(options: &Options, rounds: u64) -> anyhow::Result<()> {
+fn all_moved(options: &Arguments, rounds: u64) -> anyhow::Result<()> {
     let mut setup = Setup::new(Role::Subject);
     if options.hosts {
         setup = setup.on_hosts().directive("bind", "*");

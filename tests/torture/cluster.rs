@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use clap::{Parser, value_parser};
+use clap::{Args, value_parser};
 use holdfast_tests::cluster::torture::{
     self, ClusterFault, FixedSettings, RunLength, TortureReport, TortureSettings, outage_table,
 };
@@ -13,8 +13,8 @@ use holdfast_tests::cluster::torture::{
 /// Injects faults into clusters and checks what their clients saw. Needs root.
 ///
 /// Without arguments, runs for two hours and covers every schedule, persistence mode and number of replicas.
-#[derive(Parser)]
-struct TortureArguments {
+#[derive(Args)]
+pub struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     seed: u64,
@@ -55,8 +55,7 @@ struct TortureArguments {
     output: PathBuf,
 }
 
-fn main() -> Result<()> {
-    let arguments = &TortureArguments::parse();
+pub fn main(arguments: &Arguments) -> Result<()> {
     let seeds = (arguments.seed..arguments.seed + arguments.seeds).map(|seed| arguments.settings(seed));
     let runs = Mutex::new(seeds.collect::<Result<Vec<_>>>()?.into_iter());
     let next_run = || runs.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -121,7 +120,7 @@ fn name(other_server: Option<&Path>) -> String {
         .map_or("Holdfast".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
-impl TortureArguments {
+impl Arguments {
     fn settings(&self, seed: u64) -> Result<TortureSettings> {
         let length = RunLength::Time(Duration::from_secs(self.seconds));
         Ok(TortureSettings {

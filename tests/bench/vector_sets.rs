@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::ask::{info, number};
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{Binary, Options, Role, Server};
@@ -13,8 +13,8 @@ const MIN_RECALL: f64 = 0.95;
 const RECALL_QUERIES: u64 = 200;
 
 /// Measures recall, speed and memory usage of vector sets, with one client.
-#[derive(Parser)]
-struct Arguments {
+#[derive(Args)]
+pub struct Arguments {
     /// Number of vectors in the set.
     #[arg(long, default_value_t = 20_000)]
     vectors: u64,
@@ -29,8 +29,7 @@ struct Arguments {
     quantizations: Vec<String>,
 }
 
-fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+pub fn main(arguments: Arguments) -> Result<()> {
     println!("| format | server | recall@10 | queries/s | CPU µs/query | CPU µs/VADD | bytes/vector |");
     println!("|---|---|---|---|---|---|---|");
     let mut lowest: f64 = 1.0;

@@ -1,13 +1,13 @@
-//! Runs the failover tests of [`holdfast_tests::sentinel`]: `cargo run --release -p holdfast-tests --bin sentinel --
-//! --failovers 10`.
+//! Runs the failover tests of [`holdfast_tests::sentinel`]: `cargo run --release -p holdfast-tests --bin torture --
+//! sentinel --failovers 10`.
 
-use clap::Parser;
+use clap::Args;
 use holdfast_tests::sentinel::campaign;
 use holdfast_tests::server::Role;
 
 /// Runs repeated failovers with real sentinels, under write load.
-#[derive(Parser)]
-struct Options {
+#[derive(Args)]
+pub struct Arguments {
     /// Number of primary failures, alternating between SIGKILL and SIGSTOP.
     #[arg(long, default_value_t = 10)]
     failovers: usize,
@@ -16,8 +16,7 @@ struct Options {
     redis: bool,
 }
 
-fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+pub fn main(options: Arguments) -> anyhow::Result<()> {
     let role = if options.redis {
         Role::Oracle
     } else {

@@ -1,0 +1,64 @@
+//! Measures the tables of docs/benchmarks.md that compare Holdfast with Redis 8.8 and Valkey 9.1.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use holdfast_tests::bench::Effort;
+use holdfast_tests::bench::compare::{Comparison, Table, replace_table};
+use holdfast_tests::bench::samples::Product;
+use holdfast_tests::server::Binary;
+
+use crate::{PAGE, Scope, prepare};
+
+/// Compares Holdfast with Redis 8.8 and Valkey 9.1.
+#[derive(Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    scope: Scope,
+    /// The tables to measure. --rows does not apply to the summary.
+    #[arg(long, value_delimiter = ',', default_value = "summary,cpu,memory,churn,waits")]
+    tables: Vec<Table>,
+    /// The servers to measure.
+    #[arg(long, value_delimiter = ',', default_value = "holdfast,redis,valkey")]
+    servers: Vec<Product>,
+    /// Write each table between its markers in docs/benchmarks.md, or in FILE.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = PAGE)]
+    write: Option<PathBuf>,
+}
+
+pub fn main(arguments: &Arguments) -> Result<()> {
+    prepare()?;
+    for server in &arguments.servers {
+        eprintln!(
+            "{}: {}",
+            server.name(),
+            Binary::find(server.role())?.path().display()
+        );
+    }
+    let comparison = Comparison {
+        servers: arguments.servers.clone(),
+        rows: arguments.scope.rows.clone(),
+        rounds: arguments.scope.rounds(),
+        effort: arguments.scope.effort(),
+    };
+    for &table in &arguments.tables {
+        let samples = comparison.measure(table)?;
+        if samples.is_empty() {
+            eprintln!("  no row matches --rows");
+            continue;
+        }
+        let text = comparison.to_markdown(table, &samples);
+        println!("## {}\n\n{text}", table.title());
+        let missed = table.missed_targets(&samples);
+        if comparison.effort == Effort::Full && !missed.is_empty() {
+            println!("Missed targets:\n\n{missed}");
+        }
+        if let Some(path) = &arguments.write {
+            let page =
+                std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
+            std::fs::write(path, replace_table(&page, table, &text)?)?;
+        }
+    }
+    Ok(())
+}
