@@ -1,4 +1,4 @@
-# The Holdfast image. It takes the same arguments as the official Redis and Valkey images. See docs/install.md.
+# The Holdfast image. It takes the same arguments as the official Redis and Valkey images. See docs/guide/install.md.
 #
 #   docker build -t holdfast .
 #   docker run -p 127.0.0.1:6379:6379 -v holdfast-data:/data holdfast --appendonly yes

@@ -1,4 +1,4 @@
-# Three setups for development, each usable from the host and from containers. See docs/install.md.
+# Three setups for development, each usable from the host and from containers. See docs/guide/install.md.
 #
 #   docker compose --profile single up      redis-cli; console at http://localhost:9121
 #   docker compose --profile cluster up     redis-cli -c -p 7001; console at http://localhost:9001

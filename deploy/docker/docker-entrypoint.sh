@@ -1,5 +1,5 @@
 #!/bin/sh
-# The image's entry point. It selects the program, applies the variables in docs/install.md and drops root.
+# The image's entry point. It selects the program, applies the variables in docs/guide/install.md and drops root.
 set -euf
 
 # Prints a secret file. Root reads it, because a mounted file is often unreadable for the server's user.

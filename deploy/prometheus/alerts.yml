@@ -1,4 +1,4 @@
-# Alert rules for Holdfast. See docs/monitoring.md.
+# Alert rules for Holdfast. See docs/operations/monitoring.md.
 groups:
   - name: holdfast
     rules:

@@ -1,4 +1,4 @@
-//! Measures the tables of docs/benchmarks.md that compare Holdfast with Redis 8.8 and Valkey 9.1.
+//! Measures the tables of docs/reference/benchmarks.md that compare Holdfast with Redis 8.8 and Valkey 9.1.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ pub struct Arguments {
     /// The servers to measure.
     #[arg(long, value_delimiter = ',', default_value = "holdfast,redis,valkey")]
     servers: Vec<Product>,
-    /// Write each table between its markers in docs/benchmarks.md, or in FILE.
+    /// Write each table between its markers in docs/reference/benchmarks.md, or in FILE.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = PAGE)]
     write: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! The benchmarks, with a module per subcommand. docs/benchmarks.md has their results.
+//! The benchmarks, with a module per subcommand. docs/reference/benchmarks.md has their results.
 
 mod compare;
 mod instructions;
@@ -29,7 +29,7 @@ enum Benchmark {
     VectorSets(vector_sets::Arguments),
 }
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/benchmarks.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/benchmarks.md");
 
 #[derive(Args)]
 struct Scope {

@@ -1,4 +1,4 @@
-//! Prints the figures of [`holdfast_tests::bench::acknowledged`] for `docs/torture.md`.
+//! Prints the figures of [`holdfast_tests::bench::acknowledged`] for `docs/internals/torture.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Measures the sections of docs/benchmarks.md that compare Holdfast with Redis 7.0.
+//! Measures the sections of docs/reference/benchmarks.md that compare Holdfast with Redis 7.0.
 
 use std::path::{Path, PathBuf};
 
@@ -19,10 +19,10 @@ use crate::{PAGE, Scope, prepare};
 pub struct Arguments {
     #[command(flatten)]
     scope: Scope,
-    /// Measure only this part and replace its section in docs/benchmarks.md.
+    /// Measure only this part and replace its section in docs/reference/benchmarks.md.
     #[arg(long, value_enum)]
     only: Option<Part>,
-    /// Where to write the tables. By default, a full run updates docs/benchmarks.md.
+    /// Where to write the tables. By default, a full run updates docs/reference/benchmarks.md.
     #[arg(long)]
     out: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Checks that the benchmarks run, and that instruction counts match their baseline. See docs/benchmarks.md.
+//! Checks that the benchmarks run, and that instruction counts match their baseline. See docs/reference/benchmarks.md.
 
 use std::process::Command;
 
@@ -41,7 +41,7 @@ fn the_benchmark_runs() -> Result<()> {
 
 #[test]
 fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
-    let original = include_str!("../../docs/benchmarks.md");
+    let original = include_str!("../../docs/reference/benchmarks.md");
     let page = tempfile::NamedTempFile::new()?;
     std::fs::write(&page, original)?;
     let output = Command::new(env!("CARGO_BIN_EXE_bench"))

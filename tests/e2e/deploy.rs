@@ -1,4 +1,5 @@
-//! Tests everything in docs/install.md with Docker: the image, the Compose profiles, the packages and the Helm chart.
+//! Tests everything in docs/guide/install.md with Docker: the image, the Compose profiles, the packages and the Helm
+//! chart.
 
 mod compose;
 mod guide;

@@ -1,4 +1,4 @@
-//! The long-running version of [`holdfast_tests::cluster::torture`]. See `docs/torture.md`.
+//! The long-running version of [`holdfast_tests::cluster::torture`]. See `docs/internals/torture.md`.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, mpsc};

@@ -1,4 +1,4 @@
-//! Backups of a server or a cluster, and the tool that restores them (docs/backups.md, ADR 0042).
+//! Backups of a server or a cluster, and the tool that restores them (docs/operations/backups.md, ADR 0042).
 //!
 //! ```text
 //! jobs        the current job and the schedule       catalog   names, manifests and retention

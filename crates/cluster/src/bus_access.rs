@@ -1,4 +1,4 @@
-//! Decides which peers may use the cluster bus ([ADR 0053](../../../docs/adr/0053-bus-access.md)).
+//! Decides which peers may use the cluster bus ([ADR 0053](../../../docs/internals/adr/0053-bus-access.md)).
 //!
 //! If `cluster-bus-secret` is set, it is the only key. Otherwise a new node joins with a password, and members recognize
 //! each other by the *member key*, a random value in the cluster state. Passwords can therefore change in any order.

@@ -69,7 +69,7 @@ impl Cluster {
             return format!("this node has no serving lease from a leader{cause}");
         }
         format!(
-            "{} of {} voters are unreachable: {}. Start them; if they are lost, send CLUSTER FAILOVER TAKEOVER to one node: see \"A lost majority\" in docs/cluster.md",
+            "{} of {} voters are unreachable: {}. Start them; if they are lost, send CLUSTER FAILOVER TAKEOVER to one node: see \"A lost majority\" in docs/guide/cluster.md",
             silent.len(),
             voters.len(),
             names(&silent)

@@ -140,7 +140,7 @@ fn start_error(error: &RuntimeStartError, path: &Path) -> String {
         RuntimeStartError::Store(StoreError::Damaged(_)) | RuntimeStartError::Malformed(_) => format!(
             "The cluster configuration file {path}: {error}. Restore a copy that was taken while the node \
              was stopped. Without one, move the file away: this node then starts as a new one \
-             (docs/cluster.md, \"Setting one up\")."
+             (docs/guide/cluster.md, \"Setting one up\")."
         ),
         RuntimeStartError::Store(StoreError::Database(_)) => {
             format!("The cluster configuration file {path}: {error}")

@@ -61,7 +61,7 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
         if view.state.lossy_failovers > before.state.lossy_failovers {
             tracing::warn!(
                 "A failover may have lost acknowledged writes (cluster_lossy_failovers is now {}). See \"Failover\" in \
-                 docs/cluster.md",
+                 docs/guide/cluster.md",
                 view.state.lossy_failovers
             );
         }

@@ -109,7 +109,7 @@ impl PlacementWarning {
         match self.logged.join("; ").as_str() {
             "" => tracing::info!("The cluster no longer has a single point of failure"),
             points => tracing::warn!(
-                "The cluster has a single point of failure: {points}. See \"Zones and hosts\" in docs/cluster.md"
+                "The cluster has a single point of failure: {points}. See \"Zones and hosts\" in docs/guide/cluster.md"
             ),
         }
     }

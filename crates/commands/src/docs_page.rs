@@ -1,5 +1,5 @@
-//! Generates docs/commands.md from the command declarations, which the caller passes in. A test verifies that the
-//! checked-in page is up to date. That test is located next to the list of all commands.
+//! Generates docs/reference/commands.md from the command declarations, which the caller passes in. A test verifies that
+//! the checked-in page is up to date. That test is located next to the list of all commands.
 //!
 //! Must not know: which commands exist, where the page is stored.
 
@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 use crate::introspect::Listed;
 use crate::spec::{CommandGroup, Spec};
 
-/// Renders docs/commands.md for `commands`, with one table per group. Commands are sorted by name, and subcommands
-/// appear under their container.
+/// Renders docs/reference/commands.md for `commands`, with one table per group. Commands are sorted by name, and
+/// subcommands appear under their container.
 pub fn commands_page(commands: &[Listed<'_>]) -> String {
     let mut groups: Vec<CommandGroup> = commands.iter().map(|listed| listed.spec.group).collect();
     groups.sort();

@@ -1,5 +1,5 @@
 //! Command declarations. They are the single source for everything that describes commands: COMMAND, COMMAND DOCS,
-//! arity checks, key extraction, ACL categories and docs/commands.md.
+//! arity checks, key extraction, ACL categories and docs/reference/commands.md.
 //!
 //! Must not know: handlers, sessions, data.
 

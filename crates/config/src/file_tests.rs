@@ -94,7 +94,7 @@ fn invalid_lines_get_redis_error_messages() {
             1,
             "sentinel foo",
             "sentinel directive while not in sentinel mode. Holdfast has no Sentinel mode: run redis-sentinel or \
-             valkey-sentinel, which can monitor Holdfast (see docs/sentinel.md)",
+             valkey-sentinel, which can monitor Holdfast (see docs/operations/sentinel.md)",
         ),
         (
             "unixsocketperm 888",

@@ -1,5 +1,5 @@
 //! Compiles the FILTER expressions of VSIM to postfix form, and evaluates them on JSON attributes. Neither step is
-//! recursive. docs/vector-sets.md describes the language.
+//! recursive. docs/guide/vector-sets.md describes the language.
 
 mod json;
 mod lexer;

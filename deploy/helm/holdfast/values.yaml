@@ -18,7 +18,7 @@ cluster:
 
 auth:
   # The default user's password. If it is empty, the chart generates one.
-  # A cluster stores its users, so change its password as described in docs/cluster.md before you change it here.
+  # A cluster stores its users, so change its password as described in docs/guide/cluster.md before you change it here.
   password: ""
   # Your own secret, with the key `password`. A cluster also needs the key `bus-secret`.
   existingSecret: ""

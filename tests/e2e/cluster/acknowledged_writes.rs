@@ -1,4 +1,4 @@
-//! Tests two guarantees from `docs/cluster.md`:
+//! Tests two guarantees from `docs/guide/cluster.md`:
 //!
 //! - With `replication-acks in-sync`, an acknowledged write survives the loss of any one cluster node.
 //! - WAIT counts only the copies of a write that would survive a failover.

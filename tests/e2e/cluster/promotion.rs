@@ -1,4 +1,4 @@
-//! Tests which member serves a shard after a failure: the rules under "Failover" in `docs/cluster.md`.
+//! Tests which member serves a shard after a failure: the rules under "Failover" in `docs/guide/cluster.md`.
 
 use std::path::Path;
 

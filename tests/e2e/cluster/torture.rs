@@ -1,4 +1,5 @@
-//! A short version of the torture run (`docs/torture.md`). Each run takes a new seed, and `TORTURE_SEED` repeats one.
+//! A short version of the torture run (`docs/internals/torture.md`). Each run takes a new seed, and `TORTURE_SEED`
+//! repeats one.
 //!
 //! A slow machine just injects fewer faults. The settings promise every acknowledged write even if a stall adds a fault,
 //! and an outage counts only if it lasts for a minute.

@@ -2,7 +2,7 @@
 
 Usage: chart.py IMAGE standalone|cluster GUIDE_COMMAND
 
-GUIDE_COMMAND is the Helm command of docs/install.md, with `template` instead of `install`.
+GUIDE_COMMAND is the Helm command of docs/guide/install.md, with `template` instead of `install`.
 """
 
 import base64

@@ -1,8 +1,8 @@
-//! Lists the code blocks of docs/install.md, and the commands in them that the tests cannot run as written.
+//! Lists the code blocks of docs/guide/install.md, and the commands in them that the tests cannot run as written.
 
 use holdfast_tests::page;
 
-pub const INSTALL: &str = include_str!("../../../docs/install.md");
+pub const INSTALL: &str = include_str!("../../../docs/guide/install.md");
 
 /// The headings of the blocks from which the other tests take their commands.
 const BLOCKS: [&str; 5] = [

@@ -1,5 +1,5 @@
 # Runs in a Debian container with systemd and redis-server. /packages/1 and /packages/2 hold two revisions.
-# The arguments are two blocks of docs/install.md. The first installs Holdfast, and the second replaces redis-server.
+# The arguments are two blocks of docs/guide/install.md. The first installs Holdfast, and the second replaces redis-server.
 set -Eeuo pipefail
 trap 'echo "Line $LINENO failed: $BASH_COMMAND"; journalctl --no-pager -n 40' ERR
 

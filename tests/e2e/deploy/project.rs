@@ -49,7 +49,7 @@ impl Project {
         self.follow_guide(down)
     }
 
-    /// Runs a Compose command of docs/install.md with this project's profile.
+    /// Runs a Compose command of docs/guide/install.md with this project's profile.
     fn follow_guide(&self, command: &str) -> Result<()> {
         let arguments = page::substitute(command, "docker compose --profile cluster ", "")?;
         let words: Vec<_> = arguments.split_whitespace().collect();

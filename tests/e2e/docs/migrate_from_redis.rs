@@ -1,6 +1,6 @@
-//! Runs the examples in docs/migrate-from-redis.md. Each `$` line is retried in a shell until it prints the documented
-//! output. Ports 6379 (Redis) and 6380 (Holdfast) are replaced by test ports. Clients keep writing during every step in
-//! which the guide allows writes.
+//! Runs the examples in docs/guide/migrate-from-redis.md. Each `$` line is retried in a shell until it prints the
+//! documented output. Ports 6379 (Redis) and 6380 (Holdfast) are replaced by test ports. Clients keep writing during
+//! every step in which the guide allows writes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -14,7 +14,7 @@ use holdfast_tests::torture::verify;
 use holdfast_tests::torture::writer::Writer;
 use holdfast_tests::wait::wait_until;
 
-const PAGE: &str = include_str!("../../../docs/migrate-from-redis.md");
+const PAGE: &str = include_str!("../../../docs/guide/migrate-from-redis.md");
 const WRITERS: usize = 3;
 const SEED: u64 = 11;
 

@@ -1,5 +1,5 @@
-//! Runs the examples in docs/migrate-cluster.md. The tests fill a Redis Cluster with data of every type, restart it as
-//! Holdfast using the same files, and then switch back to Redis. They also check that the conversion waits for a
+//! Runs the examples in docs/guide/migrate-cluster.md. The tests fill a Redis Cluster with data of every type, restart
+//! it as Holdfast using the same files, and then switch back to Redis. They also check that the conversion waits for a
 //! missing node, until that node starts or CLUSTER FORGET removes it.
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use holdfast_tests::ports::free_cluster_ports;
 use holdfast_tests::server::{Options, Role, Server, tool};
 use holdfast_tests::wait::{wait_for, wait_until};
 
-const PAGE: &str = include_str!("../../../docs/migrate-cluster.md");
+const PAGE: &str = include_str!("../../../docs/guide/migrate-cluster.md");
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 fn client(cluster: &Cluster) -> Routed {
@@ -83,7 +83,7 @@ fn digests(cluster: &Cluster) -> Result<Vec<String>> {
     })
 }
 
-/// Runs the commands from one section of docs/migrate-cluster.md. Each command runs on all nodes before the next
+/// Runs the commands from one section of docs/guide/migrate-cluster.md. Each command runs on all nodes before the next
 /// command starts.
 fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Result<()> {
     for line in lines {

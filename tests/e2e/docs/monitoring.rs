@@ -1,11 +1,11 @@
-//! Runs every code block of docs/monitoring.md.
+//! Runs every code block of docs/operations/monitoring.md.
 
 use anyhow::Result;
 use holdfast_tests::page;
 use holdfast_tests::ports::free_port;
 use holdfast_tests::server::{Options, Role, Server};
 
-const MONITORING: &str = include_str!("../../../docs/monitoring.md");
+const MONITORING: &str = include_str!("../../../docs/operations/monitoring.md");
 
 #[test]
 fn the_commands_of_the_guide_return_metrics() -> Result<()> {

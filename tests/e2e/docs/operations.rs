@@ -14,7 +14,7 @@ const EXAMPLE_PORTS: [&str; 7] = ["6379", "6380", "7001", "7002", "7003", "7004"
 
 #[test]
 fn one_server() -> Result<()> {
-    run(include_str!("../../../docs/operations.md"))
+    run(include_str!("../../../docs/operations/README.md"))
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! BACKUP and `holdfast restore`, including the commands in docs/backups.md.
+//! BACKUP and `holdfast restore`, including the commands in docs/operations/backups.md.
 
 mod cluster;
 mod restore;

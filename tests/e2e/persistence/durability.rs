@@ -1,4 +1,4 @@
-//! Tests each single-server guarantee in the table in docs/durability.md. The failover guarantees are tested in
+//! Tests each single-server guarantee in the table in docs/guide/durability.md. The failover guarantees are tested in
 //! `tests/e2e/cluster/acknowledged_writes.rs`.
 
 use std::net::SocketAddr;

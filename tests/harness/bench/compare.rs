@@ -28,7 +28,7 @@ pub enum Table {
 }
 
 impl Table {
-    /// Returns the table's name, as used in the `<!-- begin NAME -->` marker in docs/benchmarks.md.
+    /// Returns the table's name, as used in the `<!-- begin NAME -->` marker in docs/reference/benchmarks.md.
     pub fn name(self) -> &'static str {
         match self {
             Table::Summary => "summary",

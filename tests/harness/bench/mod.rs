@@ -48,7 +48,7 @@ use crate::server::{Options, Role, Server};
 /// The size of a benchmark run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// The full run, which produces docs/benchmarks.md.
+    /// The full run, which produces docs/reference/benchmarks.md.
     Full,
     /// One round with a tenth of the commands and items, for a quick check during development.
     Quick,

@@ -1,4 +1,4 @@
-//! Renders the tables in docs/compatibility.md that show which server has which command and option.
+//! Renders the tables in docs/reference/compatibility.md that show which server has which command and option.
 
 use std::collections::{BTreeMap, BTreeSet};
 

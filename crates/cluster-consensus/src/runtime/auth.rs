@@ -1,5 +1,5 @@
 //! Bus authentication. Each connection starts with a TLS handshake (see `anonymous`). Both nodes then prove that they have a
-//! key in common, before either one sends a message ([ADR 0053](../../../../docs/adr/0053-bus-access.md)).
+//! key in common, before either one sends a message ([ADR 0053](../../../../docs/internals/adr/0053-bus-access.md)).
 //!
 //! ```text
 //! connecting node:  count, then a proof for each of its keys

@@ -202,7 +202,7 @@ enum Contents {
 }
 
 /// Classifies a file by its magic number. When redb creates a file, it writes the magic number as the final step, so an
-/// unfinished file has none (see redb's docs/design.md).
+/// unfinished file has none (see redb's design document).
 fn contents(path: &Path) -> std::io::Result<Contents> {
     const MAGIC: &[u8; 9] = b"redb\x1A\x0A\xA9\x0D\x0A";
     let mut begin = Vec::new();

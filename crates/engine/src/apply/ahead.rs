@@ -1,4 +1,5 @@
-//! Supports a replica whose log is ahead of its data ([ADR 0055](../../../../docs/adr/0055-received-is-enough.md)).
+//! Supports a replica whose log is ahead of its data
+//! ([ADR 0055](../../../../docs/internals/adr/0055-received-is-enough.md)).
 //!
 //! Must not know: sockets, acknowledgements.
 

@@ -1,8 +1,8 @@
 //! The clock that times commands: the CPU's counter if its rate is constant, otherwise the kernel's clock.
 //!
-//! Reading the counter takes 18 ns on the machine in docs/benchmarks.md, versus 34 ns for the kernel's clock. The end
-//! time of one command is the start time of the next, so each command needs only one reading. That is cheap enough to
-//! time every command.
+//! Reading the counter takes 18 ns on the machine in docs/reference/benchmarks.md, versus 34 ns for the kernel's clock.
+//! The end time of one command is the start time of the next, so each command needs only one reading. That is cheap
+//! enough to time every command.
 
 /// A fast clock for timing commands. It is cheap to clone, and each worker has its own.
 #[derive(Clone, Debug)]

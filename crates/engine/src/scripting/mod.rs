@@ -11,7 +11,7 @@
 //! busy                  long-running scripts: kill requests and BUSY replies
 //! ```
 //!
-//! See docs/adr/0010-scripting.md for the rationale.
+//! See docs/internals/adr/0010-scripting.md for the rationale.
 
 mod budget;
 pub mod busy;

@@ -1,6 +1,6 @@
 //! The replica's side of a full sync. The snapshot is loaded into a separate keyspace, which replaces the server's
 //! keyspace once it is complete. `repl-diskless-load` decides how long the old data is kept
-//! ([ADR 0056](../../../../docs/adr/0056-full-sync-memory.md)).
+//! ([ADR 0056](../../../../docs/internals/adr/0056-full-sync-memory.md)).
 //!
 //! ```text
 //! Swap    socket -> new keyspace -> swap                               serves the old data meanwhile

@@ -1,4 +1,4 @@
-//! The score of a matching document, and its explanation. docs/search.md lists the formulas.
+//! The score of a matching document, and its explanation. docs/guide/search.md lists the formulas.
 //!
 //! A score is the relevance of the query's words, times the document's own score, divided by a distance penalty.
 //!

@@ -1,4 +1,4 @@
-//! BACKUP (docs/backups.md). The work is done in [`holdfast_backup`].
+//! BACKUP (docs/operations/backups.md). The work is done in [`holdfast_backup`].
 
 use holdfast_backup::{BackupError, BackupJob};
 use holdfast_commands::args::Args;

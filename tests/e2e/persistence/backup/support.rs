@@ -121,8 +121,8 @@ pub fn certificate(dir: &str) -> Result<(String, String)> {
     Ok((cert, key))
 }
 
-/// Runs the commands from the given sections of docs/backups.md. The guide's example destination, `store.0`, is
-/// replaced with `store.1`.
+/// Runs the commands from the given sections of docs/operations/backups.md. The guide's example destination, `store.0`,
+/// is replaced with `store.1`.
 pub fn follow_guide(headings: &[&str], source: &Server, store: (&str, &str)) -> Result<()> {
     let target = start(&[])?;
     let program = target.binary().path().display();
@@ -132,7 +132,7 @@ pub fn follow_guide(headings: &[&str], source: &Server, store: (&str, &str)) -> 
         "holdfast" => format!("AWS_ACCESS_KEY_ID={ACCESS_KEY} AWS_SECRET_ACCESS_KEY={SECRET_KEY} {program}"),
         _ => word.replace(store.0, store.1),
     };
-    let mut guide = Page::new(include_str!("../../../../docs/backups.md"));
+    let mut guide = Page::new(include_str!("../../../../docs/operations/backups.md"));
     for heading in ["Back up", "Restore", "S3"] {
         let lines = guide.step(heading)?;
         if headings.contains(&heading) {

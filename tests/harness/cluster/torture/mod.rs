@@ -1,6 +1,6 @@
-//! The cluster torture test (`docs/torture.md`). Clients record a history of their calls while faults are injected.
-//! [`crate::history`] then checks that history. Each node is a process with its own address, file system and wall
-//! clock. The test needs root.
+//! The cluster torture test (`docs/internals/torture.md`). Clients record a history of their calls while faults are
+//! injected. [`crate::history`] then checks that history. Each node is a process with its own address, file system and
+//! wall clock. The test needs root.
 //!
 //! ```text
 //! plan.rs      derives the faults from the seed    workload.rs   runs the clients and chooses their calls

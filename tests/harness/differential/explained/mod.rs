@@ -1,4 +1,5 @@
-//! The intentional differences between Holdfast and each reference server, also listed in docs/compatibility.md.
+//! The intentional differences between Holdfast and each reference server, also listed in
+//! docs/reference/compatibility.md.
 //!
 //! A run prints how often each entry matched. An entry that never matches should be removed.
 

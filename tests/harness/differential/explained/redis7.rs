@@ -85,7 +85,7 @@ fn same_users(subject: &Reply, oracle: &Reply) -> bool {
                     end.collect()
                 } else {
                     // Holdfast prints `%RW~*` where Redis 7.0 prints `~*`, so that the rule parses back correctly. See
-                    // docs/compatibility.md.
+                    // docs/reference/compatibility.md.
                     word.replace("%RW~*", "~*")
                 }
             });

@@ -170,7 +170,7 @@ fn selector_rule(p: &mut Pool) -> String {
         4 | 5 => format!("{sign}{}", p.one_of(COMMANDS)),
         6 => "+@all".to_owned(),
         7 => {
-            // Avoid `%RW~*`, which Redis 7.0 displays differently. See docs/compatibility.md.
+            // Avoid `%RW~*`, which Redis 7.0 displays differently. See docs/reference/compatibility.md.
             format!("{}{}", p.one_of(&["%R~", "%W~", "%r~"]), p.one_of(PATTERNS))
         }
         _ => format!("~{}", p.one_of(PATTERNS)),
