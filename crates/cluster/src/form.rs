@@ -2,7 +2,7 @@
 //!
 //! Once enough nodes have discovered each other through `cluster-seeds`, the Raft leader proposes which nodes become
 //! primaries and which become replicas. The proposal is a single Raft entry. It takes effect only if no slot has an
-//! owner yet, so a cluster is never formed twice. See docs/internals/adr/0022-forming.md for the rationale.
+//! owner yet, so a cluster is never formed twice. See docs/internals/adr/0022-cluster-formation.md for the rationale.
 //!
 //! Must not know: how nodes agree.
 

@@ -3,7 +3,7 @@
 //! former role to the Raft group. Once all nodes have reported, the roles and slots are restored.
 //!
 //! Redis's file is renamed to `nodes.conf.converting` during the conversion and to `nodes.conf.redis` afterwards. See
-//! docs/internals/adr/0023-conversion.md for the rationale.
+//! docs/internals/adr/0023-redis-cluster-conversion.md for the rationale.
 //!
 //! Must not know: how nodes agree.
 

@@ -2,7 +2,7 @@
 //!
 //! When a client changes this state, `commands::agreed` in the `server` crate first commits the change through Raft.
 //! This module then applies the committed state to this node. It also applies changes that were made through other
-//! nodes or while this node was offline. See docs/internals/adr/0021-cluster-wide.md for the rationale.
+//! nodes or while this node was offline. See docs/internals/adr/0021-cluster-wide-settings.md for the rationale.
 //!
 //! ```text
 //! users      accounts, their connections      functions   the set of libraries      settings   directives

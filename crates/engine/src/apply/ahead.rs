@@ -1,5 +1,5 @@
 //! Supports a replica whose log is ahead of its data
-//! ([ADR 0055](../../../../docs/internals/adr/0055-received-is-enough.md)).
+//! ([ADR 0055](../../../../docs/internals/adr/0055-stalled-replica-acknowledgements.md)).
 //!
 //! Must not know: sockets, acknowledgements.
 

@@ -60,7 +60,7 @@ impl Engine {
     /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
     /// - The buffers of clients, and the tracking table. Both have limits of their own.
     ///
-    /// [ADR 0030]: ../../../../docs/internals/adr/0030-memory-that-counts.md
+    /// [ADR 0030]: ../../../../docs/internals/adr/0030-memory-accounting.md
     pub fn uncounted_bytes(&self) -> u64 {
         self.pending_free_bytes() + self.exempt_bytes()
     }

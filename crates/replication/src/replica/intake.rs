@@ -1,5 +1,5 @@
 //! Receives and acknowledges the primary's stream
-//! ([ADR 0055](../../../../docs/internals/adr/0055-received-is-enough.md)).
+//! ([ADR 0055](../../../../docs/internals/adr/0055-stalled-replica-acknowledgements.md)).
 //!
 //! ```text
 //! replica          | read | apply ........ (waits for a slow command) ........ | acknowledge | read |
