@@ -6,7 +6,7 @@
 //! simulate --nodes 1000               failover times and traffic of a large cluster
 //! ```
 
-#[path = "../simulation/mod.rs"]
+#[path = "../simulation/lib.rs"]
 #[allow(dead_code)]
 mod simulation;
 

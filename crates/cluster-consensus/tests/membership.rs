@@ -1,6 +1,6 @@
 //! Simulated regression tests for nodes that join and leave at awkward moments.
 
-#[path = "../simulation/mod.rs"]
+#[path = "../simulation/lib.rs"]
 #[allow(dead_code)]
 mod simulation;
 

@@ -1,7 +1,7 @@
 //! A short run of the simulation. For the long one, use `cargo run --release -p holdfast-cluster-consensus --example
 //! simulate -- --seeds 10000`.
 
-#[path = "../simulation/mod.rs"]
+#[path = "../simulation/lib.rs"]
 #[allow(dead_code)]
 mod simulation;
 

@@ -2,7 +2,7 @@
 //! freeze and partition nodes under write load, then check whether any acknowledged write was lost.
 //!
 //! ```text
-//! mod.rs        forms the cluster; kills nodes and restarts them at the same or a new address
+//! cluster.rs    forms the cluster; kills nodes and restarts them at the same or a new address
 //! redis_cli.rs  runs redis-cli, which forms the cluster
 //! client.rs     a client that caches the slot map and follows redirections
 //! load.rs       writers of numbered keys with WAIT 1, and the check of acknowledged writes

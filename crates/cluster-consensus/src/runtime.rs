@@ -2,7 +2,7 @@
 //! gRPC bus carries the messages. The server holds a [`ClusterHandle`].
 //!
 //! ```text
-//! mod.rs      options, startup               driver.rs  the engine thread
+//! runtime.rs  options, startup               driver.rs  the engine thread
 //! handle.rs   the server's handle            writer.rs  the log thread
 //! bus.rs      connections, in and out        auth.rs    bus authentication
 //! accept.rs   connection admission           notices.rs rate limiting of log messages

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! io.rs          inputs and outputs                       timing.rs      timeouts and clocks
-//! mod.rs         the engine and input dispatch            log.rs wire.rs Raft's log and messages
+//! engine.rs      the engine and input dispatch            log.rs wire.rs Raft's log and messages
 //! ready.rs       persists, sends, applies Raft's output   serving.rs     may this node serve its slots?
 //! bus.rs         messages to and from other nodes         leadership.rs  liveness and failover decisions
 //! leading.rs     the leader's duties                      voters.rs      voter selection

@@ -23,7 +23,7 @@ fn fixed_expressions() {
     let mut redis = Redis::start("fixed");
     // Use a single Lua state, as Redis does, so settings carry over from one expression to the next.
     let lua = lua();
-    for expression in include_str!("expressions.txt").lines() {
+    for expression in include_str!("oracle/expressions.txt").lines() {
         assert_same(&mut redis, &eval(&lua, expression), expression);
     }
 }

@@ -3,7 +3,7 @@
 //! The source sends the target a snapshot of the slots, followed by the logged writes to those slots. The target does
 //! not serve the slots yet. The source then briefly pauses writes to the slots and sends the remaining changes.
 //! Finally, a single Raft entry transfers ownership
-//! ([ADR 0020](../../../../docs/internals/adr/0020-atomic-slot-migration.md)).
+//! ([ADR 0020](../../../docs/internals/adr/0020-atomic-slot-migration.md)).
 //!
 //! ```text
 //! entry Begin  -> export   the source's thread: connects, snapshot, log, handoff, entry Commit
