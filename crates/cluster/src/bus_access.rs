@@ -17,7 +17,7 @@ use holdfast_engine::acl::PasswordHash;
 use tokio::task::JoinHandle;
 
 use crate::Cluster;
-use crate::wide::settings::MEMBER_KEY;
+use crate::cluster_wide::settings::MEMBER_KEY;
 
 /// The access rules of the bus. They follow the current configuration and users.
 pub(crate) struct BusRules(Weak<Cluster>);

@@ -351,7 +351,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
 /// role.
 async fn send_report(cluster: &Cluster, report: ClusterEntry) -> Result<(), PlaneError> {
     let cluster_id = cluster.view().state.cluster;
-    crate::wide::merge_libraries(cluster).await?;
+    crate::cluster_wide::merge_libraries(cluster).await?;
     // Skip the report if this node joined another cluster during `merge_libraries`, because the libraries may have gone
     // to the old cluster. The next attempt sends both the libraries and the report to the new cluster.
     if cluster.view().state.cluster == cluster_id {

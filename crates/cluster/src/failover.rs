@@ -461,7 +461,7 @@ mod tests {
         attach(
             &replication,
             Weak::<NoSettings>::new(),
-            Box::new(testing::Agreed::alone()),
+            Box::new(testing::InMemoryControlPlane::alone()),
             Arc::default(),
         )
     }

@@ -1,17 +1,16 @@
 //! Cluster mode (`cluster-enabled yes`).
 //!
 //! ```text
-//! start      node startup                                 group    the control plane: a Raft group
-//! in_sync    replicas that have all acknowledged writes   stall    detects that replies are stuck
-//! seeds      the `cluster-seeds` directive                react    applies a new view
-//! failover   manual failover                              history  the position of this node's data
-//! spread     placement across zones and hosts
-//! slots      the keys of a slot                           claim    claims slots for loaded keys
-//! form       automatic cluster formation                  convert  conversion from a Redis Cluster
-//! wide       cluster-wide users, functions, settings      search   queries and search definitions
-//! migration  moves slots with their keys                  strays   removes keys of lost slots
-//! down_reason why this node is not serving
-//! bus_access which peers may use the bus
+//! start         node startup                                  group         the control plane: a Raft group
+//! in_sync       replicas that have all acknowledged writes    stall         detects that replies are stuck
+//! seeds         the `cluster-seeds` directive                 react         applies a new view
+//! failover      manual failover                               history       the position of this node's data
+//! spread        placement across zones and hosts              slots         the keys of a slot
+//! claim         claims slots for loaded keys                  form          automatic cluster formation
+//! convert       conversion from a Redis Cluster               cluster_wide  cluster-wide users, functions, settings
+//! search        queries and search definitions                migration     moves slots with their keys
+//! stray_keys    removes keys of lost slots                    down_reason   why this node is not serving
+//! bus_access    which peers may use the bus
 //! ```
 //!
 //! Command routing and the control plane interface are in [`holdfast_engine::routing`].
@@ -33,16 +32,16 @@ mod search;
 pub mod slots;
 pub mod spread;
 pub mod stall;
-pub mod strays;
+pub mod stray_keys;
 
 mod bus_access;
+pub mod cluster_wide;
 mod down_reason;
 mod feature_level;
 mod seeds;
 mod start;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-pub mod wide;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,9 +59,9 @@ use parking_lot::Mutex;
 
 use failover::ManualFailover;
 
+pub use cluster_wide::settings::ApplySetting;
 pub use search::{KeyMove, KeyMoves};
 pub use start::{attach, start};
-pub use wide::settings::ApplySetting;
 
 /// This node's cluster state.
 pub struct Cluster {
@@ -86,7 +85,7 @@ pub struct Cluster {
     /// Slots that this node no longer owns, but for which it may still store keys.
     lost: Mutex<SlotSet>,
     /// Progress of the job that deletes the keys in slots that this node no longer owns.
-    strays: Mutex<strays::Search>,
+    stray_keys: Mutex<stray_keys::Search>,
     /// Atomic slot migrations.
     pub migrations: migration::Migrations,
     /// The scan position at which CLUSTER GETKEYSINSLOT last found keys. The next call for that slot starts there.
@@ -113,7 +112,7 @@ pub struct Cluster {
     /// its previous role and slots again.
     conversion: Mutex<Option<Arc<convert::Conversion>>>,
     /// Cluster-wide users, functions and settings.
-    pub wide: wide::Wide,
+    pub cluster_wide: cluster_wide::ClusterWideState,
     /// Keeps this node's MIGRATE commands from running during a search query.
     pub key_moves: Arc<KeyMoves>,
     /// The connection between this node's search indexes and the other nodes. Unset in tests without a bus.
@@ -156,7 +155,7 @@ impl Cluster {
             seen: Mutex::new(None),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
-            strays: Mutex::default(),
+            stray_keys: Mutex::default(),
             migrations: migration::Migrations::default(),
             slot_cursor: slots::SlotCursor::default(),
             departed: Mutex::default(),
@@ -169,7 +168,7 @@ impl Cluster {
             forming: AtomicBool::new(false),
             placement_warning: Mutex::default(),
             conversion: Mutex::default(),
-            wide: wide::Wide::default(),
+            cluster_wide: cluster_wide::ClusterWideState::default(),
             key_moves: Arc::default(),
             search: OnceLock::new(),
         }

@@ -27,7 +27,7 @@ use holdfast_resp::OwnedFrame;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 use holdfast_storage::slot::key_slot;
 
-use super::{history, in_sync, migration, strays, wide};
+use super::{cluster_wide, history, in_sync, migration, stray_keys};
 use crate::Cluster;
 
 /// How long a node is remembered after it leaves the cluster, in ms. redis-cli sends CLUSTER FORGET to every node in
@@ -38,7 +38,7 @@ const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 pub fn on_view_change(cluster: &Arc<Cluster>) {
     let view = cluster.view();
     let mut seen = cluster.seen.lock();
-    wide::on_view_change(cluster, seen.as_ref(), &view);
+    cluster_wide::on_view_change(cluster, seen.as_ref(), &view);
     if seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &view)) {
         return;
     }
@@ -89,7 +89,7 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
         .reset(lost.iter().collect::<Vec<u16>>());
     lost.extend_from(&left);
     if !lost.is_empty() {
-        cluster.strays.lock().restart();
+        cluster.stray_keys.lock().restart();
     }
     let mut all_lost = cluster.lost.lock();
     all_lost.extend_from(&lost);
@@ -245,7 +245,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
     fail_waiters_if_down(cluster);
-    if cluster.routing.passed_over.swap(false, Ordering::AcqRel) {
+    if cluster.routing.has_deferred_waiters.swap(false, Ordering::AcqRel) {
         w.effects
             .ready
             .extend(blocking::awaited(&cluster.engine.keyspace));
@@ -360,7 +360,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     if !follows && !cluster.plane().is_lease_valid() {
         return; // this node's view may be stale
     }
-    let slots = strays(cluster, &view);
+    let slots = stray_slots(cluster, &view);
     if slots.is_empty() {
         let lost = cluster.lost.lock();
         cluster.has_strays.store(!lost.is_empty(), Ordering::Release);
@@ -371,7 +371,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     }
     // This node group may have regained the slot, in which case the keys must be kept.
     let wanted = |slot| !is_foreign(&cluster.view(), slot);
-    let mut search = cluster.strays.lock();
+    let mut search = cluster.stray_keys.lock();
     if let Some(done) = search.turn(&cluster.engine, w, &slots, wanted) {
         let mut lost = cluster.lost.lock();
         done.iter().for_each(|slot| lost.remove(slot));
@@ -382,7 +382,7 @@ fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
 /// unassigned slot are kept until the slot gets an owner.
 ///
 /// If this group owns a slot again or is importing it, the slot is removed from `cluster.lost`.
-fn strays(cluster: &Cluster, view: &View) -> SlotSet {
+fn stray_slots(cluster: &Cluster, view: &View) -> SlotSet {
     let incoming_slots = cluster.routing.incoming_slots().unwrap_or_default();
     let comes = |slot| incoming_slots.contains(slot) || is_importing(view, slot);
     let mut lost = cluster.lost.lock();
@@ -399,7 +399,7 @@ fn strays(cluster: &Cluster, view: &View) -> SlotSet {
 /// Schedules the keys in these slots for removal in the background.
 pub fn abandon(cluster: &Cluster, slots: &SlotSet) {
     cluster.lost.lock().extend_from(slots);
-    cluster.strays.lock().restart();
+    cluster.stray_keys.lock().restart();
     cluster.has_strays.store(true, Ordering::Release);
 }
 
@@ -412,7 +412,7 @@ pub async fn clear_lost(cluster: &Arc<Cluster>, slot: u16) {
     }
     let own = Arc::clone(cluster);
     let is_wanted = move || !is_foreign(&own.view(), slot);
-    strays::purge(
+    stray_keys::purge(
         Arc::clone(&cluster.engine),
         Arc::new(SlotSet::from_iter([slot])),
         is_wanted,

@@ -19,7 +19,7 @@ pub const ENDLESS_LEASE: u64 = u64::MAX;
 
 /// A test control plane that commits every proposal immediately.
 #[derive(Debug)]
-pub struct Agreed {
+pub struct InMemoryControlPlane {
     view: Arc<ViewCell>,
     /// Serializes changes so that each builds on the previous one.
     changing: Mutex<()>,
@@ -30,7 +30,7 @@ pub struct Agreed {
     pub behind: Arc<AtomicU64>,
 }
 
-impl Agreed {
+impl InMemoryControlPlane {
     /// Creates the control plane of node `me`. `lease` is the number of lease checks that will succeed.
     pub fn new(me: NodeId, state: ClusterState, lease: Arc<AtomicU64>) -> Self {
         Self {
@@ -79,7 +79,7 @@ fn now<T: Send + 'static>(result: Result<T, PlaneError>) -> Pending<T> {
     Box::pin(std::future::ready(result))
 }
 
-impl ControlPlane for Agreed {
+impl ControlPlane for InMemoryControlPlane {
     fn view(&self) -> &Arc<ViewCell> {
         &self.view
     }

@@ -40,12 +40,12 @@ pub struct SlotRouting {
     down_since_ms: AtomicI64,
     /// True if a brief write pause prevented a blocked client from being served. The client's command must be retried
     /// after the pause.
-    pub passed_over: AtomicBool,
+    pub has_deferred_waiters: AtomicBool,
     /// The slots whose writes are paused because their migration to another node is about to finish.
     pub slot_pause: Arc<SlotPause>,
     /// The slots that are migrating to this node or its primary.
     incoming_slots: RwLock<Arc<SlotSet>>,
-    has_coming: AtomicBool,
+    has_incoming_slots: AtomicBool,
     /// The view from which the hidden slots were last computed.
     hidden_as_of: Mutex<Weak<View>>,
     sealed: AtomicBool,
@@ -61,10 +61,10 @@ impl SlotRouting {
             covered: AtomicBool::new(false),
             has_dead_owner: AtomicBool::new(false),
             down_since_ms: AtomicI64::new(0),
-            passed_over: AtomicBool::new(false),
+            has_deferred_waiters: AtomicBool::new(false),
             slot_pause: Arc::default(),
             incoming_slots: RwLock::default(),
-            has_coming: AtomicBool::new(false),
+            has_incoming_slots: AtomicBool::new(false),
             hidden_as_of: Mutex::default(),
             sealed: AtomicBool::new(false),
         }
@@ -153,7 +153,7 @@ impl SlotRouting {
 
     /// Returns the slots migrating to this node or its primary, or `None` if there are none.
     pub fn incoming_slots(&self) -> Option<Arc<SlotSet>> {
-        self.has_coming
+        self.has_incoming_slots
             .load(Ordering::Acquire)
             .then(|| Arc::clone(&self.incoming_slots.read()))
     }
@@ -177,7 +177,8 @@ impl SlotRouting {
 
     /// Records the slots that are migrating to this node.
     pub fn set_incoming_slots(&self, slots: SlotSet) {
-        self.has_coming.store(!slots.is_empty(), Ordering::Release);
+        self.has_incoming_slots
+            .store(!slots.is_empty(), Ordering::Release);
         *self.incoming_slots.write() = Arc::new(slots);
     }
 

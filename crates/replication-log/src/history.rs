@@ -63,7 +63,7 @@ impl fmt::Debug for ReplId {
 
 /// The previous replication ID, and the offset at which the current ID replaced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Second {
+pub struct PreviousReplId {
     /// The previous replication ID.
     pub id: ReplId,
     /// The log offset at which the ID changed. The old and new histories are identical up to this offset.
@@ -74,7 +74,7 @@ pub struct Second {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
     id: ReplId,
-    second: Option<Second>,
+    second: Option<PreviousReplId>,
 }
 
 /// A replica's request: `PSYNC <id> <offset>`.
@@ -97,19 +97,19 @@ pub enum PsyncAnswer {
     /// A partial resynchronization: the primary sends the log, starting at this offset.
     Continue(u64),
     /// A full synchronization: the primary sends a snapshot, followed by the log.
-    Full(Why),
+    Full(FullSyncReason),
 }
 
 /// The reason a replica needs a full synchronization. Offsets are 1-based, as in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum FullSyncReason {
     /// The replica requested a full synchronization.
     Asked,
     /// The replica has an unknown replication ID.
     OtherHistory,
     /// The replica uses this server's previous replication ID, but its offset is past the point at which this server
     /// switched IDs.
-    PastSecond {
+    PastPreviousId {
         /// The offset that the replica sent in PSYNC.
         wanted: i64,
         /// The last offset for which the previous replication ID is valid.
@@ -134,7 +134,7 @@ impl History {
     }
 
     /// Restores a history read from a file.
-    pub fn restored(id: ReplId, second: Option<Second>) -> Self {
+    pub fn restored(id: ReplId, second: Option<PreviousReplId>) -> Self {
         Self { id, second }
     }
 
@@ -144,14 +144,14 @@ impl History {
     }
 
     /// Returns the previous history, if any.
-    pub fn second(&self) -> Option<Second> {
+    pub fn second(&self) -> Option<PreviousReplId> {
         self.second
     }
 
     /// Switches to the replication ID `id` because this replica has become a primary. The old ID stays valid up to the
     /// log offset `end`.
     pub fn promoted(&mut self, id: ReplId, end: u64) {
-        self.second = Some(Second { id: self.id, end });
+        self.second = Some(PreviousReplId { id: self.id, end });
         self.id = id;
     }
 
@@ -171,7 +171,7 @@ impl History {
     /// Chooses between partial and full resynchronization, given that the log holds the bytes from `first` to `end`.
     pub fn answer(&self, ask: PsyncRequest, first: u64, end: u64) -> PsyncAnswer {
         let PsyncRequest::Rest { id, offset: wanted } = ask else {
-            return PsyncAnswer::Full(Why::Asked);
+            return PsyncAnswer::Full(FullSyncReason::Asked);
         };
         // Convert the 1-based protocol offset to a 0-based log offset.
         let place = wanted.checked_sub(1).and_then(|at| u64::try_from(at).ok());
@@ -180,16 +180,16 @@ impl History {
                 Some(second) if id == Some(second.id) => {
                     if place.is_some_and(|place| place > second.end) {
                         let end = second.end + 1;
-                        return PsyncAnswer::Full(Why::PastSecond { wanted, end });
+                        return PsyncAnswer::Full(FullSyncReason::PastPreviousId { wanted, end });
                     }
                 }
-                Some(_) | None => return PsyncAnswer::Full(Why::OtherHistory),
+                Some(_) | None => return PsyncAnswer::Full(FullSyncReason::OtherHistory),
             }
         }
         match place {
-            Some(place) if place > end => PsyncAnswer::Full(Why::NotYet { wanted }),
+            Some(place) if place > end => PsyncAnswer::Full(FullSyncReason::NotYet { wanted }),
             Some(place) if place >= first => PsyncAnswer::Continue(place),
-            Some(_) | None => PsyncAnswer::Full(Why::NotKept { wanted }),
+            Some(_) | None => PsyncAnswer::Full(FullSyncReason::NotKept { wanted }),
         }
     }
 }
@@ -229,15 +229,18 @@ mod tests {
         for (offset, answer) in [
             (101, PsyncAnswer::Continue(100)),
             (201, PsyncAnswer::Continue(200)),
-            (100, PsyncAnswer::Full(Why::NotKept { wanted: 100 })),
-            (0, PsyncAnswer::Full(Why::NotKept { wanted: 0 })),
-            (-1, PsyncAnswer::Full(Why::NotKept { wanted: -1 })),
-            (i64::MIN, PsyncAnswer::Full(Why::NotKept { wanted: i64::MIN })),
-            (202, PsyncAnswer::Full(Why::NotYet { wanted: 202 })),
+            (100, PsyncAnswer::Full(FullSyncReason::NotKept { wanted: 100 })),
+            (0, PsyncAnswer::Full(FullSyncReason::NotKept { wanted: 0 })),
+            (-1, PsyncAnswer::Full(FullSyncReason::NotKept { wanted: -1 })),
+            (
+                i64::MIN,
+                PsyncAnswer::Full(FullSyncReason::NotKept { wanted: i64::MIN }),
+            ),
+            (202, PsyncAnswer::Full(FullSyncReason::NotYet { wanted: 202 })),
         ] {
             assert_eq!(history.answer(rest(1, offset), 100, 200), answer, "{offset}");
         }
-        let other = PsyncAnswer::Full(Why::OtherHistory);
+        let other = PsyncAnswer::Full(FullSyncReason::OtherHistory);
         assert_eq!(history.answer(rest(2, 150), 100, 200), other);
         assert_eq!(
             history.answer(
@@ -252,7 +255,7 @@ mod tests {
         );
         assert_eq!(
             history.answer(PsyncRequest::Everything, 100, 200),
-            PsyncAnswer::Full(Why::Asked)
+            PsyncAnswer::Full(FullSyncReason::Asked)
         );
     }
 
@@ -264,18 +267,18 @@ mod tests {
         assert_eq!(history.answer(rest(1, 151), 100, 200), PsyncAnswer::Continue(150));
         assert_eq!(
             history.answer(rest(1, 152), 100, 200),
-            PsyncAnswer::Full(Why::PastSecond {
+            PsyncAnswer::Full(FullSyncReason::PastPreviousId {
                 wanted: 152,
                 end: 151
             })
         );
         history.renamed(id(2), 170);
-        assert_eq!(history.second(), Some(Second { id: id(1), end: 150 }));
+        assert_eq!(history.second(), Some(PreviousReplId { id: id(1), end: 150 }));
         history.renamed(id(3), 180);
-        assert_eq!(history.second(), Some(Second { id: id(2), end: 180 }));
+        assert_eq!(history.second(), Some(PreviousReplId { id: id(2), end: 180 }));
         assert_eq!(
             history.answer(rest(1, 151), 100, 200),
-            PsyncAnswer::Full(Why::OtherHistory)
+            PsyncAnswer::Full(FullSyncReason::OtherHistory)
         );
         history.replaced(id(4));
         assert_eq!(history, History::new(id(4)));

@@ -12,7 +12,9 @@ mod position;
 pub mod replica;
 mod sync_throttle;
 
-pub use history::{History, PsyncAnswer, PsyncRequest, ReplId, Second, Why, to_psync_offset};
+pub use history::{
+    FullSyncReason, History, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId, to_psync_offset,
+};
 pub use log::{
     Extent, LogChunk, LogReader, LogRecord, OffsetGone, ReplicationLog, UnappliedPause, UnappliedWriter,
 };

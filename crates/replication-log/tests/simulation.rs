@@ -13,7 +13,7 @@ use holdfast_replication_log::replica::{
     Greeting, HandshakeRefusal, HandshakeStep, LineBuffer, ReplicaHandshake, ResumePoint,
 };
 use holdfast_replication_log::{
-    History, LogReader, LogRecord, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second,
+    History, LogReader, LogRecord, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog,
 };
 
 const NODES: usize = 5;
@@ -202,7 +202,7 @@ impl World {
         node.log.start_at(offset);
         match &mut node.role {
             Role::Primary => {
-                let second = Second {
+                let second = PreviousReplId {
                     id: history.id(),
                     end: offset,
                 };

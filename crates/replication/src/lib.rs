@@ -20,7 +20,8 @@ use holdfast_engine::role::{RoleOwner, new_id};
 use holdfast_persistence::loading::Loaded;
 use holdfast_persistence::{HistoryKeeper, Persistence};
 use holdfast_replication_log::{
-    History, LogPosition, LogReader, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog, Second, Why,
+    FullSyncReason, History, LogPosition, LogReader, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId,
+    ReplicationLog,
 };
 use holdfast_storage::keyspace::Locked;
 use parking_lot::Mutex;
@@ -198,14 +199,14 @@ impl Replication {
     /// Handles a replica's request for a partial resync. Returns a log reader that starts at the requested offset.
     ///
     /// # Errors
-    /// Returns the reason ([`Why`]) that a full sync is needed instead.
-    pub fn answer(&self, log: &Arc<ReplicationLog>, ask: PsyncRequest) -> Result<LogReader, Why> {
+    /// Returns the reason ([`FullSyncReason`]) that a full sync is needed instead.
+    pub fn answer(&self, log: &Arc<ReplicationLog>, ask: PsyncRequest) -> Result<LogReader, FullSyncReason> {
         let mut state = self.state.lock();
         let extent = log.extent();
         match state.history.answer(ask, extent.first, extent.end) {
             PsyncAnswer::Continue(offset) => {
                 state.restored_position = None; // the peer is sent our replication id
-                log.reader(offset).ok_or(Why::NotKept {
+                log.reader(offset).ok_or(FullSyncReason::NotKept {
                     wanted: holdfast_replication_log::to_psync_offset(offset) as i64,
                 })
             }
@@ -366,7 +367,7 @@ impl Replication {
             self.select_in_stream(db);
             self.follower.has_synced.store(true, Ordering::Relaxed);
         } else {
-            let second = Some(Second { id, end: offset });
+            let second = Some(PreviousReplId { id, end: offset });
             let history = History::restored(new_id(), second);
             {
                 let mut state = self.state.lock();

@@ -20,7 +20,7 @@ use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
-use holdfast_replication_log::{LogReader, PsyncRequest, ReplconfOutcome, Why, to_psync_offset};
+use holdfast_replication_log::{FullSyncReason, LogReader, PsyncRequest, ReplconfOutcome, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Replication;
@@ -421,10 +421,10 @@ fn second_id(replication: &Replication) -> String {
     second.map_or_else(|| "0".repeat(40), |second| second.id.to_string())
 }
 
-fn log_refusal(replication: &Replication, name: &str, ask: PsyncRequest, why: Why) {
+fn log_refusal(replication: &Replication, name: &str, ask: PsyncRequest, why: FullSyncReason) {
     match why {
-        Why::Asked => tracing::info!("Full resync requested by replica {name}"),
-        Why::OtherHistory => {
+        FullSyncReason::Asked => tracing::info!("Full resync requested by replica {name}"),
+        FullSyncReason::OtherHistory => {
             let id = match ask {
                 PsyncRequest::Rest { id: Some(id), .. } => id.to_string(),
                 PsyncRequest::Rest { id: None, .. } | PsyncRequest::Everything => "?".to_owned(),
@@ -435,13 +435,13 @@ fn log_refusal(replication: &Replication, name: &str, ask: PsyncRequest, why: Wh
                 second_id(replication)
             );
         }
-        Why::PastSecond { wanted, end } => tracing::info!(
+        FullSyncReason::PastPreviousId { wanted, end } => tracing::info!(
             "Partial resynchronization not accepted: Requested offset for second ID was {wanted}, but I can reply up to {end}"
         ),
-        Why::NotKept { wanted } => tracing::info!(
+        FullSyncReason::NotKept { wanted } => tracing::info!(
             "Unable to partial resync with replica {name} for lack of backlog (Replica request was: {wanted})."
         ),
-        Why::NotYet { wanted } => {
+        FullSyncReason::NotYet { wanted } => {
             tracing::info!(
                 "Unable to partial resync with replica {name} for lack of backlog (Replica request was: {wanted})."
             );

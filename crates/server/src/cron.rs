@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{convert, form, react, spread, wide};
+use holdfast_cluster::{cluster_wide, convert, form, react, spread};
 use holdfast_config::Param;
 use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::crash::{self, PanicPhase};
@@ -65,7 +65,9 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("cluster-convert", 0, |cron, _| {
         cron.in_cluster(convert::reconcile)
     }),
-    ("cluster-wide", 0, |cron, _| cron.in_cluster(wide::announce)),
+    ("cluster-wide", 0, |cron, _| {
+        cron.in_cluster(cluster_wide::announce)
+    }),
 ];
 
 /// State of the jobs between their runs.

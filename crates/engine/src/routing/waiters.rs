@@ -30,7 +30,7 @@ pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
     let is_handed_over = || cluster.is_sealed() || cluster.slot_pause.holds(key_slot(key));
     let waits = waiter.entry.is(Flags::WRITE) && is_handed_over();
     if waits {
-        cluster.passed_over.store(true, Ordering::Release);
+        cluster.has_deferred_waiters.store(true, Ordering::Release);
     }
     waits
 }

@@ -91,11 +91,11 @@ async fn serialized_work(server: Arc<Server>, client: u64, work: Work) -> (Outco
             false,
         );
     };
-    let _turn = cluster.wide.turn.lock().await;
-    cluster.wide.begin(client);
+    let _turn = cluster.cluster_wide.turn.lock().await;
+    cluster.cluster_wide.begin(client);
     let outcome = work.await;
     follow(&server).await;
-    (outcome, cluster.wide.end())
+    (outcome, cluster.cluster_wide.end())
 }
 
 fn write(reply: &mut Reply, outcome: Outcome) {

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_cluster as cluster;
-use holdfast_cluster::testing::{Agreed, ENDLESS_LEASE};
+use holdfast_cluster::testing::{ENDLESS_LEASE, InMemoryControlPlane};
 use holdfast_cluster_state::state::{ClusterEntry as Change, Endpoint, FailoverKind, Fence, Newcomer};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SlotSet};
 use holdfast_config::Param;
@@ -59,7 +59,7 @@ impl Node {
                 holdfast_cluster_state::ClusterId::from_bytes([9; 20]),
                 newcomer(1, SlotSet::from_ranges([(8192, 16_383)]).expect("a range")),
             );
-            let plane = Agreed::new(name(1), state.expect("a first node"), Arc::clone(&lease));
+            let plane = InMemoryControlPlane::new(name(1), state.expect("a first node"), Arc::clone(&lease));
             behind = Arc::clone(&plane.behind);
             let settings = Arc::<Server>::downgrade(server);
             let cluster = cluster::attach(&server.replication, settings, Box::new(plane), Arc::default());

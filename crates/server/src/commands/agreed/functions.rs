@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_cluster::wide::adopt;
-use holdfast_cluster::wide::functions::LibrarySync;
+use holdfast_cluster::cluster_wide::adopt;
+use holdfast_cluster::cluster_wide::functions::LibrarySync;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::scripting::libraries::{AddError, Library};
 
@@ -147,7 +147,10 @@ fn own(server: &Server, name: &[u8]) {
 }
 
 fn memory(server: &Server) -> Option<&LibrarySync> {
-    server.cluster.get().map(|cluster| cluster.wide.functions())
+    server
+        .cluster
+        .get()
+        .map(|cluster| cluster.cluster_wide.functions())
 }
 
 /// Uploads this node's function libraries to the cluster state. Does nothing if the cluster has already committed a

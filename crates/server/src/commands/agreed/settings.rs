@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::wide::settings;
+use holdfast_cluster::cluster_wide::settings;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, SetError};
 use holdfast_engine::routing::plane::PlaneError;

@@ -1,6 +1,6 @@
 //! The subcommands for keys and per-slot statistics: KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT, FLUSHSLOT, SLOT-STATS.
 
-use holdfast_cluster::{slots, strays};
+use holdfast_cluster::{slots, stray_keys};
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
@@ -84,7 +84,7 @@ pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
             return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
         }
-        strays::flush_slots(w, locked, &[slot].into_iter().collect());
+        stray_keys::flush_slots(w, locked, &[slot].into_iter().collect());
         w.reply.ok();
         Ok(Flow::Continue)
     })

@@ -3,7 +3,7 @@
 //!
 //! Must not know: why the keys are here.
 
-use holdfast_cluster::strays;
+use holdfast_cluster::stray_keys;
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
@@ -60,7 +60,7 @@ fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
             }
         }
-        strays::flush_slots(w, locked, &slots);
+        stray_keys::flush_slots(w, locked, &slots);
         w.reply.ok();
         Ok(Flow::Continue)
     })

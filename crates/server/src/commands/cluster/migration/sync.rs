@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::migration::import;
-use holdfast_cluster::{in_sync, strays};
+use holdfast_cluster::{in_sync, stray_keys};
 use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
@@ -129,7 +129,7 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
             return b"-TRYAGAIN the cluster has not confirmed that this migration is running\r\n".to_vec();
         }
         let is_over = || over.load(Ordering::Acquire);
-        strays::purge(Arc::clone(&cluster.engine), slots, is_over).await;
+        stray_keys::purge(Arc::clone(&cluster.engine), slots, is_over).await;
         b"+OK\r\n".to_vec()
     })
 }

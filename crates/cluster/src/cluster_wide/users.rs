@@ -11,18 +11,23 @@ use bytes::Bytes;
 use holdfast_engine::Engine;
 use holdfast_engine::acl::{self, defaults};
 
-use super::Wide;
+use super::ClusterWideState;
 
 type Table = BTreeMap<Bytes, Bytes>;
 
 /// Compares the cluster's user tables `before` and `now`, and applies the differences to this node's ACL users.
-pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, now: &Table) {
+pub(super) fn follow(
+    engine: &Arc<Engine>,
+    cluster_wide: &ClusterWideState,
+    before: Option<&Table>,
+    now: &Table,
+) {
     let known = |name: &Bytes| before.and_then(|before| before.get(name));
     for (name, rules) in now.iter().filter(|(name, rules)| known(name) != Some(*rules)) {
         if rules.is_empty() {
-            remove(engine, wide, name);
+            remove(engine, cluster_wide, name);
         } else {
-            set(engine, wide, name, rules);
+            set(engine, cluster_wide, name, rules);
         }
     }
     let left: Vec<_> = before
@@ -40,7 +45,7 @@ pub(super) fn follow(engine: &Arc<Engine>, wide: &Wide, before: Option<&Table>, 
     }
 }
 
-fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
+fn set(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8], rules: &[u8]) {
     let users = &engine.acl.users;
     if users
         .get(name)
@@ -57,28 +62,28 @@ fn set(engine: &Arc<Engine>, wide: &Wide, name: &[u8], rules: &[u8]) {
     });
     match users.put(name, user, &defaults(&engine.config)) {
         Ok(account) => note(
-            wide,
-            acl::disconnect_denied_subscribers(engine, &account, requester(wide), None),
+            cluster_wide,
+            acl::disconnect_denied_subscribers(engine, &account, requester(cluster_wide), None),
         ),
         Err(error) => tracing::error!("Failed to apply a cluster-wide user: {error}"),
     }
 }
 
-fn remove(engine: &Arc<Engine>, wide: &Wide, name: &[u8]) {
+fn remove(engine: &Arc<Engine>, cluster_wide: &ClusterWideState, name: &[u8]) {
     if let Some(account) = engine.acl.users.remove(name, &defaults(&engine.config)) {
         note(
-            wide,
-            acl::disconnect_user(engine, &account, requester(wide), None),
+            cluster_wide,
+            acl::disconnect_user(engine, &account, requester(cluster_wide), None),
         );
     }
 }
 
-fn requester(wide: &Wide) -> u64 {
-    wide.requester.load(Ordering::Acquire)
+fn requester(cluster_wide: &ClusterWideState) -> u64 {
+    cluster_wide.requester.load(Ordering::Acquire)
 }
 
-fn note(wide: &Wide, disconnects_requester: bool) {
+fn note(cluster_wide: &ClusterWideState, disconnects_requester: bool) {
     if disconnects_requester {
-        wide.disconnects_requester.store(true, Ordering::Release);
+        cluster_wide.disconnects_requester.store(true, Ordering::Release);
     }
 }

@@ -20,7 +20,7 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
             &now.state.settings,
         );
         let acl = before.map(|view| &view.state.acl);
-        users::follow(&cluster.engine, &cluster.wide, acl, &now.state.acl);
+        users::follow(&cluster.engine, &cluster.cluster_wide, acl, &now.state.acl);
         if let Some(search) = cluster.search.get() {
             search.install(now);
         }
@@ -28,7 +28,7 @@ pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &
     // Skip this step during a conversion from Redis Cluster. The node must first add its own function libraries to the
     // cluster state, or they would be lost.
     if !cluster.is_converting() {
-        functions::follow(&cluster.engine, &cluster.wide.functions, now);
+        functions::follow(&cluster.engine, &cluster.cluster_wide.functions, now);
     }
 }
 
@@ -39,15 +39,15 @@ pub fn announce(cluster: &Arc<Cluster>) {
         search.adopt();
     }
     if !functions::libraries_to_adopt(&cluster.engine, &cluster.view()).is_empty()
-        && cluster.wide.functions.begin_adopting()
+        && cluster.cluster_wide.functions.begin_adopting()
     {
         let cluster = Arc::clone(cluster);
         tokio::spawn(async move {
-            let _turn = cluster.wide.turn.lock().await;
+            let _turn = cluster.cluster_wide.turn.lock().await;
             if let Err(error) = adopt(&cluster).await {
                 tracing::debug!("Failed to publish function libraries to the cluster: {error}");
             }
-            cluster.wide.functions.end_adopting();
+            cluster.cluster_wide.functions.end_adopting();
         });
     }
 }

@@ -22,7 +22,7 @@ pub use sync::{adopt, announce, on_view_change};
 
 /// A node's local bookkeeping for cluster-wide state.
 #[derive(Debug, Default)]
-pub struct Wide {
+pub struct ClusterWideState {
     /// Lets one local client at a time change cluster-wide state. The lock is held until the change is committed, so
     /// the next client sees the result.
     pub turn: tokio::sync::Mutex<()>,
@@ -34,7 +34,7 @@ pub struct Wide {
     functions: functions::LibrarySync,
 }
 
-impl Wide {
+impl ClusterWideState {
     /// Records that `client` is starting to change a cluster-wide user, library or setting.
     pub fn begin(&self, client: u64) {
         self.disconnects_requester.store(false, Ordering::Release);
