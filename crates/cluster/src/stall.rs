@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_config::Param;
+use holdfast_engine::Engine;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::failover_time;
 
@@ -19,10 +20,27 @@ const STALL_FAILOVER_TIMES: u32 = 3;
 /// The state of stall detection.
 #[derive(Debug, Default)]
 pub(crate) struct StallDetector {
-    /// While writes wait for the append-only file: the offset that the file has reached, and when it was first seen.
-    aof_progress: Option<(u64, Instant)>,
+    aof_progress: AofProgress,
     /// Why this node is stalled, or `None` if it is not.
     pub reason: Option<&'static str>,
+}
+
+/// While writes wait for the append-only file: the offset that the file has reached, and when it was first seen.
+#[derive(Debug, Default)]
+pub(crate) struct AofProgress(Option<(u64, Instant)>);
+
+impl AofProgress {
+    /// Returns `true` if writes have waited for the file in all calls of the last `time`, and the file has not grown.
+    pub(crate) fn is_stuck_for(&mut self, engine: &Engine, time: Duration) -> bool {
+        let confirmed = engine.gate.confirmed_by(GateSource::AppendOnlyFile);
+        self.0 = confirmed
+            .filter(|offset| *offset < engine.log.last_change_offset())
+            .map(|offset| match self.0 {
+                Some((before, since)) if before == offset => (offset, since),
+                Some(_) | None => (offset, Instant::now()),
+            });
+        self.0.is_some_and(|(_, since)| since.elapsed() >= time)
+    }
 }
 
 /// Tells the control plane whether this node is stalled, and logs changes. `slowest_batch` is the running time of the
@@ -33,17 +51,7 @@ pub fn check(cluster: &Cluster, slowest_batch: Duration) {
     // One slow command delays only the clients of its keys, so it gets more time.
     let command_limit = Duration::from_millis(engine.config.int(Param::ClusterNodeTimeout).unsigned_abs());
     let mut detector = cluster.stall.lock();
-    let confirmed = engine.gate.confirmed_by(GateSource::AppendOnlyFile);
-    detector.aof_progress = confirmed
-        .filter(|offset| *offset < engine.log.last_change_offset())
-        .map(|offset| match detector.aof_progress {
-            Some((before, since)) if before == offset => (offset, since),
-            Some(_) | None => (offset, Instant::now()),
-        });
-    let reason = if detector
-        .aof_progress
-        .is_some_and(|(_, since)| since.elapsed() >= limit)
-    {
+    let reason = if detector.aof_progress.is_stuck_for(engine, limit) {
         Some("the append-only file takes no writes")
     } else if slowest_batch >= limit && engine.scripts.busy.text().is_some() {
         Some("a script has run for longer than busy-reply-threshold")

@@ -286,6 +286,24 @@ fn a_primary_whose_disk_hangs_is_replaced() -> Result<()> {
 }
 
 #[test]
+fn a_primary_whose_disk_hangs_keeps_a_late_replica_in_sync() -> Result<()> {
+    let shard = Shard::start(&[AOF, ("appendfsync", "always"), ("replica-lag-max", "2000")])?;
+    let _hung = Failing::begin(shard.primary.server()?, "fdatasync", None, "delay_enter=60s")?;
+    shard.replica.server()?.signal(Signal::SIGSTOP)?;
+    let mut writer = shard.primary.connect()?;
+    writer.send(&["SET", "other", "1"])?;
+    shard.wait_for_verdict("because the append-only file takes no writes")?;
+    shard.resume_replica()?;
+    ensure_serves(&shard.replica, "first")?;
+    ensure!(
+        !shard.primary.log().contains("removing [\""),
+        "{}",
+        shard.primary.log()
+    );
+    Ok(())
+}
+
+#[test]
 fn a_primary_says_why_writes_wait_while_most_disks_hang() -> Result<()> {
     let shard = Shard::start(&[AOF, ("appendfsync", "always"), ("cluster-failover-time", "6000")])?;
     let hang = |node: &Node| Failing::begin(node.server()?, "fsync,fdatasync", None, "delay_enter=20s");

@@ -10,6 +10,7 @@
 //! Must not know: how data is sent to replicas, which replies are waiting.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use super::messages::HeldMessages;
 use super::rule::{Due, InSyncLimits, Replica, Rule};
 use super::{connected, declines_promotion};
+use crate::stall::AofProgress;
 use crate::{Cluster, history};
 
 /// Writes count as blocked once they have waited this long for the removal of a replica, in ms.
@@ -43,6 +45,7 @@ struct Inner {
     /// The replicas that must acknowledge each write: the in-sync set, plus those about to join it.
     awaited: Vec<Awaited>,
     rule: Rule,
+    aof_progress: AofProgress,
     /// True while a proposal is in flight.
     is_proposing: bool,
     /// The time since which writes have been waiting for the removal of a replica, from `monotonic_ms`.
@@ -346,7 +349,16 @@ impl Inner {
             holdfast_cluster_state::monotonic_ms(),
             cluster.engine.log.last_change_offset(),
         );
-        self.rule.step(clock_ms, end, limits, &replicas)
+        let mut due = self.rule.step(clock_ms, end, limits, &replicas);
+        // A worker that waits for a hung disk sends nothing to its replicas, so they only seem late. Removing them would
+        // release no reply, and would leave no replica that can take over.
+        if self
+            .aof_progress
+            .is_stuck_for(&cluster.engine, Duration::from_millis(max_lag_ms / 2))
+        {
+            due.remove.clear();
+        }
+        due
     }
 
     /// Updates `is_blocked` from the replicas whose removal is due, and logs when it becomes true.
