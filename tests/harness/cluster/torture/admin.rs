@@ -1,15 +1,21 @@
 //! Operator actions during a torture run: failovers, slot migrations and node replacement. Each action returns `false`
 //! if the cluster refuses to start it.
 
-use anyhow::{Context, Result, ensure};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
 
 use super::machines::{Machines, POLL_INTERVAL};
+use crate::ask::number;
 use crate::cluster::tags;
 use crate::reply::Reply;
 use crate::wait::wait_for;
 
 /// Before the test migrates a slot that the clients use, it migrates this many slots with numbers just below that slot.
 const PRECEDING_SLOTS: u16 = 4;
+/// With `min-in-sync-replicas`, restarted replicas wait for their primary without a limit. If that primary is gone for
+/// good, the operator forces a failover after this time.
+const FORCE_AFTER: Duration = Duration::from_secs(10);
 
 impl Machines {
     pub fn planned_failover(&mut self, replica: usize) -> bool {
@@ -91,8 +97,31 @@ impl Machines {
             .iter()
             .position(|nodes| nodes.contains(&node))
             .context("no shard")?;
+        let began = Instant::now();
         retry("a replica takes over", || {
-            self.primary(shard).context("no primary")
+            let others = || self.shards[shard].iter().copied().filter(|other| *other != node);
+            if others().any(|other| self.cluster.is_primary(other).unwrap_or(false)) {
+                return Ok(());
+            }
+            if began.elapsed() > FORCE_AFTER {
+                let offset = |other| {
+                    Ok((
+                        number(
+                            &mut self.cluster.connect(other)?,
+                            "replication",
+                            "slave_repl_offset",
+                        )?,
+                        other,
+                    ))
+                };
+                let longest = others()
+                    .map(offset)
+                    .collect::<Result<Vec<_>>>()?
+                    .into_iter()
+                    .max();
+                self.command(longest.context("no replica")?.1, "CLUSTER FAILOVER FORCE")?;
+            }
+            bail!("no primary")
         })?;
         let id = self.cluster.id(node).to_owned();
         retry("all nodes forget the old node", || {
