@@ -8,7 +8,7 @@
 //! Must not know: commands, sockets.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 
 use holdfast_resp::ReplyPool;
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ use crate::client::{Client, ClientClass, Clients, flag};
 const AUTOMATIC_LIMIT_CAP_BYTES: u64 = 1 << 30;
 /// The automatic limit counts each client's buffers in multiples of this many bytes.
 const COUNTING_UNIT_BYTES: usize = 1 << 10;
+/// The value of `Client::counted_memory` for a client that is no longer counted.
+const FORGOTTEN: usize = usize::MAX;
 
 /// The total memory of all clients, and its limit.
 #[derive(Debug, Default)]
@@ -29,7 +31,8 @@ pub struct ClientMemory {
     automatic_limit: AtomicUsize,
     /// Limits the replies that workers are still building.
     pub replies: Arc<ReplyPool>,
-    total: AtomicUsize,
+    /// Briefly negative if two threads count one client at the same time.
+    total: AtomicIsize,
     evicting: Mutex<()>,
     evicted: AtomicU64,
 }
@@ -66,7 +69,7 @@ impl ClientMemory {
 
     /// Returns `true` if the clients hold more than a quarter of the automatic limit.
     pub fn is_crowded(&self) -> bool {
-        self.total.load(Ordering::Relaxed) > self.automatic_limit.load(Ordering::Relaxed) / 4
+        self.total() > self.automatic_limit.load(Ordering::Relaxed) / 4
     }
 
     /// Returns the number of clients evicted for their memory use.
@@ -91,30 +94,42 @@ impl ClientMemory {
 
     /// Recounts the memory of all clients and enforces the limit.
     pub fn note_all(&self, clients: &Clients) {
-        if self.is_limited() || self.total.load(Ordering::Relaxed) > 0 {
+        if self.is_limited() || self.total() > 0 {
             clients.open().for_each(|client| self.count(&client));
             self.enforce(clients);
         }
     }
 
-    /// Subtracts a closed client's memory from the total.
+    /// Subtracts a client's memory from the total, and never counts it again. Call this when the client is closed, or
+    /// becomes a link between servers.
     pub fn forget(&self, client: &Client) {
-        let before = client.counted_memory.swap(0, Ordering::Relaxed);
-        self.total.fetch_sub(before, Ordering::Relaxed);
+        self.replace_count(client, FORGOTTEN);
     }
 
     fn count(&self, client: &Client) {
         if !is_subject_to_limit(client) || client.is_killed() {
             return;
         }
-        let now = if self.is_limited() {
-            client.memory()
-        } else {
-            whole_buffers(client)
+        let bytes = match (self.is_limited(), client.has_flag(flag::NO_EVICT)) {
+            (true, _) => client.memory(),
+            (false, true) => 0,
+            (false, false) => whole_buffers(client),
         };
-        let before = client.counted_memory.swap(now, Ordering::Relaxed);
-        // This also works if memory use has shrunk: with wrapping arithmetic, the addition acts as a subtraction.
-        self.total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        self.replace_count(client, bytes);
+    }
+
+    fn replace_count(&self, client: &Client, bytes: usize) {
+        let unless_forgotten = |before| (before != FORGOTTEN).then_some(bytes);
+        let counted = &client.counted_memory;
+        if let Ok(before) = counted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, unless_forgotten) {
+            let now = if bytes == FORGOTTEN { 0 } else { bytes };
+            self.total
+                .fetch_add(now as isize - before as isize, Ordering::Relaxed);
+        }
+    }
+
+    fn total(&self) -> usize {
+        self.total.load(Ordering::Relaxed).max(0).unsigned_abs()
     }
 
     fn excess(&self) -> bool {
@@ -124,7 +139,7 @@ impl ClientMemory {
             &self.automatic_limit
         };
         let limit = limit.load(Ordering::Relaxed);
-        limit > 0 && self.total.load(Ordering::Relaxed) > limit
+        limit > 0 && self.total() > limit
     }
 
     fn enforce(&self, clients: &Clients) {
@@ -138,6 +153,7 @@ impl ClientMemory {
             .open()
             .filter(|client| is_subject_to_limit(client) && !client.has_flag(flag::NO_EVICT))
             .map(|client| (client.counted_memory.load(Ordering::Relaxed), client))
+            .filter(|(bytes, _)| ![0, FORGOTTEN].contains(bytes))
             .collect();
         candidates.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, client) in candidates {
@@ -229,10 +245,16 @@ mod tests {
         for client in [&tiny, &small, &large] {
             memory.note(&clients, client);
         }
-        assert_eq!(memory.total.load(Ordering::Relaxed), 70 << 20);
+        assert_eq!(memory.total(), 70 << 20);
         memory.set_automatic_limit(400 << 20, 300 << 20, 0);
         memory.note_all(&clients);
         assert!(large.is_killed() && !small.is_killed());
+        // Neither a protected client nor a forgotten one makes others leave.
+        let [protected, link] = [500 << 20; 2].map(|bytes| client(&clients, bytes));
+        protected.set_flag(flag::NO_EVICT, true);
+        memory.forget(&link);
+        memory.note_all(&clients);
+        assert_eq!((memory.total(), memory.evicted()), (10 << 20, 1));
     }
 
     #[test]
@@ -243,8 +265,8 @@ mod tests {
         memory.note(&clients, &one);
         one.query_buffer.store(0, Ordering::Relaxed);
         memory.note(&clients, &one);
-        assert_eq!(memory.total.load(Ordering::Relaxed), one.memory());
+        assert_eq!(memory.total(), one.memory());
         memory.forget(&one);
-        assert_eq!(memory.total.load(Ordering::Relaxed), 0);
+        assert_eq!(memory.total(), 0);
     }
 }

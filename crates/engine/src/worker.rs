@@ -309,6 +309,7 @@ impl Worker {
     /// Discards the state left over from a batch that panicked.
     fn forget(&mut self) {
         self.reply.clear();
+        self.reply.take_truncated();
         self.effects.clear();
         self.propagation.clear();
         self.transaction = None;

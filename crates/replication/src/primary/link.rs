@@ -184,6 +184,7 @@ impl<'a> ReplicaLink<'a> {
         while !input.is_empty() {
             let flow = self.session.process(input, w, usize::MAX);
             w.reply.clear();
+            w.reply.take_truncated();
             match flow {
                 Flow::Continue => {}
                 Flow::Close => return false,

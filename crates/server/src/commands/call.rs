@@ -96,8 +96,8 @@ impl<'k> Call<'_, 'k> {
             let mut reply = self.w.reply.take();
             let behind = reply.split_off(at);
             self.session.client.take_mail(&mut reply);
-            reply.extend_from_slice(&behind);
-            self.w.reply = Reply::new(reply, self.session.proto);
+            self.w.reply.raw(&reply);
+            self.w.reply.raw(&behind);
         }
     }
 

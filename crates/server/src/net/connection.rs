@@ -65,6 +65,8 @@ pub struct Connection {
     taken: usize,
     /// The bytes of input and state that were last reported as client buffers.
     held_bytes: usize,
+    /// The capacity of the backlog while it is taken out to run its commands.
+    running_backlog_bytes: usize,
     waiting: Waiting,
     /// Index of the event loop that serves this connection.
     lane: u16,
@@ -101,6 +103,7 @@ impl Connection {
             backlog: Vec::new(),
             taken: 0,
             held_bytes: 0,
+            running_backlog_bytes: 0,
             waiting: Waiting::Nothing,
             lane: 0,
             closing: false,
@@ -271,11 +274,12 @@ impl Connection {
         Worker::with(|w, _| {
             w.begin_batch();
             let backlog = std::mem::take(&mut self.backlog);
+            self.running_backlog_bytes = backlog.capacity();
             let end = backlog.len().min(self.taken + BACKLOG_STEP_BYTES);
             let mut input = &backlog[self.taken..end];
             self.run(&mut input, w, cx);
             self.taken = end - input.len();
-            self.backlog = backlog;
+            (self.backlog, self.running_backlog_bytes) = (backlog, 0);
             if self.taken == self.backlog.len() {
                 self.backlog.clear();
                 self.taken = 0;
@@ -398,7 +402,7 @@ impl Connection {
             ..
         } = &self.session;
         engine.client_memory.note(&engine.clients, client);
-        let held = match self.backlog.capacity() + decoder.allocated() {
+        let held = match self.backlog.capacity() + self.running_backlog_bytes + decoder.allocated() {
             0 => client.state_bytes(),
             input => client.state_bytes() + memory::size_class(input),
         };

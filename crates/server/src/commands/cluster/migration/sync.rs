@@ -122,6 +122,7 @@ fn begin(call: &mut Call<'_, '_>, server: &Arc<Server>, id: MigrationId) -> Serv
     let (slots, over) = (Arc::clone(importing.slots()), Arc::clone(importing.over()));
     tracing::info!("Migration {id}: importing {} slots", slots.len());
     call.session.importing = Some(Box::new(importing));
+    server.engine.client_memory.forget(&call.session.client); // a key of any size must be able to move
     let cluster = Arc::clone(cluster);
     call.reply_later(async move {
         if !import::is_still_running(&cluster, id).await {
