@@ -398,7 +398,9 @@ fn the_raft_log_evicts_no_keys() -> Result<()> {
     let exempt = memory("mem_not_counted_for_evict")?;
     ensure!(exempt >= 600_000, "{exempt} bytes are exempt from maxmemory");
     ensure!(number(&mut node.connect()?, "stats", "evicted_keys")? == 0);
-    ensure!(node.text(&["GET", "a"])? == "1");
+    wait_until("the key is kept", || {
+        Ok(node.call(&["GET", "a"])?.text() == Some("1"))
+    })?;
 
     let too_large = library("other", 0) + &" ".repeat(4 << 20);
     let refusal = error(node, &["FUNCTION", "LOAD", &too_large])?;

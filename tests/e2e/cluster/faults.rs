@@ -143,6 +143,7 @@ fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
     }
     // Continue for longer than any lease that was granted before the network became slow.
     let mut client = cluster.connect(0)?;
+    client.set_timeout(holdfast_tests::wait::WAIT_TIMEOUT);
     let begin = Instant::now();
     wait_until("a write succeeds after three seconds", || {
         let reply = client.call(&["SET", "b", "1"])?;

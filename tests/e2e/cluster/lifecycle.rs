@@ -742,7 +742,7 @@ fn a_node_restored_from_an_old_copy_is_promoted_and_a_running_copy_is_refused() 
         "{}",
         nodes.log(copy)
     );
-    assert_eq!(nodes.field(1, "cluster_state")?, "ok");
+    nodes.wait_for_field(1, "cluster_state", "ok")?;
     nodes.kill(copy);
 
     nodes.kill(1);
@@ -851,6 +851,9 @@ fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()
         nodes.wait_for_replica(primary, replica)?;
         wait_until("the replica has all keys", || {
             Ok(nodes.connect(replica)?.command("DBSIZE")? == Reply::Integer(40_000))
+        })?;
+        wait_until("the replica has the index", || {
+            Ok(format!("{:?}", nodes.connect(replica)?.command("FT._LIST")?).contains("idx"))
         })?;
         // The rebuild that follows takes longer than a failover.
         nodes.ok(replica, "DEBUG RELOAD")?;

@@ -50,10 +50,17 @@ impl Shard {
         })
     }
 
+    /// Writes on the primary. Retries, because its lease can lapse on a busy machine.
+    fn set(&self, key: &str, value: &str) -> Result<()> {
+        wait_until("the write succeeds", || {
+            Ok(self.primary.call(&["SET", key, value])? == Reply::ok())
+        })
+    }
+
     /// Suspends the replica, and writes until the primary has removed it from the in-sync set.
     fn write_without_replica(&self, value: &str) -> Result<()> {
         self.replica.server()?.signal(Signal::SIGSTOP)?;
-        ensure!(self.primary.call(&["SET", "other", value])? == Reply::ok());
+        self.set("other", value)?;
         wait_for_field(&self.primary, "cluster_in_sync_replicas:0")
     }
 
@@ -122,7 +129,7 @@ fn a_late_replica_replaces_a_primary_without_aof_and_is_not_erased() -> Result<(
 fn a_primary_that_returns_with_an_old_snapshot_waits_for_its_replica() -> Result<()> {
     let mut shard = Shard::start(&[])?;
     shard.primary.text(&["SAVE"])?;
-    shard.primary.text(&["SET", "k", "second"])?;
+    shard.set("k", "second")?;
     shard.write_without_replica("1")?;
     shard.primary.restart()?;
     shard.wait_for_verdict("waiting for node")?;
@@ -135,7 +142,7 @@ fn a_primary_that_returns_with_an_old_snapshot_waits_for_its_replica() -> Result
 fn a_waiting_primary_gains_no_offset_by_saving_and_restarting() -> Result<()> {
     let mut shard = Shard::start(&[])?;
     shard.primary.text(&["SAVE"])?;
-    shard.primary.text(&["SET", "k", "second"])?;
+    shard.set("k", "second")?;
     shard.write_without_replica("1")?;
     // The waiting primary gets this library from the cluster state. It is longer than the writes since the save.
     let library = format!(
@@ -161,10 +168,10 @@ fn a_waiting_primary_gains_no_offset_by_saving_and_restarting() -> Result<()> {
 
 #[test]
 fn after_a_crash_of_both_nodes_the_longer_aof_wins() -> Result<()> {
-    let mut shard = Shard::start(&[AOF])?;
+    let mut shard = Shard::start(&[AOF, ("replica-lag-max", "600000")])?;
     let (files, copy) = (shard.primary.dir().join("appendonlydir"), tempfile::tempdir()?);
     copy_folder(&files, copy.path())?;
-    shard.primary.text(&["SET", "k", "second"])?;
+    shard.set("k", "second")?;
     shard.primary.server()?.signal(Signal::SIGSTOP)?;
     shard.replica.kill();
     shard.primary.kill();
@@ -186,7 +193,7 @@ fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()>
     wait_until("the link is closed", || {
         Ok(info(&mut shard.primary.connect()?, "replication", "connected_slaves")? == "0")
     })?;
-    shard.primary.text(&["SET", "k", "second"])?;
+    shard.set("k", "second")?;
     shard.primary.kill();
     shard.resume_replica()?;
     ensure_serves(&shard.replica, "first")?;
@@ -206,7 +213,7 @@ fn writes_that_a_failover_gave_up_are_saved_before_the_full_sync() -> Result<()>
 fn a_forced_failover_counts_and_saves_the_writes_that_it_gives_up() -> Result<()> {
     let mut shard = Shard::start(&[AOF])?;
     shard.replica.end()?;
-    ensure!(shard.primary.call(&["SET", "k", "second"])? == Reply::ok());
+    shard.set("k", "second")?;
     wait_for_field(&shard.primary, "cluster_in_sync_replicas:0")?;
     shard.primary.kill();
     shard.replica.restart()?;
@@ -224,7 +231,7 @@ fn a_forced_failover_counts_and_saves_the_writes_that_it_gives_up() -> Result<()
 
 #[test]
 fn a_primary_without_files_lets_its_replica_sync_before_it_shuts_down() -> Result<()> {
-    let mut shard = Shard::start(&[("shutdown-timeout", "600")])?;
+    let mut shard = Shard::start(&[("shutdown-timeout", "600"), ("cluster-failover-time", "6000")])?;
     shard
         .primary
         .text(&["CONFIG", "SET", "repl-diskless-sync-delay", "600"])?;

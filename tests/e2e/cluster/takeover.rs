@@ -46,7 +46,7 @@ fn replica_takes_over_from_a_dead_primary() -> Result<()> {
         wait_until("it serves", || {
             Ok(nodes[successor].call(&["SET", how, "1"])? == Reply::ok())
         })?;
-        ensure!(nodes[successor].text(&["GET", "a"])? == "1");
+        ensure!(served_by(&nodes[successor..=successor], &["GET", "a"])?.1.text() == Some("1"));
         nodes[dead].restart()?;
         wait_until("the old primary follows", || {
             let info = nodes[dead].text(&["INFO", "replication"])?;
