@@ -97,34 +97,23 @@ impl Machines {
             .iter()
             .position(|nodes| nodes.contains(&node))
             .context("no shard")?;
-        let began = Instant::now();
-        retry("a replica takes over", || {
-            let others = || self.shards[shard].iter().copied().filter(|other| *other != node);
-            if others().any(|other| self.cluster.is_primary(other).unwrap_or(false)) {
-                return Ok(());
-            }
-            if began.elapsed() > FORCE_AFTER {
-                let offset = |other| {
-                    Ok((
-                        number(
-                            &mut self.cluster.connect(other)?,
-                            "replication",
-                            "slave_repl_offset",
-                        )?,
-                        other,
-                    ))
-                };
-                let longest = others()
-                    .map(offset)
-                    .collect::<Result<Vec<_>>>()?
-                    .into_iter()
-                    .max();
-                self.command(longest.context("no replica")?.1, "CLUSTER FAILOVER FORCE")?;
-            }
-            bail!("no primary")
-        })?;
-        let id = self.cluster.id(node).to_owned();
+        let (id, began) = (self.cluster.id(node).to_owned(), Instant::now());
+        let others: Vec<usize> = self.shards[shard]
+            .iter()
+            .copied()
+            .filter(|other| *other != node)
+            .collect();
+        // Check the role in every attempt, because a restarted node first reports the role that it had before.
         retry("all nodes forget the old node", || {
+            if !others
+                .iter()
+                .any(|other| self.cluster.is_primary(*other).unwrap_or(false))
+            {
+                if began.elapsed() > FORCE_AFTER {
+                    self.force_failover(&others)?;
+                }
+                bail!("no primary");
+            }
             self.on_all(&format!("CLUSTER FORGET {id}"));
             for other in (0..self.cluster.count()).filter(|other| *other != node) {
                 ensure!(
@@ -143,6 +132,17 @@ impl Machines {
             self.command(node, &format!("CLUSTER REPLICATE {id}"))
         })?;
         Ok(())
+    }
+
+    /// Promotes the one of `replicas` that has the highest offset.
+    fn force_failover(&self, replicas: &[usize]) -> Result<()> {
+        let mut offsets = Vec::new();
+        for &replica in replicas {
+            let mut client = self.cluster.connect(replica)?;
+            offsets.push((number(&mut client, "replication", "slave_repl_offset")?, replica));
+        }
+        let (_, longest) = offsets.into_iter().max().context("no replica")?;
+        self.command(longest, "CLUSTER FAILOVER FORCE").map(drop)
     }
 
     /// Sends a command to all nodes and ignores their errors.
