@@ -32,7 +32,7 @@ fn regression_seeds() {
 
 #[test]
 fn a_failover_is_done_within_a_second() {
-    let figures = simulation::scale::run(12, 1).unwrap();
+    let figures = simulation::scale::run(16, 1).unwrap();
     assert!(
         figures.failover_ms <= 1000 && figures.both_ms <= 1500,
         "{figures:?}"
