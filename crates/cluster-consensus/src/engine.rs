@@ -590,7 +590,7 @@ impl ConsensusEngine {
             refused: self.refused,
             pending: self.proposals.len(),
             failover_ms: self.timing.failover_ms,
-            is_confirmed: self.identity.is_confirmed && self.halted.is_none(),
+            is_confirmed: self.identity.is_confirmed && !self.has_copied_log() && self.halted.is_none(),
             is_stale: self.agreed > self.state.index && self.stuck(self.timing.stuck_ms),
             halted: self.halted.clone(),
         }

@@ -37,6 +37,8 @@ pub(super) struct Identity {
     pub(super) process: u64,
     /// True once a leader has accepted this process.
     pub(super) is_confirmed: bool,
+    /// The index that a node with a copied log must apply before it votes again.
+    catch_up_index: Option<u64>,
     /// Identifies the log file in use. It differs from `NodeMetadata::file_id` if the file is a copy that may still lack
     /// entries.
     file_id: u64,
@@ -67,6 +69,7 @@ impl Identity {
         Self {
             process,
             is_confirmed: false,
+            catch_up_index: None,
             file_id,
             logs: BTreeMap::new(),
             originals: BTreeMap::new(),
@@ -359,14 +362,16 @@ impl ConsensusEngine {
         if !std::mem::replace(&mut self.identity.is_confirmed, true) {
             self.out.events.push(ConsensusEvent::Confirmed);
         }
-        if self.has_copied_log() && self.state.index >= applied {
+        // Keep the first index as the goal, because a follower may never reach the newest one of a busy leader.
+        if self.has_copied_log() && self.state.index >= *self.identity.catch_up_index.get_or_insert(applied) {
             self.meta.file_id = self.identity.file_id;
             self.identity.logs.clear();
             self.persist_meta(false);
+            self.out.events.push(ConsensusEvent::Confirmed);
         }
     }
 
-    fn has_copied_log(&self) -> bool {
+    pub(super) fn has_copied_log(&self) -> bool {
         self.meta.file_id != self.identity.file_id
     }
 

@@ -223,7 +223,7 @@ pub enum ConsensusEvent {
     Halted(HaltReason),
     /// This node has told another process to halt. The text names the process and the reason.
     Excluded(String),
-    /// A leader has accepted this process as the node that it claims to be.
+    /// A leader has accepted this process as the node that it claims to be, or its copied log has caught up.
     Confirmed,
     /// This node has learned that its files are older than what the cluster has seen of it.
     Restored,
@@ -331,7 +331,7 @@ pub struct ConsensusStatus {
     pub pending: usize,
     /// The failover time in use, in milliseconds. It is above the configured one if the network is slow.
     pub failover_ms: u64,
-    /// True if a leader has accepted this process as the node that it claims to be.
+    /// True if a leader has accepted this process as the node that it claims to be, and a copied log has caught up.
     pub is_confirmed: bool,
     /// True if this node cannot apply committed entries, because it cannot write them to its log.
     pub is_stale: bool,
