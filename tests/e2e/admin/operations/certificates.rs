@@ -137,8 +137,10 @@ fn untrusted_certificates_are_refused_with_a_reason() -> Result<()> {
          issue grandchild leaf; cat leaf.crt >> grandchild.crt
          self_signed limited -addext 'nameConstraints=permitted;DNS:example.com'
          echo extendedKeyUsage=serverAuth > ext; issue server_only ca -extfile ext
-         CLOCK='faketime -f -100d'; issue expired ca; self_signed expired_ca
-         CLOCK='faketime -f +100d'; issue early ca
+         # faketime fails if a killed process with the same PID has left its files behind.
+         shifted() { sh -c 'rm -f /dev/shm/*faketime_*_$$; exec faketime -f \"$@\"' sh \"$@\"; }
+         CLOCK='shifted -100d'; issue expired ca; self_signed expired_ca
+         CLOCK='shifted +100d'; issue early ca
          cat expired_ca.crt limited.crt >> trusted.crt",
     )?;
     let port = free_port()?;
