@@ -70,6 +70,8 @@ class Console:
             .filter((element) => element.scrollWidth > element.clientWidth).map((element) => element.innerText)"""
         for width in WIDTHS:
             self.page.set_viewport_size({"width": width, "height": 600})
+            # The charts take their new size in a later frame.
+            self.page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
             assert self.page.evaluate(overflowing) == [], f"{self.page.url} overflows at {width} pixels"
         assert not re.search(r"undefined|NaN|\[object", self.page.inner_text("body"))
 
