@@ -144,7 +144,7 @@ impl Client {
                 bail!("no reply from {} within {:?}", self.address, self.timeout);
             }
             if self.fill(left)? == Some(0) {
-                bail!("{} closed the connection", self.address);
+                return Err(self.closed());
             }
         }
     }
@@ -164,7 +164,7 @@ impl Client {
                 return Ok(None);
             }
             if self.fill(left)? == Some(0) {
-                bail!("{} closed the connection", self.address);
+                return Err(self.closed());
             }
         }
     }
@@ -191,6 +191,11 @@ impl Client {
     /// Returns the underlying socket, for tests that deliberately misuse it.
     pub fn stream(&self) -> &TcpStream {
         &self.stream
+    }
+
+    fn closed(&self) -> anyhow::Error {
+        let message = format!("{} closed the connection", self.address);
+        std::io::Error::new(ErrorKind::UnexpectedEof, message).into()
     }
 
     fn buffered(&mut self) -> Result<Option<Reply>> {

@@ -3,12 +3,17 @@
 //!
 //! Must not know: servers.
 
+use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 /// Default timeout for waits. It allows for a busy machine, or a virtual machine that stalls for tens of seconds.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// A wait continues after this many closed connections, because a server closes its clients' connections when its role
+/// changes. A condition that reuses a closed connection, or whose server has exited, still fails at once.
+const MAX_CLOSED_CONNECTIONS: usize = 5;
 
 /// Polls until `condition` returns `true`.
 ///
@@ -30,10 +35,30 @@ pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Resul
 ///
 /// # Errors
 /// Fails if `poll` fails or the wait times out.
-pub fn wait_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+pub fn wait_within<T>(
+    timeout: Duration,
+    what: &str,
+    mut poll: impl FnMut() -> Result<Option<T>>,
+) -> Result<T> {
+    let mut closed = 0;
+    let poll = || match poll() {
+        Err(error) if is_closed_connection(&error) && closed < MAX_CLOSED_CONNECTIONS => {
+            closed += 1;
+            Ok(None)
+        }
+        found => found,
+    };
     poll_until(timeout, poll)
         .with_context(|| what.to_owned())?
         .with_context(|| format!("timed out after {timeout:?} waiting until: {what}"))
+}
+
+fn is_closed_connection(error: &anyhow::Error) -> bool {
+    let kind = error.downcast_ref().map(io::Error::kind);
+    matches!(
+        kind,
+        Some(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
+    )
 }
 
 /// Measures the time until `condition` returns `true`. This function never sleeps, because a sleep would distort short
@@ -98,6 +123,22 @@ mod tests {
         let mut pauses = Pauses::default();
         let first: Vec<u128> = (0..7).map(|_| pauses.next().as_millis()).collect();
         assert_eq!(first, [1, 2, 4, 8, 16, 20, 20]);
+    }
+
+    #[test]
+    fn continues_only_after_a_few_closed_connections() {
+        let fail = |kind: ErrorKind, mut times: usize| {
+            wait_until("the server answers", || match times.checked_sub(1) {
+                None => Ok(true),
+                Some(left) => {
+                    times = left;
+                    Err(io::Error::from(kind)).context("INFO")
+                }
+            })
+        };
+        assert!(fail(ErrorKind::UnexpectedEof, MAX_CLOSED_CONNECTIONS).is_ok());
+        assert!(fail(ErrorKind::UnexpectedEof, MAX_CLOSED_CONNECTIONS + 1).is_err());
+        assert!(fail(ErrorKind::ConnectionRefused, 1).is_err());
     }
 
     #[test]
