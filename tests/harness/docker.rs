@@ -138,7 +138,7 @@ impl Images {
             ])
             .args(["--build-arg", &format!("BUILD_IMAGE={}", self.base)])
             .args(["--build-arg", &format!("RUNTIME_IMAGE={}", self.base)])
-            .args(["--build-arg", "BUILD_COMMAND=mv target/image target/dist"])
+            .args(["--build-arg", "BUILD_COMMAND=mv target/image target/release"])
             .args(["--build-arg", "EXTRA_PACKAGES="])
             .arg(context.path()))?;
         Ok(())

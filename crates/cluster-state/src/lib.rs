@@ -1,4 +1,4 @@
-//! The state of a cluster, as commands see it. `holdfast-cluster-consensus` replicates this state (ADR 0047).
+//! The state of a cluster, as commands see it. `holdfast-cluster-consensus` replicates this state.
 //!
 //! ```text
 //! ids, slots   identifiers and slot sets

@@ -18,12 +18,12 @@ const CANNOT_RUN: [(&str, &str, &str); 3] = [
     (
         "Docker",
         "docker build -t holdfast .",
-        "It needs a registry and a dist build. The tests use a local base image and the test binary.",
+        "It needs a registry and a release build. The tests use a local base image and the test binary.",
     ),
     (
         "Debian package",
         "deploy/debian/build",
-        "It needs a dist build. The tests pass the test binary to the script.",
+        "It needs a release build. The tests pass the test binary to the script.",
     ),
     (
         "Kubernetes",

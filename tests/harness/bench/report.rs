@@ -32,7 +32,7 @@ impl Report {
     /// Renders the whole report as Markdown.
     pub fn to_markdown(&self) -> String {
         let mut text = String::from("# Benchmarks\n\n");
-        text.push_str("Written by `cargo run --profile dist -p holdfast-tests --bin bench -- report`. Ratios are Holdfast / Redis in the same\n");
+        text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench -- report`. Ratios are Holdfast / Redis in the same\n");
         text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n");
         if !self.cpu.is_empty() {
             text.push_str(&format!("{}\n{}", self.cpu_table(), machine()));
