@@ -131,6 +131,15 @@ impl Tls {
     }
 }
 
+/// Returns the cryptography that every TLS connection uses.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it builds with only a C compiler"
+)]
+pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Returns `true` for the directives that [`Tls::configure`] reads.
 pub fn is_tls_param(param: Param) -> bool {
     matches!(
@@ -154,7 +163,7 @@ pub fn is_tls_param(param: Param) -> bool {
 }
 
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto_provider();
     let versions = versions(&text(config, Param::TlsProtocols))?;
     let auth = TlsAuthClients::from_code(config.int(Param::TlsAuthClients));
     let verifier = Arc::new(verifier(config, &provider)?);
@@ -286,7 +295,7 @@ fn private_key(path: &Path, password: &str) -> Result<PrivateKeyDer<'static>, Tl
             .map_err(|e| wrong(&format!("expected a private key in PEM format: {e}")));
     }
     let (_, encrypted) = pkcs8::SecretDocument::from_pem(pem.trim()).map_err(|e| wrong(&e))?;
-    let decrypted = pkcs8::EncryptedPrivateKeyInfo::try_from(encrypted.as_bytes())
+    let decrypted = pkcs8::EncryptedPrivateKeyInfoRef::try_from(encrypted.as_bytes())
         .map_err(|_| wrong(&UNSUPPORTED_ENCRYPTION))?
         .decrypt(password)
         .map_err(|error| match error {

@@ -34,7 +34,7 @@ impl<'a> V1Certificate<'a> {
 
     fn decode(encoded: &'a [u8]) -> der::Result<Self> {
         let (signed_bytes, algorithm, signature) = AnyRef::from_der(encoded)?.sequence(|parts| {
-            Ok((
+            der::Result::Ok((
                 parts.tlv_bytes()?,
                 sequence(parts)?,
                 parts.decode::<BitStringRef<'a>>()?,
@@ -45,11 +45,12 @@ impl<'a> V1Certificate<'a> {
             // Version 1 starts with the serial number. Later versions start with a version field.
             fields.decode::<AnyRef<'a>>()?.tag().assert_eq(Tag::Integer)?;
             if sequence(fields)? != algorithm {
-                return Err(Tag::Sequence.value_error());
+                return Err(Tag::Sequence.value_error().into());
             }
             let issuer = sequence(fields)?;
             let validity = fields.decode::<AnyRef<'a>>()?;
-            let (not_before, not_after) = validity.sequence(|times| Ok((time(times)?, time(times)?)))?;
+            let (not_before, not_after) =
+                validity.sequence(|times| der::Result::Ok((time(times)?, time(times)?)))?;
             Ok(Self {
                 subject: sequence(fields)?,
                 public_key: fields.tlv_bytes()?.into(),
@@ -115,7 +116,7 @@ fn sequence<'a>(reader: &mut SliceReader<'a>) -> der::Result<&'a [u8]> {
 
 /// Reads a date as the time since the Unix epoch.
 fn time(reader: &mut SliceReader<'_>) -> der::Result<Duration> {
-    Ok(if reader.peek_tag()? == Tag::UtcTime {
+    Ok(if Tag::peek(reader)? == Tag::UtcTime {
         reader.decode::<UtcTime>()?.to_unix_duration()
     } else {
         reader.decode::<GeneralizedTime>()?.to_unix_duration()

@@ -6,7 +6,7 @@ use holdfast_cluster_consensus::engine::{HaltReason, Restored};
 use holdfast_cluster_consensus::storage::Store;
 use holdfast_cluster_state::NodeGroupId;
 use holdfast_cluster_state::state::ClusterEntry;
-use rand::Rng;
+use rand::RngExt;
 
 use super::links::check_undisturbed;
 use super::scenes::{is_whole, two_node_groups};

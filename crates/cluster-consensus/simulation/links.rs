@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_cluster_state::{NodeGroupId, NodeId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::scenes::two_node_groups;
 use super::story::all_served;

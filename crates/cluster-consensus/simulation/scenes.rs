@@ -4,7 +4,7 @@ use holdfast_cluster_consensus::engine::ConsensusInput;
 use holdfast_cluster_consensus::proto::envelope::Payload;
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::ClusterEntry;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::checks::PROBES;

@@ -1,7 +1,7 @@
 //! Runs clusters on slow networks and overloaded machines, where leases and elections must adapt.
 
 use holdfast_cluster_consensus::engine::ConsensusLimits;
-use rand::Rng;
+use rand::RngExt;
 
 use super::scenes::{is_whole, two_node_groups};
 use super::story::all_served;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use holdfast_cluster_consensus::engine::{ProposeError, Token};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, MigrationPhase};
 use holdfast_cluster_state::{MigrationId, NodeGroupId, SlotSet};
-use rand::Rng;
+use rand::RngExt;
 
 use super::checks::PROBES;
 use super::definitions::DefinitionWrites;

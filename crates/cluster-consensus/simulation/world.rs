@@ -16,7 +16,7 @@ use holdfast_cluster_state::state::{
 };
 use holdfast_cluster_state::{BusAddress, ClusterId, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::checks::Checks;
 

@@ -1,7 +1,7 @@
 //! Scenarios for nine nodes in three zones, in which whole zones fail.
 
 use holdfast_cluster_state::state::ClusterEntry;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::checks::PROBES;

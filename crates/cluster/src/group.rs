@@ -24,7 +24,7 @@ use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
-use rand::Rng;
+use rand::RngExt;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::convert::Conversion;

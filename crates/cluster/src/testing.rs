@@ -12,7 +12,7 @@ use holdfast_cluster_state::state::{
 use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 /// A lease that never expires.
 pub const ENDLESS_LEASE: u64 = u64::MAX;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_replication_log::ReplId;
-use rand::Rng;
+use rand::RngExt;
 
 pub use deposed::Deposed;
 pub use empty_start::EmptyStart;

@@ -10,7 +10,6 @@ use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::evict::{EvictionPolicy, Pool};
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use crate::client::Client;
@@ -197,7 +196,7 @@ impl Worker {
             logged: false,
             unlogged: false,
             log_buf: Vec::new(),
-            rng: SmallRng::from_os_rng(),
+            rng: rand::make_rng(),
             scratch: DecodeScratch::new(),
             now_ms: 0,
             steady_ms: 0,

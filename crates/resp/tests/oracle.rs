@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, Proto, Reply};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// The server, killed when dropped.
 struct Redis {

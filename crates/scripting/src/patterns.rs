@@ -556,7 +556,7 @@ fn in_class(byte: u8, class: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::install;
     use crate::lua_testing::{eval, lua};

@@ -19,7 +19,6 @@ use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
 use holdfast_replication::replica;
 use holdfast_storage::keyspace::ShardSet;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::stat::{Mode, umask};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::net::{listener, workers};
@@ -49,11 +48,8 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
     std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
     // Do not daemonize under a service manager, because the manager would lose track of the forked process.
     if config.flag(Param::Daemonize) && Supervisor::detect(&config) == Supervisor::None {
-        daemonize::Daemonize::new()
-            .working_directory(&dir)
-            .umask(own_umask())
-            .start()
-            .context("can't run in the background")?;
+        // Only the detached process returns. It keeps the working directory and closes the standard streams.
+        fork::daemon(true, false).context("can't run in the background")?;
     }
     let logfile = text(&config, Param::Logfile);
     let level = LogLevel::from_code(config.int(Param::Loglevel));
@@ -563,12 +559,4 @@ fn set_title(server: &Server) {
                 .unwrap_or_default(),
         );
     proctitle::set_title(title.trim());
-}
-
-/// Returns the process's umask. The only way to read the umask is to change it temporarily, so this must be called
-/// before other threads start.
-fn own_umask() -> u32 {
-    let mask = umask(Mode::empty());
-    umask(mask);
-    mask.bits()
 }

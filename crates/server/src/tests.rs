@@ -552,7 +552,7 @@ fn reply_count(mut bytes: &[u8]) -> usize {
 /// must not panic, for example because of an undeclared key, a bad index or an overflow.
 #[test]
 fn no_arguments_panic_and_every_command_has_one_reply() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let seed: u64 = std::env::var("SEED")
         .ok()
         .and_then(|s| s.parse().ok())

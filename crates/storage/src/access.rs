@@ -4,7 +4,7 @@
 //!
 //! Must not know: which keys exist.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// Initial LFU counter of a new key. It is above 0 so that new keys are not the first to be evicted.

@@ -3,7 +3,7 @@
 //!
 //! Must not know: how much memory is used, or where evictions are reported.
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::access;
 use crate::keyspace::Keyspace;

@@ -9,7 +9,7 @@ use std::hint::black_box;
 
 use holdfast_storage::encoding::packed_table::{HashTable, SetTable};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 #[global_allocator]
 static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;

@@ -10,7 +10,7 @@ use std::hint::black_box;
 use holdfast_storage::types::zset::{LexBound, ScoreRange, Zset, ZsetLimits};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 #[global_allocator]
 static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;

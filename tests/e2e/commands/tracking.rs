@@ -12,7 +12,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::{Options, Role, Server};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Number of keys. It must be at most 30, because the BCAST prefixes cover only the key numbers 00 to 29.
 const KEYS: usize = 24;

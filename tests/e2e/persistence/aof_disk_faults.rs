@@ -16,7 +16,7 @@ use holdfast_tests::server::{Options, Role, Server, copy_folder, tool};
 use holdfast_tests::wait::wait_until;
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn options(policy: &str) -> Options {
     Options::new()

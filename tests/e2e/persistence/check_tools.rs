@@ -12,7 +12,7 @@ use holdfast_tests::datasets::fill;
 use holdfast_tests::server::{Binary, Options, Role, Server, tool};
 use holdfast_tests::wait::wait_until;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KEYS: &str = "one 000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";
 

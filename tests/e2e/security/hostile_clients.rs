@@ -12,7 +12,7 @@ use holdfast_tests::wait::{time_until, wait_until};
 use holdfast_tests::words::quote;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::run_exclusively;
 

@@ -217,10 +217,11 @@ fn certificates_change_while_the_server_runs() -> Result<()> {
 fn a_key_with_a_password() -> Result<()> {
     let authority = Authority::new()?;
     let key = authority.sign("server", &["localhost"])?;
-    let parameters = pkcs8::pkcs5::pbes2::Parameters::pbkdf2_sha256_aes256cbc(2048, &[7; 16], &[9; 16])
-        .expect("within bounds");
+    let parameters =
+        pkcs8::pkcs5::pbes2::Parameters::generate_pbkdf2_sha256_aes256cbc(2048, &[7; 16], [9; 16])
+            .expect("within bounds");
     let der = key.serialize_der();
-    let sealed = pkcs8::PrivateKeyInfo::try_from(&der[..])
+    let sealed = pkcs8::PrivateKeyInfoRef::try_from(&der[..])
         .and_then(|info| info.encrypt_with_params(parameters, "open sesame"))
         .expect("a key that was just made");
     let pem = sealed

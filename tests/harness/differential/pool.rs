@@ -4,7 +4,7 @@
 //! All values come from one seeded generator and never depend on a reply, so the seed determines the command stream.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::oracle::Oracle;
 

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::AnomalyKind::*;
 use super::CallOutcome::*;

@@ -96,7 +96,7 @@ impl RestoreConnection {
     fn tls_config(&self) -> Result<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trust::certificates(self.cacert.as_deref())?);
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(holdfast_base_net::tls::crypto_provider())
             .with_safe_default_protocol_versions()
             .map_err(failed)?
             .with_root_certificates(roots);

@@ -5,7 +5,6 @@
 use std::io::{self, Cursor, Read};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2, ListObjectsV2Response};
@@ -157,7 +156,7 @@ impl S3Store {
                 action.with_continuation_token(token);
             }
             let mut page =
-                ListObjectsV2::parse_response(self.send(&action, &[], None)?.body()).map_err(not_s3)?;
+                ListObjectsV2::parse_response(text(&self.send(&action, &[], None)?)?).map_err(not_s3)?;
             token = page
                 .next_continuation_token
                 .take()
@@ -224,7 +223,7 @@ impl BackupStore for S3Store {
                     object
                         .key
                         .strip_prefix(&prefix)
-                        .map(|name| (name.to_owned(), object.size)),
+                        .map(|name| (name.to_owned(), object.size.unwrap_or(0))),
                 );
             }
         })?;
@@ -241,7 +240,7 @@ impl BackupStore for S3Store {
                 .map(drop);
         }
         let response = self.send(&self.bucket.create_multipart_upload(credentials, &key), &[], None)?;
-        let upload = CreateMultipartUpload::parse_response(response.body()).map_err(not_s3)?;
+        let upload = CreateMultipartUpload::parse_response(text(&response)?).map_err(not_s3)?;
         self.upload_parts(&key, upload.upload_id(), part, content)
             .inspect_err(|_| {
                 let abort = self
@@ -326,7 +325,7 @@ fn agent(bucket: &Bucket, options: &S3Options) -> Result<Agent> {
         .map(|root| Certificate::from_der(root).to_owned())
         .collect();
     let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .unversioned_rustls_crypto_provider(holdfast_base_net::tls::crypto_provider())
         .root_certs(RootCerts::new_with_certs(&roots));
     let config = Agent::config_builder()
         .tls_config(tls.build())
@@ -357,6 +356,10 @@ fn network_error(error: ureq::Error) -> BackupError {
         ureq::Error::BadUri(_) => failed("the URL is invalid"),
         error => transient(error),
     }
+}
+
+fn text(response: &Response<Vec<u8>>) -> Result<&str> {
+    std::str::from_utf8(response.body()).map_err(not_s3)
 }
 
 fn not_s3<E>(_: E) -> BackupError {

@@ -2,7 +2,7 @@
 
 use proptest::prelude::{ProptestConfig, proptest};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

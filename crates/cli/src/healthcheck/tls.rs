@@ -1,5 +1,7 @@
 //! TLS for the health check. The server's certificate is not verified, because the check sends no secret.
 
+#![expect(deprecated, reason = "the server uses ring too")]
+
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;

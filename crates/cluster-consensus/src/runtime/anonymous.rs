@@ -32,6 +32,7 @@ impl AnonymousTls {
     /// # Errors
     /// Returns an error if the TLS library lacks TLS 1.3 or Ed25519.
     pub fn new() -> Result<Self, Error> {
+        #[expect(deprecated, reason = "the client port uses ring too")]
         let provider = Arc::new(ring::default_provider());
         let key = [ED25519_PKCS8_PREFIX, &rand::random::<[u8; 32]>()].concat();
         let key = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key))?;

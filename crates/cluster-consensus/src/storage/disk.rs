@@ -16,7 +16,10 @@ use std::time::UNIX_EPOCH;
 
 use crc::{CRC_32_ISCSI, Crc};
 use prost::Message;
-use redb::{Database, DatabaseError, Durability, ReadableTable, StorageError, Table, TableDefinition};
+use redb::{
+    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageError, Table,
+    TableDefinition,
+};
 
 use super::{Store, StoreError, guard};
 use crate::engine::{Persist, Restored};
@@ -137,7 +140,7 @@ impl DiskStore {
     fn write_batch(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
         let mut write = self.database()?.begin_write().map_err(failed)?;
         if !batch.iter().any(|persist| persist.sync) {
-            write.set_durability(Durability::None);
+            write.set_durability(Durability::None).map_err(failed)?;
         }
         {
             let mut log = write.open_table(LOG).map_err(failed)?;
@@ -440,7 +443,7 @@ mod tests {
     #[test]
     fn a_damaged_file_is_an_error() {
         use rand::rngs::SmallRng;
-        use rand::{Rng, SeedableRng};
+        use rand::{RngExt, SeedableRng};
 
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("nodes.conf");

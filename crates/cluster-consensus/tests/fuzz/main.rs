@@ -6,7 +6,7 @@ mod bodies;
 
 use std::path::Path;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 fn write_seeds(target: &str, seeds: &[Vec<u8>]) {
     if let Some(dir) = std::env::var_os("HOLDFAST_WRITE_SEEDS") {

@@ -19,7 +19,7 @@ use holdfast_cluster_state::state::{
 };
 use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, SlotSet};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::rule::{Due, InSyncLimits, Replica, Rule};
 use SeededBug::*;

@@ -5,7 +5,7 @@ use holdfast_storage::data::OnExpired;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::encoding::table::KeyTable;
 use holdfast_storage::glob;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::args::Args;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use zeroize::Zeroizing;
 
 /// Maximum length of a key ID, in bytes.
@@ -79,7 +79,7 @@ impl KeyRing {
     /// Returns an error if the OS random number generator fails or the ID is invalid.
     pub fn new_line(id: &str) -> io::Result<Zeroizing<String>> {
         let mut key = Zeroizing::new([0; 32]);
-        OsRng.try_fill_bytes(&mut *key).map_err(io::Error::other)?;
+        SysRng.try_fill_bytes(&mut *key).map_err(io::Error::other)?;
         let mut digits = Zeroizing::new([0; 64]);
         hex::encode_to_slice(key.as_slice(), &mut *digits).map_err(io::Error::other)?;
         let mut line = Zeroizing::new(format!("{id} "));

@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 
+use aead_stream::{DecryptorBE32, NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::Aes256Gcm;
-use aes_gcm::aead::stream::{DecryptorBE32, NewStream, StreamBE32, StreamPrimitive};
 
 use super::{
     AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, DecryptError, KeyRing, LAST_BLOCK_FLAG, MAGIC,

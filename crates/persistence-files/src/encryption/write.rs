@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
+use aead_stream::EncryptorBE32;
 use aes_gcm::Aes256Gcm;
-use aes_gcm::aead::stream::EncryptorBE32;
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use super::{
     AES_256_GCM_STREAM, BLOCK, BLOCKS_PER_SEGMENT, KeyRing, LAST_BLOCK_FLAG, MAGIC, NONCE_PREFIX, SALT_BYTES,
@@ -38,7 +38,7 @@ impl<W: Write> EncryptWriter<W> {
     /// Starts a file encrypted with the ring's first key. Writes the header with a random salt from the OS.
     pub fn begin(file: W, keys: &KeyRing) -> io::Result<Self> {
         let mut salt = [0; SALT_BYTES];
-        OsRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;
+        SysRng.try_fill_bytes(&mut salt).map_err(io::Error::other)?;
         Self::new(file, keys, salt)
     }
 

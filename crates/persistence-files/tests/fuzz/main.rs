@@ -7,7 +7,7 @@ mod bodies;
 
 use std::path::Path;
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tikv_jemalloc_ctl::thread;
 
 #[global_allocator]

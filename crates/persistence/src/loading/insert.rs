@@ -10,7 +10,6 @@ use holdfast_storage::data::{Data, NewValue};
 use holdfast_storage::effects::Effects;
 use holdfast_storage::keyspace::{HashedKey, Keyspace, Locked};
 use holdfast_storage::user_data;
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use super::stream::{LoadOptions, Loaded};
@@ -82,7 +81,7 @@ impl<'o, 'k> Inserter<'o, 'k> {
         Self {
             options,
             target,
-            rng: SmallRng::from_os_rng(),
+            rng: rand::make_rng(),
             counts: LoadCounts::default(),
             logs: false,
         }

@@ -23,7 +23,7 @@ use holdfast_storage::types::set::{Set, SetLimits};
 use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId, StreamLimits};
 use holdfast_storage::types::zset::{Zset, ZsetLimits};
 use holdfast_storage::value::Value;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 #[global_allocator]
 static ALLOCATOR: holdfast_storage::Allocator = holdfast_storage::Allocator;

@@ -27,7 +27,7 @@ use holdfast_rdb::file::FileWriter;
 use holdfast_replication_log::{LogReader, ReplId, SnapshotContent};
 use holdfast_storage::snapshot::{WalkProgress, Walker};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 

@@ -15,7 +15,7 @@ use holdfast_replication_log::replica::{
     ResumePoint,
 };
 use holdfast_replication_log::{ReplId, to_psync_offset};
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::failover;
 use super::socket::{LinkError, Socket};

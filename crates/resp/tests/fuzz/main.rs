@@ -4,7 +4,7 @@
 mod bodies;
 
 use holdfast_resp::encode_command;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// Returns examples of each kind of input. The tests mutate them randomly.
 fn seeds() -> Vec<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! Generates random library calls, both valid and malformed.
 
-use rand::{Rng, rngs::SmallRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 
 /// Returns a random call to a library function.
 pub(super) fn expression(rng: &mut SmallRng) -> String {

@@ -20,7 +20,7 @@ pub(super) fn timefmt(call: &mut FunctionCall<'_>) -> CallResult {
     let text = call.arguments[0]
         .number()
         .and_then(timestamp)
-        .map(|time| BrokenDownTime::from(&time.to_zoned(TimeZone::UTC)))
+        .map(|time| BrokenDownTime::from(&time.to_zoned_datetime(TimeZone::UTC)))
         .and_then(|time| time.to_string_with_config(&config, format).ok())
         .filter(|text| !text.is_empty());
     Ok(text.map_or(RowValue::Null, |text| RowValue::Bytes(text.into_bytes())))

@@ -3,7 +3,7 @@
 mod bodies;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 const ROUNDS: usize = 20_000;
 

@@ -11,7 +11,7 @@ use holdfast_engine::memory::{self, MemoryCharge};
 use holdfast_resp::Reply;
 use holdfast_search_aggregate::AggregateRows;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::aggregate::write_rows;
 use super::error::QueryError;

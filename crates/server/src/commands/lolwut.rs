@@ -7,7 +7,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::{REDIS_VERSION, VERSION};
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::{Call, ServerCommand, ServerResult};
 use crate::commands::Action;

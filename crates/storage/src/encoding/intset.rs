@@ -14,7 +14,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::relocate::Relocator;
 use super::thin::{ThinBuf, ThinFormat};

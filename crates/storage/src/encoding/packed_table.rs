@@ -27,7 +27,7 @@ mod tests;
 
 use std::collections::HashSet;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 pub use bucket::Entry;
 

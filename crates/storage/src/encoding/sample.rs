@@ -1,6 +1,6 @@
 //! Single-pass random sampling. Knows nothing about the items it samples.
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 /// Picks up to `count` items uniformly at random, and returns them in their original order. `len` is the number of
 /// items in `all`.

@@ -15,7 +15,7 @@
 
 use std::num::NonZeroU64;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::entry::Entry;
 use super::relocate::{Defragment, Relocator};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Element, KeyMeta, SnapshotError, SnapshotSink, WalkProgress, Walker};
 use crate::data::{Data, Expiry};

@@ -5,7 +5,7 @@
 //! OBJECT ENCODING). A set converts in only one direction: from intset to listpack to hashtable. An intset that
 //! outgrows its limit converts directly to a hashtable. Removing members never changes the encoding.
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::encoding::integer::{MAX_INTEGER_TEXT_BYTES, parse_canonical};
 use crate::encoding::intset::{self, Intset};

@@ -11,8 +11,8 @@ mod tests;
 use std::collections::HashSet;
 use std::ops::Range;
 
-use rand::Rng;
 use rand::seq::index;
+use rand::{Rng, RngExt};
 
 use crate::encoding::big_zset::{BigIter, BigZset};
 use crate::encoding::listpack::{Item, Listpack};

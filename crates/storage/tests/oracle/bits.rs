@@ -6,7 +6,7 @@ use crate::{
 };
 use holdfast_storage::bitfield::{FieldType, Overflow};
 use holdfast_storage::bitops::{BitOp, IndexUnit, combine, count_range, not, position};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// Generates random bytes with long runs of zeros and ones.
 fn string(rng: &mut SmallRng) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use crate::{cmd, redis::Redis};
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 enum Value {

@@ -6,7 +6,7 @@ use crate::{
 };
 use holdfast_storage::geo::{DistanceUnit, GeoShape, LATITUDE_LIMIT, Point, format_distance};
 use holdfast_storage::{geosearch, longdouble, numeric};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 fn point(rng: &mut SmallRng) -> Point {
     let edges = [-180.0, 0.0, 180.0, 179.999_999, 90.0];

@@ -6,7 +6,7 @@ use crate::{
     redis::{Redis, Reply},
 };
 use holdfast_storage::glob::matches;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use std::collections::BTreeSet;
 
 fn random(rng: &mut SmallRng, alphabet: &[u8], max: usize) -> Vec<u8> {

@@ -5,7 +5,7 @@ use crate::{
     redis::{Redis, Reply},
 };
 use holdfast_storage::hll;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 fn elements(rng: &mut SmallRng, count: usize) -> Vec<Vec<u8>> {
     let short = rng.random();

@@ -5,7 +5,7 @@ use crate::{
     redis::{Redis, Reply},
 };
 use holdfast_storage::longdouble::incr_by_float;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 fn digits(rng: &mut SmallRng, max: usize) -> String {
     (0..rng.random_range(0..=max))

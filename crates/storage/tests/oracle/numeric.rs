@@ -5,7 +5,7 @@ use crate::{
     redis::{Redis, Reply},
 };
 use holdfast_storage::numeric::{format_f64_17g, parse_f64, parse_i64, parse_score_bound};
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 /// Generates valid, nearly valid and invalid number strings.
 fn texts(seed: u64, count: usize) -> Vec<Vec<u8>> {

@@ -2,7 +2,7 @@
 
 use crate::{cmd, redis::Redis};
 use holdfast_storage::slot::key_slot;
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 #[test]
 #[ignore = "needs redis-server"]

@@ -5,7 +5,7 @@ use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
 use holdfast_storage::effects::{Class, Event};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{ITEM, KEY, NOT_FOUND, WRITE, max_bytes};
 use crate::codec;

@@ -10,7 +10,7 @@ use holdfast_storage::keyspace::{Keyspace, ShardSet};
 use holdfast_storage::types::extension::ExtensionValue;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::COMMANDS;

@@ -8,7 +8,7 @@ use holdfast_commands::draw;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
 use holdfast_resp::Reply;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{KEY, READ, parse};
 use crate::set::VectorSet;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::products::{self, DEFINITION, DESCRIPTION, INDEX, KVROCKS_DEFINITION};
 use super::traffic::{CommandFlow, RequestWords, run};

@@ -8,7 +8,7 @@ use holdfast_engine::acl::catalog;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::session::Flow;
 use holdfast_resp::OwnedFrame;
-use rand::RngCore;
+use rand::Rng;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::{Action, wrong_subcommand};

@@ -18,7 +18,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::{ServerCommand, ServerError};
 use super::RUN;

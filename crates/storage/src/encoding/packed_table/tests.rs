@@ -1,8 +1,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use proptest::prelude::*;
+use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
 
 use super::*;
 
@@ -304,15 +304,18 @@ fn sample_is_fair_and_distinct() {
 /// A generator that always returns the same value.
 struct Stuck(u64);
 
-impl RngCore for Stuck {
-    fn next_u32(&mut self) -> u32 {
-        self.0 as u32
+impl rand::TryRng for Stuck {
+    type Error = std::convert::Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
+        Ok(self.0 as u32)
     }
-    fn next_u64(&mut self) -> u64 {
-        self.0
+    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
+        Ok(self.0)
     }
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
         bytes.fill(self.0 as u8);
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@
 //! never converts back to a listpack, and removing fields never changes the encoding. A listpack keeps fields in
 //! insertion order, and an updated field keeps its position.
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use crate::encoding::listpack::{self, Item, Listpack, Position};
 use crate::encoding::packed_table::{self, HashTable};
