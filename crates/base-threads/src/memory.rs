@@ -26,15 +26,15 @@ static REST: AtomicI64 = AtomicI64::new(0);
 struct MemoryRow {
     /// Bytes allocated minus bytes freed by the thread.
     allocated: AtomicI64,
-    /// Total size of the unsent replies on this thread's connections, in bytes.
-    unsent: AtomicI64,
+    /// Total size of the input and output buffers of this thread's connections, in bytes.
+    client_buffers: AtomicI64,
 }
 
 impl MemoryRow {
     const fn new() -> Self {
         Self {
             allocated: AtomicI64::new(0),
-            unsent: AtomicI64::new(0),
+            client_buffers: AtomicI64::new(0),
         }
     }
 }
@@ -47,7 +47,7 @@ struct ThreadAccount {
     row: Option<usize>,
     /// Number of bytes that this thread has added to the shared counter [`REST`]. Used only if `row` is `None`.
     added: Cell<i64>,
-    unsent: Cell<i64>,
+    client_buffers: Cell<i64>,
 }
 
 thread_local! {
@@ -68,7 +68,7 @@ impl ThreadAccount {
                 .ok(),
             row,
             added: Cell::new(0),
-            unsent: Cell::new(0),
+            client_buffers: Cell::new(0),
         }
     }
 
@@ -84,7 +84,9 @@ impl ThreadAccount {
         match self.row {
             Some(row) => {
                 TABLE[row].allocated.store(bytes, Ordering::Relaxed);
-                TABLE[row].unsent.store(self.unsent.get(), Ordering::Relaxed);
+                TABLE[row]
+                    .client_buffers
+                    .store(self.client_buffers.get(), Ordering::Relaxed);
             }
             None => {
                 REST.fetch_add(bytes - self.added.replace(bytes), Ordering::Relaxed);
@@ -101,7 +103,7 @@ impl Drop for ThreadAccount {
         // Zero this thread's counters before adding its bytes to the shared counter `REST`. In the opposite order,
         // `used` could count the bytes twice and cause needless evictions.
         TABLE[row].allocated.store(0, Ordering::Relaxed);
-        TABLE[row].unsent.store(0, Ordering::Relaxed);
+        TABLE[row].client_buffers.store(0, Ordering::Relaxed);
         REST.fetch_add(self.bytes(), Ordering::Release);
         FREE_ROWS.lock()[row] = true;
     }
@@ -114,11 +116,12 @@ pub fn publish() {
     let _closed = ACCOUNT.try_with(ThreadAccount::publish);
 }
 
-/// Adds `bytes` to this thread's count of unsent reply bytes. `bytes` may be negative. The change becomes visible at
+/// Adds `bytes` to the size of this thread's client buffers. `bytes` may be negative. The change becomes visible at
 /// the next [`publish`].
 #[inline]
-pub fn note_unsent(bytes: i64) {
-    let _closed = ACCOUNT.try_with(|account| account.unsent.set(account.unsent.get() + bytes));
+pub fn note_client_buffers(bytes: i64) {
+    let _closed =
+        ACCOUNT.try_with(|account| account.client_buffers.set(account.client_buffers.get() + bytes));
 }
 
 /// Returns the bytes that this thread has allocated minus those that it has freed. The difference between two calls is
@@ -136,9 +139,12 @@ pub fn used() -> u64 {
     (rest + rows).max(0) as u64
 }
 
-/// Returns the total size of the buffered replies that clients have not read yet, in bytes.
-pub fn unsent() -> u64 {
+/// Returns the total size of the clients' input and output buffers, in bytes.
+pub fn client_buffers() -> u64 {
     let rows = &TABLE[..USED_ROWS.load(Ordering::Relaxed)];
-    let rows: i64 = rows.iter().map(|row| row.unsent.load(Ordering::Relaxed)).sum();
+    let rows: i64 = rows
+        .iter()
+        .map(|row| row.client_buffers.load(Ordering::Relaxed))
+        .sum();
     rows.max(0) as u64
 }

@@ -82,7 +82,7 @@ impl RaftControlPlane {
             founding: Founding {
                 node: conversion.map_or_else(|| NodeId::from_bytes(rng.random()), Conversion::me),
                 node_group: NodeGroupId::from_bytes(rng.random()),
-                created_ms: engine.started_ms as u64,
+                created_ms: engine.clock.started_ms() as u64,
             },
             path: path.to_owned(),
             listen: bind::bind_bus(config, bus_port).map_err(|error| error.to_string())?,

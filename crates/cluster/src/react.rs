@@ -246,7 +246,8 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
     fail_waiters_if_down(cluster);
     if cluster.routing.has_deferred_waiters.swap(false, Ordering::AcqRel) {
-        w.effects
+        w.command
+            .effects
             .ready
             .extend(blocking::awaited(&cluster.engine.keyspace));
         blocking::serve_ready(w);

@@ -73,7 +73,7 @@ impl SearchNode {
         moves: &Arc<KeyMoves>,
         calls: BusCalls,
     ) -> Arc<Self> {
-        let threads = search.engine.threads * QUERY_THREADS_PER_WORKER;
+        let threads = search.engine.rows.io_threads * QUERY_THREADS_PER_WORKER;
         let node = Arc::new(Self {
             engine: Arc::clone(&search.engine),
             routing: Arc::clone(routing),

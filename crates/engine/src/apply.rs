@@ -209,7 +209,7 @@ impl Applier {
             if self.is_stopped() {
                 return;
             }
-            self.w.written_to = engine.log.append_applied(None, raw);
+            self.w.command.written_to = engine.log.append_applied(None, raw);
             self.w.logged = true;
             self.w.notify_log();
         }
@@ -227,7 +227,7 @@ impl Applier {
     /// must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
-        locked.exchange(twin, &mut self.w.effects);
+        locked.exchange(twin, &mut self.w.command.effects);
         execute::report_changes(&mut self.w, &locked);
         drop(locked);
         self.react();
@@ -237,10 +237,10 @@ impl Applier {
     /// Removes all keys and releases their memory before it returns. All shards must be locked.
     pub fn discard(&mut self, mut locked: Locked<'_>) {
         self.w.begin_batch();
-        locked.exchange(locked.keyspace().twin(), &mut self.w.effects);
+        locked.exchange(locked.keyspace().twin(), &mut self.w.command.effects);
         execute::report_changes(&mut self.w, &locked);
         drop(locked);
-        self.w.effects.garbage.clear();
+        self.w.command.effects.garbage.clear();
         self.react();
         self.w.end_batch();
         memory::publish();
@@ -381,7 +381,7 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
-        self.w.defers_changes = true;
+        self.w.command.defers_changes = true;
         let result = self.run_queue(&queue, &mut locked);
         self.log(&queue.raw);
         execute::report_deferred_changes(&mut self.w, &locked);
@@ -434,7 +434,7 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
-        self.w.defers_changes = true;
+        self.w.command.defers_changes = true;
         let result = self.run_locked(entry, frame, &mut locked);
         self.log(raw);
         execute::report_deferred_changes(&mut self.w, &locked);
@@ -460,8 +460,8 @@ impl Applier {
         };
         let w = &mut self.w;
         w.counters.commands += 1;
-        w.issuer.client_id = 0;
-        w.issuer.tracker = None;
+        w.command.issuer.client_id = 0;
+        w.command.issuer.tracker = None;
         let _never_waits = execute::run_locked(w, &caller, entry, handler, Args::new(&frame), locked);
         self.check_reply(entry)
     }
@@ -486,7 +486,7 @@ impl Applier {
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
-        self.w.defers_changes = true;
+        self.w.command.defers_changes = true;
         let result = self.serve(entry, frame, Some(&mut locked));
         self.log(raw);
         execute::report_deferred_changes(&mut self.w, &locked);
@@ -505,8 +505,8 @@ impl Applier {
             return Ok(());
         };
         self.w.counters.commands += 1;
-        self.w.issuer.client_id = 0;
-        self.w.issuer.tracker = None;
+        self.w.command.issuer.client_id = 0;
+        self.w.command.issuer.tracker = None;
         let _its_own = self
             .session
             .run_server(entry, handler, Args::new(&frame), &mut self.w, locked);
@@ -544,14 +544,14 @@ impl Applier {
     /// Appends a command to the replica's own log. The caller must hold a shard lock.
     fn log(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
-            self.w.written_to = self.w.engine.log.append_applied(Some(self.session.db), raw);
+            self.w.command.written_to = self.w.engine.log.append_applied(Some(self.session.db), raw);
             self.w.logged = true;
         }
     }
 
     fn react(&mut self) {
         execute::after_unlock(&mut self.w);
-        if !self.w.effects.ready.is_empty() {
+        if !self.w.command.effects.ready.is_empty() {
             // The blocked commands come from clients, not from the log. Reset `source` to its default while they run.
             let source = mem::take(&mut self.w.source);
             blocking::serve_ready(&mut self.w);

@@ -19,6 +19,8 @@ use crate::client::{Client, ClientClass, Clients, flag};
 const AUTOMATIC_LIMIT_CAP_BYTES: u64 = 1 << 30;
 /// The automatic limit counts each client's buffers in multiples of this many bytes.
 const COUNTING_UNIT_BYTES: usize = 1 << 10;
+/// When all clients together have more than this many bytes of unsent output, each client is limited to a small buffer.
+const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
 /// The value of `Client::counted_memory` for a client that is no longer counted.
 const FORGOTTEN: usize = usize::MAX;
 
@@ -33,6 +35,8 @@ pub struct ClientMemory {
     pub replies: Arc<ReplyPool>,
     /// Briefly negative if two threads count one client at the same time.
     total: AtomicIsize,
+    /// The unsent output of all clients, in bytes, as a periodic job last counted it.
+    output: AtomicUsize,
     evicting: Mutex<()>,
     evicted: AtomicU64,
 }
@@ -67,9 +71,16 @@ impl ClientMemory {
         self.limit.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns `true` if the clients hold more than a quarter of the automatic limit.
+    /// Records the unsent output of all clients, in bytes.
+    pub fn note_output(&self, bytes: usize) {
+        self.output.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the clients have much unsent output, or hold more than a quarter of the automatic limit. Each
+    /// client may then buffer only a small amount.
     pub fn is_crowded(&self) -> bool {
-        self.total() > self.automatic_limit.load(Ordering::Relaxed) / 4
+        self.output.load(Ordering::Relaxed) > TOTAL_OUTPUT_HIGH_BYTES
+            || self.total() > self.automatic_limit.load(Ordering::Relaxed) / 4
     }
 
     /// Returns the number of clients evicted for their memory use.

@@ -4,7 +4,7 @@
 //! expiry. Durations use the steady clock, which is monotonic. Both count milliseconds since 1970 and agree at startup.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The wall clock and the steady (monotonic) clock.
 #[derive(Debug)]
@@ -35,6 +35,16 @@ impl Default for Clock {
 }
 
 impl Clock {
+    /// Returns the time when the server started, as Unix time in ms.
+    pub fn started_ms(&self) -> i64 {
+        self.started_ms
+    }
+
+    /// Returns the time since the server started.
+    pub fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
     /// Returns the wall clock as Unix time in ms.
     pub fn unix_ms(&self) -> i64 {
         let now_ms = unix_ms();

@@ -16,11 +16,10 @@ mod pause;
 mod refusals;
 mod settings;
 
-pub use output::TOTAL_OUTPUT_HIGH_BYTES;
 pub use pause::{PauseMode, WritePause};
 pub use refusals::{READONLY, RESTORE_CLIENT_NAME, RESTORE_MARKER, STALE};
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -33,6 +32,9 @@ use holdfast_storage::keyspace::Keyspace;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
+use self::eviction::EvictionLow;
+use self::pause::Pauses;
+use self::refusals::Refusals;
 use crate::acks::Acks;
 use crate::acl::Acl;
 use crate::activity::Activity;
@@ -43,11 +45,10 @@ use crate::client_memory::ClientMemory;
 use crate::clock::Clock;
 use crate::definitions::SavedDefinitions;
 use crate::gate::Gate;
-use crate::memory;
 use crate::observe::Observe;
 use crate::pubsub::PubSub;
 use crate::reclaim::Reclaim;
-use crate::role::{Role, new_id};
+use crate::role::Role;
 use crate::routing::SlotRouting;
 use crate::rows::ThreadRows;
 use crate::scripting::Scripts;
@@ -100,52 +101,27 @@ pub struct Engine {
     pub listeners: Listeners,
     /// The definitions of search indexes, which snapshots include.
     pub definitions: SavedDefinitions,
-    /// Start time of the shutdown that is in progress.
-    pub shutdown_since: Mutex<Option<Instant>>,
-    /// The current AOF error, if any. The server refuses writes while there is one.
-    aof_error: Mutex<Option<String>>,
     /// The queue of values to free in the background.
     pub reclaim: Reclaim,
     /// The write throttle.
     pub throttle: Arc<Throttle>,
     /// Delays each reply until the relevant writes have reached the AOF and the in-sync replicas.
     pub gate: Gate,
-    refusals: AtomicU16,
-    /// The id of this server run: 40 hex digits, regenerated at every startup.
-    pub run_id: String,
     /// The wall clock and the monotonic clock.
     pub clock: Clock,
-    /// When the server started.
-    pub started: Instant,
-    /// Startup time, as Unix time in ms.
-    pub started_ms: i64,
-    /// Memory in use right after the server was created, in bytes.
-    pub startup_memory: u64,
-    /// Number of workers.
-    pub threads: usize,
-    /// Maps each thread to its index in per-thread arrays, such as the statistics.
+    /// The number of threads, and each thread's index in per-thread arrays such as the statistics.
     pub rows: ThreadRows,
     /// A token whose cancellation shuts the server down.
     pub shutdown: CancellationToken,
-    /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
-    pub active_expire: AtomicBool,
-    /// Whether the periodic jobs are paused (DEBUG PAUSE-CRON).
-    pub cron_paused: AtomicBool,
-    /// Whether checksum validation is skipped (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
-    pub skip_checksum: AtomicBool,
-    /// The TCP port that the server is listening on.
-    pub tcp_port: AtomicU64,
+    /// Start time of the shutdown that is in progress.
+    shutdown_since: Mutex<Option<Instant>>,
+    /// The switches of the DEBUG command.
+    pub debug: DebugSwitches,
     /// The TLS configuration.
     pub tls: Tls,
-    pause_until_ms: AtomicI64,
-    pause_all: AtomicBool,
-    /// The reasons why writes are paused, as bits of [`WritePause`].
-    holds: AtomicU8,
-    attack_logged_ms: AtomicI64,
-    evicting: AtomicBool,
+    refusals: Refusals,
+    pauses: Pauses,
     eviction_low: Mutex<Option<EvictionLow>>,
-    /// True while the total pending output of all clients is too large. Updated by a periodic job.
-    pub output_crowded: AtomicBool,
 }
 
 // A derived implementation would format the whole server, and each crate with a trait object would compile it again.
@@ -155,11 +131,15 @@ impl std::fmt::Debug for Engine {
     }
 }
 
-/// The lowest memory usage seen at the end of an eviction run that ran out of time.
-#[derive(Clone, Copy, Debug)]
-struct EvictionLow {
-    config_version: u64,
-    used: u64,
+/// The switches that the DEBUG command sets.
+#[derive(Debug)]
+pub struct DebugSwitches {
+    /// Whether active expiry is enabled (DEBUG SET-ACTIVE-EXPIRE).
+    pub active_expire: AtomicBool,
+    /// Whether the periodic jobs are paused (DEBUG PAUSE-CRON).
+    pub cron_paused: AtomicBool,
+    /// Whether checksum validation is skipped (DEBUG SET-SKIP-CHECKSUM-VALIDATION).
+    pub skip_checksum: AtomicBool,
 }
 
 impl Engine {
@@ -178,11 +158,10 @@ impl Engine {
             // and to maintain the in-sync set.
             log.start_recording();
         }
-        let clock = Clock::default();
         let listeners = Listeners::default();
         let tracking = Arc::new(Tracking::new(listeners.key_interest()));
         listeners.add_for_keys(&tracking);
-        let mut engine = Self {
+        let engine = Self {
             keyspace: Keyspace::new(databases, Keyspace::SHARDS),
             log,
             clients: Clients::default(),
@@ -201,37 +180,23 @@ impl Engine {
             listeners,
             definitions: SavedDefinitions::default(),
             shutdown_since: Mutex::default(),
-            aof_error: Mutex::default(),
             reclaim,
             throttle: Arc::default(),
             gate: Gate::new(rows.event_loops),
             rows,
-            refusals: AtomicU16::new(0),
-            run_id: new_id().to_string(),
-            started: Instant::now(),
-            started_ms: clock.unix_ms(),
-            clock,
-            startup_memory: 0,
-            threads,
+            clock: Clock::default(),
             shutdown: CancellationToken::new(),
-            active_expire: AtomicBool::new(true),
-            cron_paused: AtomicBool::new(false),
-            skip_checksum: AtomicBool::new(false),
-            tcp_port: AtomicU64::new(0),
+            debug: DebugSwitches {
+                active_expire: AtomicBool::new(true),
+                cron_paused: AtomicBool::new(false),
+                skip_checksum: AtomicBool::new(false),
+            },
             tls: Tls::default(),
-            pause_until_ms: AtomicI64::new(0),
-            pause_all: AtomicBool::new(false),
-            holds: AtomicU8::new(0),
-            attack_logged_ms: AtomicI64::new(0),
-            evicting: AtomicBool::new(false),
-            eviction_low: Mutex::new(None),
-            output_crowded: AtomicBool::new(false),
+            refusals: Refusals::default(),
+            pauses: Pauses::default(),
+            eviction_low: Mutex::default(),
             config,
         };
-        // Add this thread's allocations to the global total first, so that `startup_memory` includes them.
-        memory::publish();
-        engine.startup_memory = memory::used();
-
         (Arc::new(engine), garbage)
     }
 
@@ -248,7 +213,8 @@ impl Engine {
     /// Logs a warning that a client is sending HTTP. The warning is logged at most once a minute.
     pub fn warn_of_attack(&self, client: &Client) {
         const WARNING_INTERVAL_MS: i64 = 60_000;
-        let (now, last) = (self.steady_ms(), &self.attack_logged_ms);
+        static LOGGED_MS: AtomicI64 = AtomicI64::new(0);
+        let (now, last) = (self.steady_ms(), &LOGGED_MS);
         if now - last.load(Ordering::Relaxed) > WARNING_INTERVAL_MS {
             last.store(now, Ordering::Relaxed);
             tracing::warn!(
@@ -261,6 +227,11 @@ impl Engine {
     /// Returns the counters summed over all threads.
     pub fn totals(&self) -> Counters {
         self.stats.total()
+    }
+
+    /// Records that a shutdown has begun, or that it was cancelled.
+    pub fn set_shutting_down(&self, on: bool) {
+        *self.shutdown_since.lock() = on.then(Instant::now);
     }
 
     /// Returns how long the shutdown has been in progress, or `None` if there is none.

@@ -91,16 +91,16 @@ pub fn run_locked(
     locked: &mut Locked<'_>,
 ) -> Option<Box<KeyWait>> {
     let began = observe::begin(w);
-    let (mark, logged_before) = (w.reply.mark(), w.written_to);
+    let (mark, logged_before) = (w.reply.mark(), w.command.written_to);
     let mut ended = CommandEnd {
         entry,
         args,
         db: caller.db,
         failed: false,
     };
-    w.propagation.clear();
+    w.command.propagation.clear();
     if w.engine.log.is_skipping() {
-        w.propagation.disable();
+        w.command.propagation.disable();
     }
     if let Err(denial) = admit(Moment::Run, Requester::Any, w, entry, &args.frame()) {
         deny(w, denial, began, &ended);
@@ -116,16 +116,16 @@ pub fn run_locked(
         }
     }
     let on_expired = expired_key_policy(w, entry.is(Flags::WRITE));
-    let mut data = Data::new(locked, caller.db, w.now_ms, &mut w.effects, &mut w.rng);
-    data.access = w.access;
+    let mut data = Data::new(locked, caller.db, w.now_ms, &mut w.command.effects, &mut w.rng);
+    data.access = w.settings.access;
     data.access.no_touch = caller.no_touch;
     data.on_expired = on_expired;
     data.cache_hashes(caller.known);
     let mut ctx = Ctx {
         data,
         reply: &mut w.reply,
-        log: &mut w.propagation,
-        limits: &w.limits,
+        log: &mut w.command.propagation,
+        limits: &w.settings.limits,
         may_block: caller.may_block,
         in_script: w.meter.in_script,
         memory: Default::default(),
@@ -139,13 +139,13 @@ pub fn run_locked(
         Ok(Outcome::Done) => None,
         unusual => block_or_fail(w, unusual, mark, &mut ended),
     };
-    if !w.effects.is_clean() {
+    if !w.command.effects.is_clean() {
         crash::point(PanicPhase::Changed);
-        w.has_written |= entry.is(Flags::WRITE);
+        w.command.has_written |= entry.is(Flags::WRITE);
         propagate(w, caller.db, args, entry.is(Flags::WRITE));
     }
-    if w.written_to != logged_before {
-        locked.note_logged(w.written_to);
+    if w.command.written_to != logged_before {
+        locked.note_logged(w.command.written_to);
     }
     match entry.keys {
         // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
@@ -155,11 +155,11 @@ pub fn run_locked(
             w.record_read_dependency(locked.logged_to())
         }
     }
-    if entry.is(Flags::WRITE) && w.transaction.is_none() {
+    if entry.is(Flags::WRITE) && w.command.transaction.is_none() {
         crash::end_change();
     }
     report_changes(w, locked);
-    if w.issuer.tracker.is_some() && entry.is(Flags::READONLY) {
+    if w.command.issuer.tracker.is_some() && entry.is(Flags::READONLY) {
         track_read(w, entry, &args.frame(), locked);
     }
     match wait {
@@ -208,7 +208,7 @@ fn block_or_fail(
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send pending invalidations first, and only then track the keys that this command read. Otherwise an older change
     // would invalidate the up-to-date value that the client has just read.
-    notify_listeners(w, locked, w.issuer.client_id);
+    notify_listeners(w, locked, w.command.issuer.client_id);
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments, because the client has already been given an error reply. Track the keys that were
     // found, as Redis does.
@@ -223,11 +223,11 @@ fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &
 /// Records that the current client has read these keys, if the client has tracking enabled. The keys must still be
 /// locked.
 pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
-    if let Some(client) = w.issuer.tracker.as_deref().filter(|c| c.tracks_reads()) {
+    if let Some(client) = w.command.issuer.tracker.as_deref().filter(|c| c.tracks_reads()) {
         let engine = &w.engine;
         engine
             .tracking
-            .remember(&engine.clients, client, keys, w.tracking_max_keys);
+            .remember(&engine.clients, client, keys, w.settings.tracking_max_keys);
     }
 }
 
@@ -236,17 +236,17 @@ pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
 #[inline(always)]
 fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     if w.source != Source::Clients {
-        w.counters.dirty += std::mem::take(&mut w.effects.dirty);
-        w.effects.removals.clear();
-        w.effects.field_removals.clear();
+        w.counters.dirty += std::mem::take(&mut w.command.effects.dirty);
+        w.command.effects.removals.clear();
+        w.command.effects.field_removals.clear();
         return;
     }
-    if w.effects.has_removals() {
+    if w.command.effects.has_removals() {
         log_removals(w);
     }
-    let dirty = std::mem::take(&mut w.effects.dirty);
+    let dirty = std::mem::take(&mut w.command.effects.dirty);
     w.counters.dirty += dirty;
-    if dirty > 0 && w.propagation.is_enabled() {
+    if dirty > 0 && w.command.propagation.is_enabled() {
         log_command(w, db, args, is_write);
     }
 }
@@ -255,7 +255,7 @@ fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
 #[inline(never)]
 fn log_command(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     w.log_buf.clear();
-    match w.propagation.rewritten() {
+    match w.command.propagation.rewritten() {
         None if is_write => match args.frame().raw() {
             Some(raw) => w.log_buf.extend_from_slice(raw),
             None => {
@@ -264,15 +264,19 @@ fn log_command(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
             }
         },
         None => {}
-        Some((bytes, count)) if count > 1 && w.transaction.is_none() => {
+        Some((bytes, count)) if count > 1 && w.command.transaction.is_none() => {
             encode_command(&mut w.log_buf, &[b"MULTI"]);
             w.log_buf.extend_from_slice(bytes);
             encode_command(&mut w.log_buf, &[b"EXEC"]);
         }
         Some((bytes, _)) => w.log_buf.extend_from_slice(bytes),
     }
-    if !w.log_buf.is_empty() && !w.unlogged {
-        append(w, db, w.propagation.rewritten().map_or(1, |(_, count)| count));
+    if !w.log_buf.is_empty() && !w.command.unlogged {
+        append(
+            w,
+            db,
+            w.command.propagation.rewritten().map_or(1, |(_, count)| count),
+        );
     }
 }
 
@@ -287,18 +291,18 @@ pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
 
 /// Appends delete commands to the replication log for expired fields, and for expired or evicted keys.
 pub fn log_removals(w: &mut Worker) {
-    w.counters.expired_fields += std::mem::take(&mut w.effects.expired_fields);
-    for i in 0..w.effects.field_removals.len() {
-        let removal = &w.effects.field_removals[i];
+    w.counters.expired_fields += std::mem::take(&mut w.command.effects.expired_fields);
+    for i in 0..w.command.effects.field_removals.len() {
+        let removal = &w.command.effects.field_removals[i];
         let mut argv: Vec<&[u8]> = vec![b"HDEL", &removal.key];
         argv.extend(removal.fields.iter().map(|field| &**field));
         w.log_buf.clear();
         encode_command(&mut w.log_buf, &argv);
-        append(w, w.effects.field_removals[i].db, 1);
+        append(w, w.command.effects.field_removals[i].db, 1);
     }
-    w.effects.field_removals.clear();
-    for i in 0..w.effects.removals.len() {
-        let removal = &w.effects.removals[i];
+    w.command.effects.field_removals.clear();
+    for i in 0..w.command.effects.removals.len() {
+        let removal = &w.command.effects.removals[i];
         match removal.why {
             RemovalCause::Expired => w.counters.expired += 1,
             RemovalCause::Evicted => w.counters.evicted += 1,
@@ -306,21 +310,21 @@ pub fn log_removals(w: &mut Worker) {
         }
         w.log_buf.clear();
         encode_command(&mut w.log_buf, &[b"DEL", &removal.key]);
-        append(w, w.effects.removals[i].db, 1);
+        append(w, w.command.effects.removals[i].db, 1);
     }
-    w.effects.removals.clear();
+    w.command.effects.removals.clear();
 }
 
 /// Deletes keys on behalf of a server command and propagates a single DEL. Their shards must be locked.
 pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<'_>) {
-    let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+    let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
     let gone = keys.iter().copied().filter(|key| data.delete(key));
     let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(gone).collect();
     let frame = OwnedFrame::from_args(words.iter().copied());
     if let Some(frame) = frame.frame()
-        && !w.effects.is_clean()
+        && !w.command.effects.is_clean()
     {
-        w.propagation.clear();
+        w.command.propagation.clear();
         propagate(w, db, Args::new(&frame), words.len() > 1);
         locked.note_logged(w.engine.log.last_change_offset());
     }
@@ -334,13 +338,13 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     if w.source != Source::Clients || w.engine.role.is_replica() || w.engine.log.try_skip() {
         return;
     }
-    match &mut w.transaction {
+    match &mut w.command.transaction {
         None => {
-            w.written_to = w.engine.log.append(LogRecord {
+            w.command.written_to = w.engine.log.append(LogRecord {
                 db,
                 commands: &w.log_buf,
             });
-            w.record_read_dependency(w.written_to);
+            w.record_read_dependency(w.command.written_to);
             w.logged = true;
             crash::point(PanicPhase::Logged);
         }
@@ -361,7 +365,7 @@ pub fn log_message(w: &mut Worker, args: Args<'_>) {
     let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
     let mut command = Vec::new();
     encode_command(&mut command, &argv);
-    match &mut w.transaction {
+    match &mut w.command.transaction {
         Some(transaction) => transaction.messages.append(&mut command),
         None => append_messages(w, &command),
     }
@@ -374,17 +378,22 @@ fn append_messages(w: &mut Worker, commands: &[u8]) {
 
 /// Writes a finished transaction to the log as one MULTI block. `locked` holds its shards.
 pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
-    let Some(mut transaction) = w.transaction.take().filter(|transaction| !transaction.is_void) else {
+    let Some(mut transaction) = w
+        .command
+        .transaction
+        .take()
+        .filter(|transaction| !transaction.is_void)
+    else {
         return report_changes(w, locked);
     };
-    let logged_before = w.written_to;
+    let logged_before = w.command.written_to;
     let cluster_messages = std::mem::take(&mut transaction.cluster_messages);
     let messages = append_transaction(w, transaction);
     for message in cluster_messages {
         publish_to_cluster(w, message);
     }
-    if w.written_to != logged_before {
-        locked.note_logged(w.written_to);
+    if w.command.written_to != logged_before {
+        locked.note_logged(w.command.written_to);
     }
     if !messages.is_empty() {
         append_messages(w, &messages);
@@ -424,8 +433,8 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     if count > 1 {
         encode_command(&mut w.log_buf, &[b"EXEC"]);
     }
-    w.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
-    w.record_read_dependency(w.written_to);
+    w.command.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
+    w.record_read_dependency(w.command.written_to);
     w.logged = true;
     messages
 }
@@ -435,7 +444,7 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
 #[inline(always)]
 pub fn react(w: &mut Worker) {
     after_unlock(w);
-    if !w.effects.ready.is_empty() {
+    if !w.command.effects.ready.is_empty() {
         blocking::serve_ready(w);
     }
 }
@@ -448,29 +457,29 @@ pub fn after_unlock(w: &mut Worker) {
     if w.logged && !w.in_batch() {
         w.notify_log();
     }
-    w.counters.hits += std::mem::take(&mut w.effects.hits);
-    w.counters.misses += std::mem::take(&mut w.effects.misses);
+    w.counters.hits += std::mem::take(&mut w.command.effects.hits);
+    w.counters.misses += std::mem::take(&mut w.command.effects.misses);
     debug_assert!(
-        w.effects.touched.is_empty() && w.effects.database_changes.is_empty(),
+        w.command.effects.touched.is_empty() && w.command.effects.database_changes.is_empty(),
         "changes are reported before unlocking"
     );
-    if !w.effects.events.is_empty() || !w.effects.garbage.is_empty() {
+    if !w.command.effects.events.is_empty() || !w.command.effects.garbage.is_empty() {
         publish_and_free(w);
     }
 }
 
 #[inline(never)]
 fn publish_and_free(w: &mut Worker) {
-    if !w.effects.events.is_empty() {
-        let events = std::mem::take(&mut w.effects.events);
+    if !w.command.effects.events.is_empty() {
+        let events = std::mem::take(&mut w.command.effects.events);
         // Publish statistics first, so that they are up to date when a subscriber receives the event.
         w.engine.stats.add(w.id, &mut w.counters);
         w.engine.publish_events(&events);
     }
-    if !w.effects.garbage.is_empty() {
+    if !w.command.effects.garbage.is_empty() {
         w.engine
             .reclaim
-            .free_in_background(std::mem::take(&mut w.effects.garbage));
+            .free_in_background(std::mem::take(&mut w.command.effects.garbage));
         w.meter.skip(); // values are freed inline when the reclaim queue is full
     }
 }
@@ -481,7 +490,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     if w.engine.keyspace.hidden.has(key) {
         return false;
     }
-    let volatile_only = w.policy.volatile_only();
+    let volatile_only = w.settings.policy.volatile_only();
     // Free the value immediately unless lazy eviction is enabled. If the `reclaim` thread freed it later, eviction
     // would continue in the meantime and remove too many keys.
     let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
@@ -496,7 +505,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
 /// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, or while clients are
 /// paused.
 pub fn may_expire(w: &Worker) -> bool {
-    !w.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
+    !w.settings.import_mode && !w.engine.role.is_replica() && !w.engine.is_frozen_at(w.steady_ms)
 }
 
 /// Removes a key if it has expired, unless clients are paused. The caller must hold no locks.
@@ -534,14 +543,14 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
     if removes {
         let began = engine.observe.begin_event(&engine.config);
         w.collect_changed_keys();
-        let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+        let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
         due.iter().for_each(|key| data.expire_if_due(key));
         log_removals(w);
         report_changes(w, &locked);
         drop(locked);
         after_unlock(w);
         // If a stream was removed, wake the clients blocked on it in XREADGROUP.
-        if !w.effects.ready.is_empty() {
+        if !w.command.effects.ready.is_empty() {
             blocking::serve_ready(w);
         }
         engine.observe.end_event(LatencyEvent::ExpireDel, began, w.now_ms);
@@ -573,14 +582,14 @@ pub enum ChunkState {
 fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<'_>) {
     // Do not expire unrelated keys during a transaction, because the transaction must log only its own changes.
     if w.source != Source::Clients
-        || w.imports_slots
-        || w.transaction.is_some()
-        || !w.engine.active_expire.load(Ordering::Relaxed)
+        || w.command.imports_slots
+        || w.command.transaction.is_some()
+        || !w.engine.debug.active_expire.load(Ordering::Relaxed)
         || !may_expire(w)
     {
         return;
     }
-    Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng).expire_in_bucket(hash);
+    Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng).expire_in_bucket(hash);
     log_removals(w);
     // Pass client id 0, which stands for the server. With the writer's id, a writer that uses NOLOOP would get no
     // invalidations for the expired keys.
@@ -606,13 +615,13 @@ fn remove_one(
     let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
     let mut locked = engine.keyspace.lock_one(shard);
     w.collect_changed_keys();
-    let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+    let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
     crash::begin_change();
     let done = how(&mut data, key);
-    let logged_before = w.written_to;
+    let logged_before = w.command.written_to;
     log_removals(w);
-    if w.written_to != logged_before {
-        locked.note_logged(w.written_to);
+    if w.command.written_to != logged_before {
+        locked.note_logged(w.command.written_to);
     }
     crash::end_change();
     // Pass client id 0, because the server made this change. NOLOOP only hides a client's own changes, so it does not
@@ -620,11 +629,11 @@ fn remove_one(
     notify_listeners(w, &locked, 0);
     drop(locked);
     if free_now {
-        w.effects.garbage.clear();
+        w.command.effects.garbage.clear();
     }
     after_unlock(w);
     // If a stream was removed, wake the clients blocked on it in XREADGROUP.
-    if !w.effects.ready.is_empty() {
+    if !w.command.effects.ready.is_empty() {
         blocking::serve_ready(w);
     }
     done
@@ -634,21 +643,21 @@ fn remove_one(
 /// Does nothing inside a transaction, because [`end_transaction`] reports them.
 #[inline]
 pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
-    let has_changes = !w.effects.touched.is_empty() || !w.effects.database_changes.is_empty();
-    if has_changes && w.transaction.is_none() && !w.defers_changes {
-        notify_listeners(w, locked, w.issuer.client_id);
+    let has_changes = !w.command.effects.touched.is_empty() || !w.command.effects.database_changes.is_empty();
+    if has_changes && w.command.transaction.is_none() && !w.command.defers_changes {
+        notify_listeners(w, locked, w.command.issuer.client_id);
     }
 }
 
 /// Reports the changes so far to the listeners, even inside a transaction. A command that reads a listener's state
 /// calls this first, so that it sees the transaction's earlier writes.
 pub fn report_changes_now(w: &mut Worker, locked: &Locked<'_>) {
-    notify_listeners(w, locked, w.issuer.client_id);
+    notify_listeners(w, locked, w.command.issuer.client_id);
 }
 
 /// Clears the flag `Worker::defers_changes`, and reports the changes that were deferred.
 pub(crate) fn report_deferred_changes(w: &mut Worker, locked: &Locked<'_>) {
-    w.defers_changes = false;
+    w.command.defers_changes = false;
     report_changes(w, locked);
 }
 
@@ -661,7 +670,7 @@ fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
         row: w.id,
         memory_limit_bytes: w.engine.command_memory_limit(),
     };
-    let (listeners, effects) = (&w.engine.listeners, &mut w.effects);
+    let (listeners, effects) = (&w.engine.listeners, &mut w.command.effects);
     if !effects.touched.is_empty() {
         listeners.report_keys(&context, &effects.touched);
         effects.touched.clear();
@@ -694,10 +703,15 @@ pub fn add_shards_of_queue(
 /// Decides how the running command treats a key that has expired.
 #[inline(always)]
 fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
-    if w.source != Source::Clients || w.imports_slots || (w.import_mode && w.issuer.import_source) {
+    if w.source != Source::Clients
+        || w.command.imports_slots
+        || (w.settings.import_mode && w.command.issuer.import_source)
+    {
         // Treat an expired key as live. The server that produced this command is responsible for deleting the key.
         OnExpired::Ignore
-    } else if !writes && (w.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms)) {
+    } else if !writes
+        && (w.settings.import_mode || w.engine.role.is_replica() || w.engine.is_paused_at(w.steady_ms))
+    {
         // Treat an expired key as missing, but do not delete it. Reads must not change data in import mode, on a
         // replica, or during a pause.
         OnExpired::Hide
@@ -709,7 +723,7 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
 /// Queues a published message for the other nodes. Inside a transaction, the message is not queued until the
 /// transaction has been logged.
 pub fn publish_to_cluster(w: &mut Worker, message: OutgoingMessage) {
-    if let Some(transaction) = &mut w.transaction {
+    if let Some(transaction) = &mut w.command.transaction {
         transaction.cluster_messages.push(message);
     } else if let Some(outbox) = w.engine.routing.get().and_then(|routing| routing.outbox()) {
         outbox.send(message);

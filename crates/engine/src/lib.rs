@@ -45,7 +45,7 @@ pub mod tracking;
 pub mod worker;
 
 pub use engine::{
-    Engine, PauseMode, READONLY, RESTORE_CLIENT_NAME, RESTORE_MARKER, STALE, TOTAL_OUTPUT_HIGH_BYTES,
-    UNREAD_LOG_BYTES, VERSION, WritePause,
+    DebugSwitches, Engine, PauseMode, READONLY, RESTORE_CLIENT_NAME, RESTORE_MARKER, STALE, UNREAD_LOG_BYTES,
+    VERSION, WritePause,
 };
 pub use holdfast_config::REDIS_VERSION;

@@ -1,7 +1,9 @@
 //! Memory statistics from the allocator and the system, including the usage checked against `maxmemory`.
 
 pub use holdfast_base_threads::budget::{MemoryCharge, MemoryPool, charged, process_limit, system_total};
-pub use holdfast_base_threads::memory::{allocated_by_thread, note_unsent, publish, unsent, used};
+pub use holdfast_base_threads::memory::{
+    allocated_by_thread, client_buffers, note_client_buffers, publish, used,
+};
 use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;
 use tikv_jemalloc_ctl::{Access, AsName, arenas, background_thread, epoch, stats, stats_print};

@@ -23,6 +23,8 @@ pub enum RowOwner {
 /// Assigns indexes in the arrays of per-thread data. The workers come first, followed by the threads in [`RowOwner`].
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadRows {
+    /// Number of workers: the value of `io-threads`.
+    pub io_threads: usize,
     /// Number of event loops: `io-threads`, plus a spare loop that is started on demand.
     pub event_loops: usize,
 }
@@ -31,6 +33,7 @@ impl ThreadRows {
     /// Creates the layout for the given `io-threads`.
     pub fn new(io_threads: usize) -> Self {
         Self {
+            io_threads,
             event_loops: io_threads + 1,
         }
     }

@@ -247,8 +247,8 @@ impl Session {
     /// Tells the worker whether to track this client's reads for client-side caching.
     #[inline]
     pub fn note_tracker(&self, w: &mut Worker) {
-        if self.tracks || w.issuer.tracker.is_some() {
-            w.issuer.tracker = if self.tracks { self.client.tracker() } else { None };
+        if self.tracks || w.command.issuer.tracker.is_some() {
+            w.command.issuer.tracker = if self.tracks { self.client.tracker() } else { None };
         }
     }
 

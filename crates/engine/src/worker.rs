@@ -1,5 +1,10 @@
-//! Per-thread state for executing commands: cached settings, and buffers shared by all the thread's connections.
-//! Nothing here is held across an await.
+//! Per-thread state for executing commands. Nothing here is held across an await.
+//!
+//! | type | contents | changes |
+//! |---|---|---|
+//! | [`Worker`] | the buffers, clocks and counters that the thread's connections share | with each batch |
+//! | [`Settings`] | a copy of the directives that commands read | after CONFIG SET |
+//! | [`RunningCommand`] | the command's client, its effects, and its entries for the log | with each command |
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -36,7 +41,7 @@ pub enum Source {
     Mirror,
 }
 
-/// A thread's buffers and cached settings for executing commands.
+/// A thread's state for executing commands.
 #[derive(Debug)]
 pub struct Worker {
     /// The shared server state.
@@ -46,18 +51,12 @@ pub struct Worker {
     pub id: usize,
     /// Where the commands come from.
     pub source: Source,
+    /// The cached settings.
+    pub settings: Settings,
+    /// The command that is running.
+    pub command: RunningCommand,
     /// The reply buffer.
     pub reply: Reply,
-    /// Effects of the running command.
-    pub effects: Effects,
-    /// The form in which the running command is logged.
-    pub propagation: Propagation,
-    /// The running transaction's pending log entries.
-    pub transaction: Option<Transaction>,
-    /// The log offset just after the last write of the running command. 0 if the command wrote nothing.
-    pub written_to: u64,
-    /// True if the current command has changed data, even if the log is not in use.
-    pub has_written: bool,
     /// The log offset that must be durable before this batch's replies are sent. Stored as offset + 1, so that 0 can
     /// mean "none". See [`Worker::record_read_dependency`].
     seen: u64,
@@ -66,61 +65,94 @@ pub struct Worker {
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
-    /// True if a script has asked for its writes not to be logged.
-    pub unlogged: bool,
     /// Buffer for encoding commands before they are logged.
     pub log_buf: Vec<u8>,
     /// The random number generator.
     pub rng: SmallRng,
     /// Scratch space for the decoder.
-    pub scratch: DecodeScratch,
+    pub(crate) scratch: DecodeScratch,
     /// Cached Unix time in ms. Refreshed for each batch and after a slow command.
     pub now_ms: i64,
     /// The monotonic clock in ms, cached together with `now_ms`. Use it to measure durations. See [`crate::clock`].
     pub steady_ms: i64,
     steady: SteadyClock,
-    /// Configured size limits for handlers.
-    pub limits: Limits,
-    /// Configured protocol limits.
-    pub decode_limits: DecodeLimits,
-    /// Configured policy for recording key accesses.
-    pub access: AccessPolicy,
-    /// `maxmemory`, 0 for none.
-    pub maxmemory: u64,
-    /// `tracking-table-max-keys`, 0 for no limit.
-    pub tracking_max_keys: usize,
-    /// `import-mode`.
-    pub import_mode: bool,
-    /// True if the running command comes from a slot migration. The source node then decides when keys expire.
-    pub imports_slots: bool,
     /// Number of error replies since the thread started.
-    pub errors: u64,
-    /// `maxmemory-policy`.
-    pub policy: EvictionPolicy,
+    pub(crate) errors: u64,
     /// Candidates for eviction.
     pub pool: Pool,
     /// This worker's counters. They have not been added to the server's statistics yet.
     pub counters: Counters,
     /// The command timer.
-    pub meter: Meter,
-    /// The client on whose behalf the running command executes.
-    pub issuer: Issuer,
+    pub(crate) meter: Meter,
     /// The mapping from slots to nodes, in cluster mode.
     pub router: Option<Router>,
-    settings_version: Option<u64>,
     /// True while a batch is running.
     in_batch: bool,
+    /// Sequence number of the latest batch of commands.
+    batches: u64,
+}
+
+/// A thread's copy of the directives that commands read. [`Worker::refresh`] updates it.
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// The result of `Engine::settings_version` when the copy was made.
+    version: Option<u64>,
+    /// Configured size limits for handlers.
+    pub limits: Limits,
+    /// Configured protocol limits.
+    pub(crate) decode_limits: DecodeLimits,
+    /// Configured policy for recording key accesses.
+    pub access: AccessPolicy,
+    /// `maxmemory`, 0 for none.
+    pub maxmemory: u64,
+    /// `maxmemory-policy`.
+    pub policy: EvictionPolicy,
+    /// `tracking-table-max-keys`, 0 for no limit.
+    pub tracking_max_keys: usize,
+    /// `import-mode`.
+    pub(crate) import_mode: bool,
+}
+
+/// The state of the command, transaction or script that a thread is running.
+#[derive(Debug, Default)]
+pub struct RunningCommand {
+    /// The client on whose behalf the command executes.
+    pub(crate) issuer: Issuer,
+    /// The command's effects.
+    pub effects: Effects,
+    /// The form in which the command is logged.
+    pub(crate) propagation: Propagation,
+    /// The transaction's pending log entries.
+    pub transaction: Option<Transaction>,
+    /// The log offset just after the command's last write. 0 if the command wrote nothing.
+    pub written_to: u64,
+    /// True if the command has changed data, even if the log is not in use.
+    pub(crate) has_written: bool,
+    /// True if a script has asked for its writes not to be logged.
+    pub(crate) unlogged: bool,
+    /// True if the command comes from a slot migration. The source node then decides when keys expire.
+    pub(crate) imports_slots: bool,
     /// True if change notifications are postponed. The code that sets this flag must later notify the listeners with
     /// `execute::report_deferred_changes`.
     pub(crate) defers_changes: bool,
-    /// Sequence number of the latest batch of commands.
-    batches: u64,
+}
+
+impl RunningCommand {
+    /// Discards the state left over from a command that panicked.
+    fn forget(&mut self) {
+        let mut effects = std::mem::take(&mut self.effects);
+        effects.clear();
+        *self = Self {
+            effects,
+            ..Self::default()
+        };
+    }
 }
 
 /// The client that sent the running command. When a worker serves a blocked client, it temporarily swaps in that
 /// client's `Issuer`.
 #[derive(Debug, Default)]
-pub struct Issuer {
+pub(crate) struct Issuer {
     /// The client, for SLOWLOG and MONITOR.
     pub client: Option<Arc<Client>>,
     /// The id of the client that is reported as the author of the changes. 0 means no client.
@@ -186,38 +218,23 @@ impl Worker {
             id,
             source: Source::Clients,
             reply: Reply::new(Vec::with_capacity(16 << 10), Proto::Resp2).with_pool(replies),
-            effects: Effects::default(),
-            propagation: Propagation::default(),
-            transaction: None,
-            written_to: 0,
-            has_written: false,
+            settings: Settings::default(),
+            command: RunningCommand::default(),
             seen: 0,
             era: 0,
             logged: false,
-            unlogged: false,
             log_buf: Vec::new(),
             rng: rand::make_rng(),
             scratch: DecodeScratch::new(),
             now_ms: 0,
             steady_ms: 0,
             steady: SteadyClock::default(),
-            limits: Limits::default(),
-            decode_limits: DecodeLimits::default(),
-            access: AccessPolicy::default(),
-            maxmemory: 0,
-            tracking_max_keys: 0,
-            import_mode: false,
-            imports_slots: false,
             errors: 0,
-            policy: EvictionPolicy::NoEviction,
             pool: Pool::default(),
             counters: Counters::default(),
             meter: Meter::default(),
-            issuer: Issuer::default(),
             router,
-            settings_version: None,
             in_batch: false,
-            defers_changes: false,
             batches: 0,
         };
         w.begin_batch();
@@ -252,7 +269,7 @@ impl Worker {
     pub fn read_clocks(&mut self) {
         self.now_ms = self.engine.now_ms();
         self.steady_ms = self.steady.at(self.now_ms, &self.engine.clock);
-        self.access.ahead_ms = self.steady_ms - self.now_ms;
+        self.settings.access.ahead_ms = self.steady_ms - self.now_ms;
     }
 
     /// Starts a batch. Reads the clocks, and reloads the settings if they have changed.
@@ -271,8 +288,8 @@ impl Worker {
     /// Reads the settings if they have changed.
     pub fn refresh(&mut self) {
         let version = self.engine.settings_version();
-        if self.settings_version != Some(version) {
-            self.settings_version = Some(version);
+        if self.settings.version != Some(version) {
+            self.settings.version = Some(version);
             Arc::clone(&self.engine).copy_settings(self);
         }
     }
@@ -280,7 +297,7 @@ impl Worker {
     /// Changes the source of this worker's commands.
     pub fn set_source(&mut self, source: Source) {
         self.source = source;
-        self.settings_version = None;
+        self.settings.version = None;
         self.refresh();
     }
 
@@ -309,12 +326,7 @@ impl Worker {
     fn forget(&mut self) {
         self.reply.clear();
         self.reply.take_truncated();
-        self.effects.clear();
-        self.propagation.clear();
-        self.transaction = None;
-        self.unlogged = false;
-        self.defers_changes = false;
-        self.issuer = Issuer::default();
+        self.command.forget();
         self.meter.in_script = false;
     }
 
@@ -322,7 +334,8 @@ impl Worker {
     /// already be locked.
     #[inline]
     pub fn collect_changed_keys(&mut self) {
-        self.effects.want_touched = self.source != Source::Replay && self.engine.listeners.want_keys();
+        self.command.effects.want_touched =
+            self.source != Source::Replay && self.engine.listeners.want_keys();
     }
 
     /// Returns `true` while a batch is running.
@@ -350,25 +363,24 @@ impl Worker {
             self.log_buf = Vec::new();
         }
         self.reply.release();
-        self.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
-        self.effects.shrink(MAX_KEPT_BUFFER_BYTES);
+        self.command.propagation.shrink(MAX_KEPT_BUFFER_BYTES);
+        self.command.effects.shrink(MAX_KEPT_BUFFER_BYTES);
         self.engine.stats.add(self.id, &mut self.counters);
         self.engine.activity.note_batch(self.id, 0);
         memory::publish();
     }
-}
 
-impl Worker {
     /// Attributes subsequent commands to this client.
     #[inline]
     pub fn serve(&mut self, client: &Arc<Client>) {
         if self
+            .command
             .issuer
             .client
             .as_ref()
             .is_none_or(|c| !Arc::ptr_eq(c, client))
         {
-            self.issuer.client = Some(Arc::clone(client));
+            self.command.issuer.client = Some(Arc::clone(client));
             self.engine.activity.note_client(self.id, client.id);
         }
     }

@@ -104,7 +104,7 @@ impl Persistence {
         let persistence = Arc::new(Self {
             engine: Arc::clone(engine),
             commands,
-            saving: Saving::new(Arc::clone(&disk.fs), engine.started_ms),
+            saving: Saving::new(Arc::clone(&disk.fs), engine.clock.started_ms()),
             disk,
             snapshots: Arc::default(),
             aof: Aof::default(),

@@ -204,7 +204,7 @@ pub fn load(
     };
     let loaded = match locked {
         None => load_stream(&mut file, &persistence.engine.keyspace, &options, progress)?,
-        Some((locked, w)) => load_locked(&mut file, locked, &mut w.effects, &options, progress)?,
+        Some((locked, w)) => load_locked(&mut file, locked, &mut w.command.effects, &options, progress)?,
     };
     // Trailing bytes are ignored, but they must be read so that an encrypted file is authenticated to its last byte.
     std::io::copy(&mut file, &mut std::io::sink())?;

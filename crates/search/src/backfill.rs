@@ -96,7 +96,7 @@ impl SearchJob for PartitionScan {
         if engine.is_loading() {
             return JobProgress::Waiting;
         }
-        let must_pause = is_memory_full(&engine, w.maxmemory) && !engine.make_room(w);
+        let must_pause = is_memory_full(&engine, w.settings.maxmemory) && !engine.make_room(w);
         if build.is_paused.swap(must_pause, Relaxed) != must_pause && must_pause {
             let name = &self.index.definition.name;
             tracing::warn!("Building search index {name} is paused, because used memory > 'maxmemory'");

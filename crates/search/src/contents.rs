@@ -87,7 +87,7 @@ impl Drop for IndexContents {
 
 /// Returns the number of partitions of each index. It is a power of two, so all keys of a shard share a partition.
 pub(crate) fn partition_count(engine: &Engine) -> usize {
-    engine.threads.next_power_of_two().min(MAX_PARTITIONS)
+    engine.rows.io_threads.next_power_of_two().min(MAX_PARTITIONS)
 }
 
 /// Returns the memory usage of an index in bytes.

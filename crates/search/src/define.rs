@@ -167,7 +167,7 @@ fn delete_keys(
         return request.ok();
     }
     // Another thread logs the deletions, so a following WAIT must wait for the whole log.
-    request.w.written_to = 0;
+    request.w.command.written_to = 0;
     let ((waiter, blocked), engine) = (request.wait_for_job(), Arc::clone(&service.engine));
     service.delete_keys(index, move |result| {
         let mut reply = Reply::new(Vec::new(), waiter.proto);

@@ -13,7 +13,7 @@ use holdfast_engine::execute::{self, ChunkState};
 use holdfast_engine::observe::latency::LatencyEvent;
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::Worker;
-use holdfast_engine::{Engine, TOTAL_OUTPUT_HIGH_BYTES, blocking, memory};
+use holdfast_engine::{Engine, blocking, memory};
 use holdfast_persistence::aof::rewrite;
 use holdfast_persistence::{images, saving};
 use holdfast_storage::evict::EvictionPolicy;
@@ -148,7 +148,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
                 () = server.engine.shutdown.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            if server.engine.cron_paused.load(Ordering::Relaxed) {
+            if server.engine.debug.cron_paused.load(Ordering::Relaxed) {
                 continue;
             }
             tick = tick.wrapping_add(1);
@@ -172,7 +172,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
 }
 
 fn active_expire(cron: &mut Cron, w: &mut Worker) {
-    if !w.engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
+    if !w.engine.debug.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w) {
         return;
     }
     if w.engine.throttle.stops() {
@@ -226,7 +226,7 @@ fn expire_fields(cron: &mut Cron, w: &mut Worker) {
     const BATCH: usize = 64;
     const MIN_BUDGET_PERMILLE: u32 = 50;
     let engine = Arc::clone(&w.engine);
-    let is_frozen = !engine.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
+    let is_frozen = !engine.debug.active_expire.load(Ordering::Relaxed) || !execute::may_expire(w);
     if is_frozen || !engine.keyspace.has_expiring_fields() {
         return;
     }
@@ -304,9 +304,9 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     let used = memory::used();
     let engine = Arc::clone(&w.engine);
     engine.stats.peak_memory.fetch_max(used, Ordering::Relaxed);
-    let over = w.maxmemory > 0 && engine.is_over(w.maxmemory);
+    let over = w.settings.maxmemory > 0 && engine.is_over(w.settings.maxmemory);
     engine.stats.note_exceeded(over, w.steady_ms);
-    if w.maxmemory > 0 && w.policy != EvictionPolicy::NoEviction {
+    if w.settings.maxmemory > 0 && w.settings.policy != EvictionPolicy::NoEviction {
         engine.make_room(w);
     }
 }
@@ -347,9 +347,7 @@ fn clients(_: &mut Cron, w: &mut Worker) {
             client.kill();
         }
     }
-    engine
-        .output_crowded
-        .store(output > TOTAL_OUTPUT_HIGH_BYTES, Ordering::Relaxed);
+    engine.client_memory.note_output(output);
 }
 
 /// Enforces `maxmemory-clients` for idle connections. Even idle connections can exceed the limit, because the limit can
@@ -364,7 +362,7 @@ fn tracking(_: &mut Cron, w: &mut Worker) {
     const STEPS: usize = 10_000;
     w.engine
         .tracking
-        .limit(&w.engine.clients, w.tracking_max_keys, STEPS);
+        .limit(&w.engine.clients, w.settings.tracking_max_keys, STEPS);
 }
 
 fn rates(cron: &mut Cron, w: &mut Worker) {

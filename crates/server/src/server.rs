@@ -2,7 +2,7 @@
 //!
 //! Must not know: the handlers of commands.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -12,6 +12,7 @@ use holdfast_base_os::supervisor::Supervisor;
 use holdfast_cluster::Cluster;
 use holdfast_config::Config;
 use holdfast_engine::client::Client;
+use holdfast_engine::role::new_id;
 use holdfast_engine::session::Session;
 use holdfast_engine::{Engine, memory};
 use holdfast_persistence::{DiskOptions, Persistence};
@@ -49,6 +50,12 @@ pub struct Server {
     oom_score: OomScore,
     /// The event loops and their threads, once they have started.
     pub(crate) workers: OnceLock<Workers>,
+    /// The id of this server run: 40 hex digits, regenerated at every startup.
+    pub(crate) run_id: String,
+    /// The TCP port that the server is listening on.
+    pub(crate) tcp_port: AtomicU64,
+    /// Memory in use right after the engine was created, in bytes.
+    pub(crate) startup_memory: u64,
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,
     /// The channel for asking the listening thread to bind its sockets again.
@@ -69,6 +76,9 @@ impl Server {
     /// Panics unless [`crate::parse_command_line`] has registered the commands.
     pub fn new(config: Config, threads: usize, disk: DiskOptions) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let (engine, garbage) = Engine::new(config, threads);
+        // Add this thread's allocations to the global total first, so that `startup_memory` includes them.
+        memory::publish();
+        let startup_memory = memory::used();
         let server = Arc::new_cyclic(|commands: &Weak<Self>| {
             let persistence = Persistence::new(&engine, commands.clone(), disk);
             let replication = Replication::new(&persistence);
@@ -83,6 +93,9 @@ impl Server {
                 cluster: OnceLock::new(),
                 shutdown: Shutdown::default(),
                 workers: OnceLock::new(),
+                run_id: new_id().to_string(),
+                tcp_port: AtomicU64::new(0),
+                startup_memory,
                 rates: Mutex::default(),
                 rebinds: OnceLock::new(),
             }

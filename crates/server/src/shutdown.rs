@@ -86,7 +86,7 @@ impl Shutdown {
         let first = state.stage == ShutdownStage::None;
         if first {
             state.stage = ShutdownStage::Saving;
-            *server.engine.shutdown_since.lock() = Some(Instant::now());
+            server.engine.set_shutting_down(true);
         }
         first
     }
@@ -126,7 +126,7 @@ impl ShutdownState {
     /// Resets the shutdown state and returns the clients to notify.
     fn leave(&mut self, server: &Server) -> Vec<Arc<Waiter>> {
         self.stage = ShutdownStage::None;
-        *server.engine.shutdown_since.lock() = None;
+        server.engine.set_shutting_down(false);
         std::mem::take(&mut self.asked)
     }
 }

@@ -290,7 +290,7 @@ fn note_port(server: &Server) {
         server.engine.config.int(Param::TlsPort),
     );
     let port = if plain == 0 { tls } else { plain };
-    server.engine.tcp_port.store(port as u64, Ordering::Relaxed);
+    server.tcp_port.store(port as u64, Ordering::Relaxed);
 }
 
 fn same_port(server: &Server, accepting: &Accepting) -> bool {

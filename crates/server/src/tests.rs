@@ -257,11 +257,11 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     fixture.run(&mut s, "SET stays v\nSET goes v EX 100");
-    fixture.w.policy = EvictionPolicy::VolatileLru;
+    fixture.w.settings.policy = EvictionPolicy::VolatileLru;
     // Simulate a race: the key `stays` was chosen for eviction, but its expiry was removed before the eviction ran.
     assert!(!execute::evict(&mut fixture.w, 0, b"stays"));
     assert!(execute::evict(&mut fixture.w, 0, b"goes"));
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"stays"));
 }
 
@@ -272,7 +272,7 @@ fn evicted_memory_is_freed_before_the_next_eviction() {
     for i in 0..200 {
         fixture.run(&mut s, &format!("RPUSH big {i} {}", "x".repeat(5_000)));
     }
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"big"));
     assert!(fixture.garbage.try_recv().is_err());
 }
@@ -369,7 +369,7 @@ fn leftovers_of_a_panicked_command_reach_no_client() {
     let (mut s, mut other) = (fixture.session(), fixture.session());
     fixture.w.begin_batch();
     fixture.w.reply.bulk(b"half a secret");
-    fixture.w.transaction = Some(holdfast_engine::worker::Transaction {
+    fixture.w.command.transaction = Some(holdfast_engine::worker::Transaction {
         commands: vec![(0, b"half".to_vec())],
         count: 1,
         messages: b"half".to_vec(),

@@ -9,9 +9,10 @@ use crate::access;
 use crate::keyspace::Keyspace;
 
 /// `maxmemory-policy`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum EvictionPolicy {
+    #[default]
     NoEviction,
     AllKeysLru,
     AllKeysLfu,

@@ -22,7 +22,7 @@ pub fn add(page: &mut MetricsPage, engine: &Engine) {
     page.gauge(
         "redis_start_time_seconds",
         "Unix time of startup.",
-        (engine.started_ms / 1000) as f64,
+        (engine.clock.started_ms() / 1000) as f64,
     );
     for param in [Param::IoThreads, Param::Maxclients, Param::Maxmemory] {
         let name = format!("redis_config_{}", param.name().replace('-', "_"));

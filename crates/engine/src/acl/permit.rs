@@ -86,7 +86,7 @@ pub fn permit_prefixes(
     {
         return Ok(());
     }
-    let context = match (w.meter.in_script, &w.transaction) {
+    let context = match (w.meter.in_script, &w.command.transaction) {
         (true, _) => Context::Lua,
         (false, Some(_)) => Context::Multi,
         (false, None) => Context::Toplevel,

@@ -185,7 +185,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
 /// postponed if eviction is working but cannot keep up (see `Engine::eviction_keeps_up`).
 #[inline(always)]
 pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
-    if w.maxmemory == 0 {
+    if w.settings.maxmemory == 0 {
         Ok(())
     } else {
         evict(session, w, entry)
@@ -199,8 +199,8 @@ fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked
         Some(_) => !entry.is(Flags::NOT_QUEUED),
         None => entry.is(Flags::DENYOOM),
     };
-    if w.imports_slots && w.policy == EvictionPolicy::NoEviction && needs_memory() {
-        let limit = w.maxmemory - w.maxmemory / IMPORT_RESERVE_DIVISOR;
+    if w.command.imports_slots && w.settings.policy == EvictionPolicy::NoEviction && needs_memory() {
+        let limit = w.settings.maxmemory - w.settings.maxmemory / IMPORT_RESERVE_DIVISOR;
         deny_if(session.engine.is_over(limit), IMPORT_OOM)?;
     }
     match session.engine.run_eviction(w) {
@@ -208,7 +208,7 @@ fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked
         EvictionOutcome::OutOfMemory => deny_if(needs_memory(), OOM),
         EvictionOutcome::Unfinished => {
             let can_wait = w.source == Source::Clients && !session.is_replica;
-            if session.engine.eviction_keeps_up(w.maxmemory) || !can_wait || !needs_memory() {
+            if session.engine.eviction_keeps_up(w.settings.maxmemory) || !can_wait || !needs_memory() {
                 return Ok(());
             }
             session.waits_for_eviction = true;
@@ -253,11 +253,11 @@ pub(super) fn script_role(script: &ScriptState, w: &Worker) -> Checked {
 /// `declares_writes` returns `true`.
 #[inline(always)]
 pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -> Checked {
-    let is_over = w.maxmemory > 0
+    let is_over = w.settings.maxmemory > 0
         && match script.in_exec {
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
-            true => w.engine.is_over(w.maxmemory),
+            true => w.engine.is_over(w.settings.maxmemory),
             false => !w.engine_handle().make_room(w),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);

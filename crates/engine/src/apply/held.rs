@@ -62,6 +62,6 @@ impl Applier {
 
     /// Returns and clears the list of ready keys. A key is ready if it was created while clients were blocked on it.
     pub fn take_ready(&mut self) -> Vec<(u32, Box<[u8]>)> {
-        mem::take(&mut self.w.effects.ready)
+        mem::take(&mut self.w.command.effects.ready)
     }
 }

@@ -51,7 +51,7 @@ enum ServeOutcome {
 /// Serves the clients that wait for the keys in `effects.ready`, until nothing more can be served. The caller must hold
 /// no locks.
 pub fn serve_ready(w: &mut Worker) {
-    let mut ready: VecDeque<Key> = w.effects.ready.drain(..).collect();
+    let mut ready: VecDeque<Key> = w.command.effects.ready.drain(..).collect();
     while let Some(key) = ready.pop_front() {
         serve_key(w, &key, &mut ready);
     }
@@ -71,7 +71,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
         let mut locked = engine.keyspace.lock(&waiter.shards);
         // Report changed keys only after the blocked client has been answered. The client must receive its reply before
         // any tracking invalidation that its own command causes.
-        w.defers_changes = true;
+        w.command.defers_changes = true;
         match serve(w, key, &waiter, &mut locked) {
             ServeOutcome::Over => {
                 let behind = WaitTicket {
@@ -84,7 +84,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
         }
         execute::report_deferred_changes(w, &locked);
         drop(locked);
-        ready.extend(w.effects.ready.drain(..));
+        ready.extend(w.command.effects.ready.drain(..));
     }
     retry_ms
 }
@@ -170,17 +170,17 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         client: Some(Arc::clone(&waiter.client)),
         client_id: waiter.client.id,
         tracker: waiter.client.tracker(),
-        import_source: w.import_mode && waiter.client.has_flag(flag::IMPORT_SOURCE),
+        import_source: w.settings.import_mode && waiter.client.has_flag(flag::IMPORT_SOURCE),
         resumed: true,
     };
-    let pusher = std::mem::replace(&mut w.issuer, issuer);
+    let pusher = std::mem::replace(&mut w.command.issuer, issuer);
     observe::locked(w);
     let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(&frame), locked);
     if wait.is_none() && w.router.is_some() {
         let begin = Reply::new(Vec::new(), waiter.proto).mark();
         admission::confirm_reply(w, waiter.entry, &frame, begin, waiter.entry.is(Flags::WRITE));
     }
-    w.issuer = pusher;
+    w.command.issuer = pusher;
     let inner = std::mem::replace(&mut w.reply, outer);
     if let Some(wait) = wait {
         return ServeOutcome::StillBlocked(wait.retry_ms);
@@ -223,7 +223,7 @@ pub fn cron(w: &mut Worker) {
             (key, retry_ms)
         })
         .collect();
-    w.effects.ready.extend(ready);
+    w.command.effects.ready.extend(ready);
     execute::react(w);
     for waiter in due.iter().filter(|waiter| !waiter.is_done()) {
         let of_keys = waiter.own_keys().filter_map(|key| *retries.get(&key)?);

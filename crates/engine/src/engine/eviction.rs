@@ -3,13 +3,12 @@
 //! Must not know: how keys are chosen for eviction.
 
 use std::ops::ControlFlow;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use holdfast_config::Param;
 use holdfast_storage::evict::EvictionPolicy;
 
-use super::{Engine, EvictionLow};
+use super::Engine;
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
@@ -26,6 +25,13 @@ pub(crate) enum EvictionOutcome {
     Unfinished,
     /// Memory use is over `maxmemory`, and no key can be evicted.
     OutOfMemory,
+}
+
+/// The lowest memory usage seen at the end of an eviction run that ran out of time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EvictionLow {
+    config_version: u64,
+    used: u64,
 }
 
 impl Engine {
@@ -67,7 +73,7 @@ impl Engine {
 
     /// Returns the bytes that have a budget of their own.
     fn exempt_bytes(&self) -> u64 {
-        memory::charged() + memory::unsent() + self.tracking.bytes() as u64
+        memory::charged() + memory::client_buffers() + self.tracking.bytes() as u64
     }
 
     /// Returns the budget of the script cache, and that of the tracking table, in bytes.
@@ -78,7 +84,7 @@ impl Engine {
     /// Updates the limits of client buffers and the tracking table, which follow the configuration and the free memory.
     pub fn update_budgets(&self) {
         let maxmemory = self.config.int(Param::Maxmemory) as u64;
-        let used = memory::used().saturating_sub(memory::unsent());
+        let used = memory::used().saturating_sub(memory::client_buffers());
         self.client_memory
             .set_limit(self.config.int(Param::MaxmemoryClients), maxmemory);
         self.client_memory
@@ -108,14 +114,12 @@ impl Engine {
         if !self.should_evict(w) {
             return EvictionOutcome::Proceed;
         }
-        if w.policy == EvictionPolicy::NoEviction || w.import_mode {
+        if w.settings.policy == EvictionPolicy::NoEviction || w.settings.import_mode {
             self.stats.note_exceeded(true, w.steady_ms);
             return EvictionOutcome::OutOfMemory;
         }
-        self.evicting.store(true, Ordering::Relaxed);
         let cycle = self.observe.begin_event(&self.config);
         let outcome = self.evict_until_time_limit(w);
-        self.evicting.store(false, Ordering::Relaxed);
         self.observe
             .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
         w.meter.skip(); // eviction does not count toward the command's duration
@@ -126,7 +130,7 @@ impl Engine {
     /// memory causes no OOM errors either.
     fn should_evict(&self, w: &Worker) -> bool {
         memory::publish();
-        self.is_over(w.maxmemory) && !self.ignores_maxmemory() && !self.is_frozen_at(w.steady_ms)
+        self.is_over(w.settings.maxmemory) && !self.ignores_maxmemory() && !self.is_frozen_at(w.steady_ms)
     }
 
     fn evict_until_time_limit(&self, w: &mut Worker) -> EvictionOutcome {
@@ -170,11 +174,16 @@ impl Engine {
     /// Tries to evict one key. Returns `Continue` on success, and otherwise `Break` with the outcome of the eviction
     /// run.
     fn evict_one(&self, w: &mut Worker, samples: usize) -> ControlFlow<EvictionOutcome> {
-        let decay = w.access.lfu_decay_minutes;
+        let decay = w.settings.access.lfu_decay_minutes;
         for _ in 0..32 {
-            let chosen = w
-                .pool
-                .choose(&self.keyspace, w.policy, samples, decay, w.steady_ms, &mut w.rng);
+            let chosen = w.pool.choose(
+                &self.keyspace,
+                w.settings.policy,
+                samples,
+                decay,
+                w.steady_ms,
+                &mut w.rng,
+            );
             let Some(candidate) = chosen else {
                 return ControlFlow::Break(EvictionOutcome::OutOfMemory);
             };

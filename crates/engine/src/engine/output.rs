@@ -9,9 +9,6 @@ use holdfast_config::{self as config, OutputLimit, Param};
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
 
-/// When all clients together have more than this many bytes of unsent output, each client is limited to a small buffer.
-pub const TOTAL_OUTPUT_HIGH_BYTES: usize = 512 << 20;
-
 impl Engine {
     fn output_limit(&self, client: &Client) -> OutputLimit {
         // MONITOR clients use the Pub/Sub limit, because like subscribers they receive output without sending commands.
@@ -66,11 +63,5 @@ impl Engine {
             return false;
         }
         steady_ms - since > limit.soft_seconds as i64 * 1000
-    }
-
-    /// Returns `true` if the combined pending output of all clients is high. Each client may then buffer only a small
-    /// amount.
-    pub fn is_total_output_high(&self) -> bool {
-        self.output_crowded.load(Ordering::Relaxed) || self.client_memory.is_crowded()
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Must not know: how a connection waits.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 
 use holdfast_commands::spec::Flags;
 
@@ -32,31 +32,42 @@ pub enum WritePause {
     ManualFailover = 4,
 }
 
+/// The pauses that are in effect.
+#[derive(Debug, Default)]
+pub(super) struct Pauses {
+    /// The end of CLIENT PAUSE on the monotonic clock, in ms, or 0.
+    until_ms: AtomicI64,
+    /// True if CLIENT PAUSE also applies to reads.
+    is_for_all: AtomicBool,
+    /// The reasons why writes are paused, as bits of [`WritePause`].
+    holds: AtomicU8,
+}
+
 impl Engine {
     /// Pauses commands until `until_ms` on the monotonic clock. If a pause is already active, this call can extend it
     /// or make it stricter, but never shortens or relaxes it.
     pub fn pause(&self, until_ms: i64, mode: PauseMode) {
         if !self.is_paused_by_client() {
-            self.pause_all.store(false, Ordering::Relaxed);
+            self.pauses.is_for_all.store(false, Ordering::Relaxed);
         }
         if mode == PauseMode::All {
-            self.pause_all.store(true, Ordering::Relaxed);
+            self.pauses.is_for_all.store(true, Ordering::Relaxed);
         }
-        self.pause_until_ms.fetch_max(until_ms, Ordering::Release);
+        self.pauses.until_ms.fetch_max(until_ms, Ordering::Release);
     }
 
     /// Ends the pause.
     pub fn unpause(&self) {
-        self.pause_until_ms.store(0, Ordering::Release);
+        self.pauses.until_ms.store(0, Ordering::Release);
         self.wake_all();
     }
 
     /// Starts or ends the write pause identified by `why`. CLIENT UNPAUSE has no effect on these pauses.
     pub fn set_write_pause(&self, why: WritePause, on: bool) {
         if on {
-            self.holds.fetch_or(why as u8, Ordering::AcqRel);
+            self.pauses.holds.fetch_or(why as u8, Ordering::AcqRel);
         } else {
-            self.holds.fetch_and(!(why as u8), Ordering::AcqRel);
+            self.pauses.holds.fetch_and(!(why as u8), Ordering::AcqRel);
             self.wake_all();
         }
     }
@@ -73,18 +84,18 @@ impl Engine {
     }
 
     fn has_write_pause(&self) -> bool {
-        self.holds.load(Ordering::Acquire) != 0
+        self.pauses.holds.load(Ordering::Acquire) != 0
     }
 
     fn is_paused_by_client(&self) -> bool {
-        let until = self.pause_until_ms.load(Ordering::Acquire);
+        let until = self.pauses.until_ms.load(Ordering::Acquire);
         until > 0 && self.steady_ms() < until
     }
 
     /// Returns `true` if a pause is active at the given monotonic time, in ms.
     #[inline]
     pub fn is_paused_at(&self, steady_ms: i64) -> bool {
-        steady_ms < self.pause_until_ms.load(Ordering::Acquire) || self.has_write_pause()
+        steady_ms < self.pauses.until_ms.load(Ordering::Acquire) || self.has_write_pause()
     }
 
     /// Returns `true` if expiry and eviction are suspended. They are suspended while clients are paused, and while a
@@ -112,7 +123,7 @@ impl Engine {
         if self.has_write_pause() {
             return POLL_INTERVAL_MS;
         }
-        match self.pause_until_ms.load(Ordering::Acquire) {
+        match self.pauses.until_ms.load(Ordering::Acquire) {
             0 => 0,
             until => (until - self.steady_ms()).max(0) as u64,
         }
@@ -121,7 +132,7 @@ impl Engine {
     /// Returns `false` if [`Self::pauses`] would be `false` for every command. Does not read the clock.
     #[inline(always)]
     pub(crate) fn may_pause(&self) -> bool {
-        self.has_write_pause() || self.pause_until_ms.load(Ordering::Acquire) != 0 || self.throttle.is_on()
+        self.has_write_pause() || self.pauses.until_ms.load(Ordering::Acquire) != 0 || self.throttle.is_on()
     }
 
     /// Returns `true` if the command must wait, either because of a pause or because writes are throttled.
@@ -131,7 +142,7 @@ impl Engine {
     #[cold]
     pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
         let paused = self.has_write_pause()
-            || (self.pause_until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());
+            || (self.pauses.until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());
         if !paused && (!self.throttle.is_on() || (waited && !self.throttle.stops())) {
             return false;
         }
@@ -141,7 +152,7 @@ impl Engine {
     #[cold]
     fn must_wait(&self, paused: bool, entry: &CommandEntry, multi: Option<&Multi>) -> bool {
         let writes = |e: &CommandEntry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
-        if self.pause_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
+        if self.pauses.is_for_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
             return !entry.is(Flags::ALLOW_PAUSED);
         }
         // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.

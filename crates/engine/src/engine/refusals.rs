@@ -4,10 +4,11 @@
 //! Must not know: reply encoding, user permissions.
 
 use std::borrow::Cow;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_config::{Guard, Param};
+use parking_lot::Mutex;
 
 use super::Engine;
 use crate::client::Client;
@@ -15,7 +16,15 @@ use crate::observe;
 use crate::registry::CommandEntry;
 use crate::session::{Multi, Session};
 
-/// The bit flags stored in `Engine::refusals`. Each flag is one reason to refuse commands.
+/// The reasons why commands are currently refused.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    bits: AtomicU16,
+    /// The current AOF error, if any. The server refuses writes while there is one.
+    aof_error: Mutex<Option<String>>,
+}
+
+/// The bit flags stored in `Refusals::bits`. Each flag is one reason to refuse commands.
 mod refuse {
     /// The data is being loaded.
     pub const LOADING: u16 = 1;
@@ -66,35 +75,35 @@ impl Engine {
 
     /// Sets or clears the append-only file's error. Writes are refused while an error is set.
     pub fn set_aof_error(&self, error: Option<String>) {
-        let mut current = self.aof_error.lock();
+        let mut current = self.refusals.aof_error.lock();
         self.set_refusal(refuse::AOF, error.is_some());
         *current = error;
     }
 
     /// Returns the error of the append-only file, if it cannot be written.
     pub fn aof_error(&self) -> Option<String> {
-        self.aof_error.lock().clone()
+        self.refusals.aof_error.lock().clone()
     }
 
     fn set_refusal(&self, bit: u16, on: bool) {
         if on {
-            self.refusals.fetch_or(bit, Ordering::Relaxed);
+            self.refusals.bits.fetch_or(bit, Ordering::Relaxed);
         } else {
-            self.refusals.fetch_and(!bit, Ordering::Relaxed);
+            self.refusals.bits.fetch_and(!bit, Ordering::Relaxed);
         }
     }
 
     /// Returns `true` while the data is being loaded.
     pub fn is_loading(&self) -> bool {
-        self.refusals.load(Ordering::Relaxed) & refuse::LOADING != 0
+        self.refusals.bits.load(Ordering::Relaxed) & refuse::LOADING != 0
     }
 
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
         if on {
-            self.refusals.fetch_or(refuse::LOADING, Ordering::Relaxed);
+            self.refusals.bits.fetch_or(refuse::LOADING, Ordering::Relaxed);
         } else {
-            self.refusals.fetch_and(!refuse::LOADING, Ordering::Relaxed);
+            self.refusals.bits.fetch_and(!refuse::LOADING, Ordering::Relaxed);
             if let Some(owner) = self.role.owner() {
                 owner.load_finished();
             }
@@ -104,7 +113,7 @@ impl Engine {
     /// Returns `true` if a restore into this server is running or was interrupted.
     #[inline]
     pub fn is_restore_incomplete(&self) -> bool {
-        self.refusals.load(Ordering::Relaxed) & refuse::RESTORING != 0
+        self.refusals.bits.load(Ordering::Relaxed) & refuse::RESTORING != 0
     }
 
     /// Records whether the library [`RESTORE_MARKER`] exists.
@@ -125,7 +134,7 @@ impl Engine {
 
     /// Sets whether writes are refused because there are too few in-sync replicas.
     pub fn set_too_few_in_sync(&self, on: bool) {
-        let is_on = self.refusals.load(Ordering::Relaxed) & refuse::TOO_FEW_IN_SYNC != 0;
+        let is_on = self.refusals.bits.load(Ordering::Relaxed) & refuse::TOO_FEW_IN_SYNC != 0;
         if is_on != on {
             self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
         }
@@ -133,7 +142,7 @@ impl Engine {
 
     /// Returns the error reply for writes if there are too few replicas.
     pub fn too_few_replicas(&self) -> Option<&'static str> {
-        let bits = self.refusals.load(Ordering::Relaxed);
+        let bits = self.refusals.bits.load(Ordering::Relaxed);
         if bits & refuse::TOO_FEW_REPLICAS != 0 {
             Some(TOO_FEW_REPLICAS)
         } else if bits & refuse::TOO_FEW_IN_SYNC != 0 {
@@ -152,7 +161,7 @@ impl Engine {
 
     /// Refuses writes for as long as sentinels report another server as the primary.
     pub fn note_deposed(&self) {
-        self.refusals.fetch_or(refuse::DEPOSED, Ordering::Relaxed);
+        self.refusals.bits.fetch_or(refuse::DEPOSED, Ordering::Relaxed);
     }
 
     /// Called when this server's role is assigned or confirmed. Forgets earlier Sentinel messages about another
@@ -160,7 +169,7 @@ impl Engine {
     pub fn clear_deposed(&self) {
         self.role.deposed.forget();
         self.role.empty_start.reset();
-        self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
+        self.refusals.bits.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
     }
 
     /// Checks for data loss at startup. A primary that has no keys after loading its files is marked as suspect. A
@@ -180,31 +189,33 @@ impl Engine {
     pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
         let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
         if start.confirm(now_ms) {
-            self.refusals.fetch_or(refuse::DATA_LOST, Ordering::Relaxed);
+            self.refusals.bits.fetch_or(refuse::DATA_LOST, Ordering::Relaxed);
         }
         start.awaits_failover(now_ms).then_some(DATA_LOST)
     }
 
     /// Returns `true` while this primary waits to be replaced because it has lost its data.
     fn has_lost_data(&self) -> bool {
-        if self.refusals.load(Ordering::Relaxed) & refuse::DATA_LOST == 0 {
+        if self.refusals.bits.load(Ordering::Relaxed) & refuse::DATA_LOST == 0 {
             return false;
         }
         let waits = self.role.empty_start.awaits_failover(self.steady_ms());
         if !waits {
-            self.refusals.fetch_and(!refuse::DATA_LOST, Ordering::Relaxed);
+            self.refusals
+                .bits
+                .fetch_and(!refuse::DATA_LOST, Ordering::Relaxed);
         }
         waits
     }
 
     /// Returns `true` if sentinels report another server as the primary.
     fn is_deposed(&self) -> bool {
-        if self.refusals.load(Ordering::Relaxed) & refuse::DEPOSED == 0 {
+        if self.refusals.bits.load(Ordering::Relaxed) & refuse::DEPOSED == 0 {
             return false;
         }
         let refuses = self.role.deposed.refuses(self.steady_ms());
         if !refuses {
-            self.refusals.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
+            self.refusals.bits.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
         }
         refuses
     }
@@ -213,7 +224,7 @@ impl Engine {
     /// a new connection.
     #[inline(always)]
     pub fn refusal(&self, entry: &CommandEntry, session: Option<&Session>) -> Option<Cow<'static, str>> {
-        match self.refusals.load(Ordering::Relaxed) {
+        match self.refusals.bits.load(Ordering::Relaxed) {
             0 => None,
             bits => self.refusal_for(bits, entry, session),
         }
@@ -274,7 +285,7 @@ impl Engine {
 
     /// Returns the error reply if writes are refused because they could not be persisted.
     fn disk_refusal(&self) -> Option<Cow<'static, str>> {
-        let bits = self.refusals.load(Ordering::Relaxed);
+        let bits = self.refusals.bits.load(Ordering::Relaxed);
         let unsaved = bits & refuse::UNSAVED != 0
             && self.config.flag(Param::StopWritesOnBgsaveError)
             && !self.config.save_points().is_empty();

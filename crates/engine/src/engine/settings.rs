@@ -60,7 +60,7 @@ impl Engine {
             lfu_decay_minutes: c.int(Param::LfuDecayTime) as u32,
             rdb_compression: c.flag(Param::Rdbcompression),
             rdb_dialect: c.rdb_dialect().into(),
-            skip_checksum: self.skip_checksum.load(Ordering::Relaxed),
+            skip_checksum: self.debug.skip_checksum.load(Ordering::Relaxed),
             cluster: c.flag(Param::ClusterEnabled),
         }
     }
@@ -93,37 +93,37 @@ impl Engine {
 
     /// Returns `true` if file checksums are verified.
     pub fn verifies_checksums(&self) -> bool {
-        self.config.flag(Param::Rdbchecksum) && !self.skip_checksum.load(Ordering::Relaxed)
+        self.config.flag(Param::Rdbchecksum) && !self.debug.skip_checksum.load(Ordering::Relaxed)
     }
 
     /// Copies the settings that commands need into a worker.
     pub fn copy_settings(&self, w: &mut Worker) {
         let c = &self.config;
         let size = |p| c.int(p).max(0) as usize;
-        w.limits = self.limits();
-        w.decode_limits.max_bulk_len = size(Param::ProtoMaxBulkLen);
-        w.decode_limits.max_query_buffer = size(Param::ClientQueryBufferLimit);
-        w.access = AccessPolicy {
-            ahead_ms: w.access.ahead_ms,
+        w.settings.limits = self.limits();
+        w.settings.decode_limits.max_bulk_len = size(Param::ProtoMaxBulkLen);
+        w.settings.decode_limits.max_query_buffer = size(Param::ClientQueryBufferLimit);
+        w.settings.access = AccessPolicy {
+            ahead_ms: w.settings.access.ahead_ms,
             ..self.access_policy()
         };
-        w.tracking_max_keys = size(Param::TrackingTableMaxKeys);
+        w.settings.tracking_max_keys = size(Param::TrackingTableMaxKeys);
         self.update_budgets();
-        w.import_mode = c.flag(Param::ImportMode);
-        w.maxmemory = c.int(Param::Maxmemory) as u64;
-        w.policy = self.policy();
-        w.effects.event_mask = self.event_mask();
+        w.settings.import_mode = c.flag(Param::ImportMode);
+        w.settings.maxmemory = c.int(Param::Maxmemory) as u64;
+        w.settings.policy = self.policy();
+        w.command.effects.event_mask = self.event_mask();
         if w.source != Source::Clients {
             // Disable the limits for commands from the AOF or the primary. These commands succeeded originally, so they
             // must not fail when replayed.
-            w.maxmemory = 0;
-            w.limits.cluster = false;
-            w.limits.max_string = usize::MAX >> 1;
+            w.settings.maxmemory = 0;
+            w.settings.limits.cluster = false;
+            w.settings.limits.max_string = usize::MAX >> 1;
         }
         if w.source == Source::Replay {
-            w.effects.event_mask = 0;
+            w.command.effects.event_mask = 0;
         }
-        w.effects.want_subkeys = w.effects.event_mask != 0 && self.wants_subkeys();
+        w.command.effects.want_subkeys = w.command.effects.event_mask != 0 && self.wants_subkeys();
         w.meter.configure(&self.config, &self.observe);
     }
 

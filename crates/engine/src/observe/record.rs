@@ -54,7 +54,7 @@ pub fn end(w: &mut Worker, began: CommandStart, ended: &CommandEnd<'_>) {
 
 /// Reports a command that is about to block. Monitors see it now, although it has not finished.
 pub fn suspend(w: &mut Worker, ended: &CommandEnd<'_>) {
-    if w.meter.watched && !w.issuer.resumed {
+    if w.meter.watched && !w.command.issuer.resumed {
         tell(w, ended);
     }
 }
@@ -77,11 +77,11 @@ pub fn runs_script(entry: &CommandEntry) -> bool {
 fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     // Refresh the cached time after a slow command. Inside a transaction or script, all commands must see the same
     // time, so it is not refreshed there.
-    if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.transaction.is_none() {
+    if nanos >= CLOCK_STALE_AFTER_NS && !w.meter.in_script && w.command.transaction.is_none() {
         w.read_clocks();
     }
     if w.meter.watched {
-        if !w.issuer.resumed {
+        if !w.command.issuer.resumed {
             tell(w, ended);
         }
         count_cost(w, ended, nanos, reply);
@@ -93,7 +93,7 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     let threshold = config.int(Param::LatencyMonitorThreshold);
     if threshold > 0 && ms >= threshold as u64 {
         let event = match () {
-            () if w.issuer.resumed => LatencyEvent::CommandUnblocking,
+            () if w.command.issuer.resumed => LatencyEvent::CommandUnblocking,
             () if ended.entry.is(Flags::FAST) => LatencyEvent::FastCommand,
             () => LatencyEvent::Command,
         };
@@ -173,7 +173,7 @@ fn count_cost(w: &Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
 
 /// Returns the sender of the current command. Commands from scripts have a placeholder sender, as in Redis.
 fn sender(w: &Worker) -> Sender {
-    match &w.issuer.client {
+    match &w.command.issuer.client {
         Some(client) if !w.meter.in_script => Sender {
             addr: client.addr.clone(),
             name: client.names.lock().name.clone(),
@@ -197,7 +197,7 @@ fn show(w: &Worker, ended: &CommandEnd<'_>) {
     if !monitors.any() || ended.entry.is(Flags::ADMIN) {
         return;
     }
-    let source = match &w.issuer.client {
+    let source = match &w.command.issuer.client {
         Some(client) if !w.meter.in_script => MonitorSource::Client(client),
         Some(_) | None => MonitorSource::Script,
     };

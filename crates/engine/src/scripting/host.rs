@@ -183,7 +183,7 @@ impl ScriptHost<'_, '_> {
 
     /// Returns the size of the script's writes that are waiting to be logged.
     fn pending_log_bytes(&mut self) -> usize {
-        if let Some(transaction) = &self.w.transaction {
+        if let Some(transaction) = &self.w.command.transaction {
             let records = &transaction.commands;
             let first = self.first_logged.replace(records.len()).unwrap_or(records.len());
             let new = records.iter().skip(first).map(|(_, record)| record.len());
@@ -194,7 +194,7 @@ impl ScriptHost<'_, '_> {
 
     /// Returns a value that changes when a Pub/Sub message is added to the transaction.
     fn pending_messages(&self) -> Option<usize> {
-        let transaction = self.w.transaction.as_ref()?;
+        let transaction = self.w.command.transaction.as_ref()?;
         Some(transaction.messages.len() + transaction.cluster_messages.len())
     }
 
@@ -372,7 +372,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn set_repl(&mut self, bits: u8) {
-        self.w.unlogged = bits == 0;
+        self.w.command.unlogged = bits == 0;
     }
 
     fn tick(&mut self) -> Tick {
@@ -404,7 +404,7 @@ impl Host for ScriptHost<'_, '_> {
             if wrote && !running.is_slow() && !has_had_time() {
                 return Tick::Continue;
             }
-            if wrote && let Some(transaction) = &mut self.w.transaction {
+            if wrote && let Some(transaction) = &mut self.w.command.transaction {
                 tracing::warn!(
                     "Shutting down during a script that has written data. None of its writes are logged."
                 );

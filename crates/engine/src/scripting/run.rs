@@ -149,8 +149,8 @@ pub fn run(
             std::mem::swap(&mut host.w.reply, &mut local.reply);
             let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
             drop(host);
-            call.w.unlogged = false;
-            call.w.propagation.clear();
+            call.w.command.unlogged = false;
+            call.w.command.propagation.clear();
             call.session.login.pin(false);
             call.session.select(db);
             (result, seen, wrote)
@@ -201,7 +201,7 @@ pub fn run(
             // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen
             // until the script ends.
             call.w.read_clocks();
-            call.w.transaction = Some(Transaction::default());
+            call.w.command.transaction = Some(Transaction::default());
             let (result, seen, wrote) = once(call, &mut locked, beyond);
             execute::end_transaction(call.w, &mut locked);
             let has_keys = wrote || !keys.is_empty();

@@ -64,7 +64,7 @@ impl Session {
         }
         let keys = &keys[..];
         if keys.len() - repeated_keys > 1 {
-            keyspace.prefetch_keys(self.db, keys, engine.threads);
+            keyspace.prefetch_keys(self.db, keys, engine.rows.io_threads);
         }
         if repeated_keys > 0 {
             prefetch_elements(keyspace, self.db, &commands, keys);

@@ -32,7 +32,7 @@ impl Session {
             }
             let frame = frame.to_owned();
             multi.memory += crate::memory::size_class(frame.memory());
-            if multi.memory > w.decode_limits.max_query_buffer && self.importing.is_none() {
+            if multi.memory > w.settings.decode_limits.max_query_buffer && self.importing.is_none() {
                 return self.reject(w, "ERR the transaction's queue exceeds client-query-buffer-limit");
             }
             multi.queue.push((entry, frame));

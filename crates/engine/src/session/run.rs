@@ -32,10 +32,10 @@ impl Session {
         let mut decoder = std::mem::take(&mut self.decoder);
         let mut scratch = std::mem::take(&mut w.scratch);
         let flow = loop {
-            w.decode_limits.authenticated = !self.needs_auth();
+            w.settings.decode_limits.authenticated = !self.needs_auth();
             let limits = match &self.importing {
-                None => w.decode_limits,
-                Some(_) => Importing::decode_limits(w.decode_limits),
+                None => w.settings.decode_limits,
+                Some(_) => Importing::decode_limits(w.settings.decode_limits),
             };
             let ahead = if limits.authenticated {
                 decoder.batch(input, &mut scratch, &limits, LOOKAHEAD_COMMANDS)
@@ -77,10 +77,10 @@ impl Session {
     #[inline(always)]
     pub(super) fn execute_planned(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
         let mark = w.reply.mark();
-        w.issuer.client_id = self.client.id;
+        w.command.issuer.client_id = self.client.id;
         self.note_tracker(w);
-        w.issuer.import_source = w.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
-        (w.written_to, w.has_written) = (0, false);
+        w.command.issuer.import_source = w.settings.import_mode && self.client.has_flag(flag::IMPORT_SOURCE);
+        (w.command.written_to, w.command.has_written) = (0, false);
         if self.importing.is_some() {
             return self.import(plan, w);
         }
@@ -131,12 +131,12 @@ impl Session {
     ///
     /// `seen_to` can decrease, because the log may have been reset while this server was a replica.
     fn note_seen(&mut self, w: &Worker) {
-        self.seen_to = if w.written_to == 0 {
+        self.seen_to = if w.command.written_to == 0 {
             WHOLE_LOG
         } else {
-            w.written_to
+            w.command.written_to
         };
-        if w.has_written {
+        if w.command.has_written {
             self.wrote_in = Some(self.engine.role.replacements.load(Ordering::Relaxed));
         }
     }
@@ -164,9 +164,9 @@ impl Session {
             return None;
         }
         let (mark, begin, errors) = (w.reply.mark(), w.reply.len(), w.errors);
-        w.imports_slots = true;
+        w.command.imports_slots = true;
         let flow = self.check_and_run_imported(plan, w);
-        w.imports_slots = false;
+        w.command.imports_slots = false;
         self.note_seen(w);
         if w.errors != errors
             && let Some(importing) = &mut self.importing
@@ -219,7 +219,7 @@ impl Session {
             engine, frame, keys, ..
         } = *plan;
         let args = Args::new(frame);
-        if self.tracks && w.maxmemory > 0 {
+        if self.tracks && w.settings.maxmemory > 0 {
             self.deliver_mail_early(w);
         }
         // The shards are unlocked at the end of this block.

@@ -122,9 +122,9 @@ pub(crate) fn drop_unmetered<T>(value: T) {
 /// Runs `change_charge` while `reply_bytes` count as an unsent reply. Changing a charge publishes the thread's memory
 /// usage. That usage includes the reply being written, which would evict keys until the connection reports it.
 pub(super) fn with_unsent_reply<T>(reply_bytes: u64, change_charge: impl FnOnce() -> T) -> T {
-    memory::note_unsent(reply_bytes as i64);
+    memory::note_client_buffers(reply_bytes as i64);
     let result = change_charge();
-    memory::note_unsent(-(reply_bytes as i64));
+    memory::note_client_buffers(-(reply_bytes as i64));
     result
 }
 

@@ -175,7 +175,7 @@ fn usage(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
     let key = args.get(2);
     let bytes = call.with_key(key, |locked, w| {
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
         data.peek_entry(key)
             .map(|entry| entry.allocation_size() + entry.value().memory_usage(samples))
     });
@@ -221,7 +221,7 @@ fn stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let s = Snapshot::take(&server, call.w, call.locked.as_deref_mut());
     let f = s.figures;
     let keys: usize = s.databases.iter().map(|db| db.keys).sum();
-    let grown = s.used.saturating_sub(server.engine.startup_memory);
+    let grown = s.used.saturating_sub(server.startup_memory);
     let reply = &mut call.w.reply;
     let map = reply.defer();
     let mut pairs = 0;
@@ -232,7 +232,7 @@ fn stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     };
     int(reply, "peak.allocated", s.peak);
     int(reply, "total.allocated", s.used);
-    int(reply, "startup.allocated", server.engine.startup_memory);
+    int(reply, "startup.allocated", server.startup_memory);
     int(reply, "replication.backlog", server.engine.log.extent().stored());
     int(reply, "clients.slaves", server.engine.log.extent().held);
     int(reply, "clients.normal", s.connections.memory as u64);

@@ -222,7 +222,7 @@ fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
 fn migrate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let tls = tls(&server).map_err(ServerError::new)?;
-    let plan = MigrateRequest::parse(args, call.session.db, &call.w.limits, tls)?;
+    let plan = MigrateRequest::parse(args, call.session.db, &call.w.settings.limits, tls)?;
     let moves = server.cluster.get().map(|cluster| Arc::clone(&cluster.key_moves));
     // Migrate synchronously if the command runs inside EXEC or a script.
     if call.locked.is_some() {
@@ -287,8 +287,8 @@ fn pack(
     w: &mut Worker,
 ) -> Vec<DumpedKey> {
     let now_ms = w.now_ms;
-    let mut data = Data::new(locked, plan.from_db, now_ms, &mut w.effects, &mut w.rng);
-    data.access = w.access;
+    let mut data = Data::new(locked, plan.from_db, now_ms, &mut w.command.effects, &mut w.rng);
+    data.access = w.settings.access;
     let mut dumps = Vec::new();
     for key in keys {
         let value = data.get(key);

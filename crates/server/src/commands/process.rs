@@ -124,7 +124,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn time(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let read_clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = match &mut call.w.transaction {
+    let now = match &mut call.w.command.transaction {
         Some(transaction) => *transaction.frozen_time.get_or_insert_with(read_clock),
         None => read_clock(),
     };

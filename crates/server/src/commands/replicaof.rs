@@ -128,8 +128,8 @@ fn refuse_during_failover(server: &Server) -> Result<(), ServerError> {
 /// Logs the writes that the current transaction has made so far. This must happen before the role changes, because the
 /// writes belong to the old replication history.
 fn log_pending_writes(call: &mut Call<'_, '_>) {
-    if call.w.transaction.is_some() {
+    if call.w.command.transaction.is_some() {
         call.with_all(|all, w| execute::end_transaction(w, all));
-        call.w.transaction = Some(Transaction::default());
+        call.w.command.transaction = Some(Transaction::default());
     }
 }

@@ -187,7 +187,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
             call.w.reply.null_array();
         } else {
-            call.w.transaction = Some(Transaction::default());
+            call.w.command.transaction = Some(Transaction::default());
             let mark = call.w.reply.mark();
             call.w.reply.array(multi.queue.len());
             for (entry, owned) in &multi.queue {

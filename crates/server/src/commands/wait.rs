@@ -125,7 +125,7 @@ fn wait_for(
     let session = &*call.session;
     let engine = Arc::clone(&session.engine);
     // The writes of a running transaction or script reach the log only at its end.
-    let transaction = call.w.transaction.as_ref();
+    let transaction = call.w.command.transaction.as_ref();
     let offset = match transaction.is_some_and(|transaction| transaction.count > 0) {
         true => u64::MAX,
         // The client's offset can be beyond the end of the log if, for example, a role change has reset the log.

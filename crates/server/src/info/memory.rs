@@ -24,7 +24,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         )
         .help("used_memory relative to its peak."),
         gauge("used_memory_overhead", Bytes, s.overhead()).help("Memory used for anything but data."),
-        gauge("used_memory_startup", Bytes, s.server.engine.startup_memory).help("Memory in use at startup."),
+        gauge("used_memory_startup", Bytes, s.server.startup_memory).help("Memory in use at startup."),
         gauge("used_memory_dataset", Bytes, s.dataset()).help("Memory used for data."),
         gauge(
             "used_memory_dataset_perc",

@@ -32,13 +32,8 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge("process_id", Number, std::process::id()).help("Process ID."),
         text("process_supervised", s.server.supervisor.name())
             .help("Service manager that the server notifies."),
-        text("run_id", s.server.engine.run_id.clone()).help("Random ID of this run of the server."),
-        gauge(
-            "tcp_port",
-            Number,
-            s.server.engine.tcp_port.load(Ordering::Relaxed),
-        )
-        .help("TCP port for clients."),
+        text("run_id", s.server.run_id.clone()).help("Random ID of this run of the server."),
+        gauge("tcp_port", Number, s.server.tcp_port.load(Ordering::Relaxed)).help("TCP port for clients."),
         gauge(
             "server_time_usec",
             Microseconds,
@@ -71,11 +66,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
                 .map_or_else(String::new, |path| path.display().to_string()),
         )
         .help("Path of the configuration file."),
-        gauge("io_threads_active", Flag, s.server.engine.threads > 1)
+        gauge("io_threads_active", Flag, s.server.engine.rows.io_threads > 1)
             .help("Whether there is more than one worker thread."),
         text("availability_zone", setting(s, Param::AvailabilityZone))
             .help("Value of the availability-zone directive."),
-        gauge("threads", Number, s.server.engine.threads).help("Worker threads."),
+        gauge("threads", Number, s.server.engine.rows.io_threads).help("Worker threads."),
         counter(
             "thread_takeovers",
             Number,
@@ -102,7 +97,7 @@ fn setting(s: &Snapshot<'_>, param: Param) -> String {
 }
 
 fn uptime(s: &Snapshot<'_>) -> u64 {
-    s.server.engine.started.elapsed().as_secs()
+    s.server.engine.clock.uptime().as_secs()
 }
 
 fn hz(s: &Snapshot<'_>) -> i64 {

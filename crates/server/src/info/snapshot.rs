@@ -156,7 +156,7 @@ impl<'a> Snapshot<'a> {
     /// Returns the non-data memory in bytes: startup memory, tables, connections and the replication log.
     pub fn overhead(&self) -> u64 {
         let tables: usize = self.databases.iter().map(|db| db.overhead).sum();
-        self.server.engine.startup_memory
+        self.server.startup_memory
             + (tables + self.connections.memory) as u64
             + self.server.engine.log.extent().stored()
     }
@@ -168,7 +168,7 @@ impl<'a> Snapshot<'a> {
 
     /// Returns the dataset size as a percentage of the memory allocated since startup.
     pub fn dataset_percent(&self) -> f64 {
-        let grown = self.used.saturating_sub(self.server.engine.startup_memory);
+        let grown = self.used.saturating_sub(self.server.startup_memory);
         ratio(self.dataset() * 100, grown).min(100.0)
     }
 

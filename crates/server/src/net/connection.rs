@@ -407,7 +407,7 @@ impl Connection {
             input => client.state_bytes() + memory::size_class(input),
         };
         if held != self.held_bytes {
-            memory::note_unsent(held as i64 - std::mem::replace(&mut self.held_bytes, held) as i64);
+            memory::note_client_buffers(held as i64 - std::mem::replace(&mut self.held_bytes, held) as i64);
             memory::publish();
         }
     }
@@ -434,7 +434,7 @@ impl Drop for Connection {
             blocking::cancel(&self.session.engine, waiter);
         }
         self.session.close();
-        memory::note_unsent(-(self.held_bytes as i64));
+        memory::note_client_buffers(-(self.held_bytes as i64));
     }
 }
 

@@ -32,7 +32,7 @@ pub struct Output {
     marks: VecDeque<Mark>,
     /// The log offset that the connection is waiting for, if any. The connection is woken once that offset is durable.
     asked: Option<u64>,
-    /// Buffer size last reported to [`memory::note_unsent`], in bytes.
+    /// Buffer size last reported to [`memory::note_client_buffers`], in bytes.
     noted: usize,
 }
 
@@ -91,7 +91,7 @@ impl Output {
     fn note_size(&mut self) {
         let size = memory::size_class(self.bytes.capacity());
         if size != self.noted {
-            memory::note_unsent(size as i64 - self.noted as i64);
+            memory::note_client_buffers(size as i64 - self.noted as i64);
             self.noted = size;
         }
     }

@@ -43,7 +43,7 @@ pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
         stack_bytes: WORKER_STACK_BYTES,
         on_thread_start: Box::new(move |row| Worker::install(Worker::new(Arc::clone(&engine), row))),
     })?;
-    let loops = (0..server.engine.threads)
+    let loops = (0..server.engine.rows.io_threads)
         .map(|lane| start_loop(server, &pool, lane))
         .collect::<io::Result<_>>()?;
     server.workers.get_or_init(|| Workers {

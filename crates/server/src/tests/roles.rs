@@ -12,7 +12,7 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     fixture.run(&mut s, "SET k v");
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     let server = std::sync::Arc::clone(&fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);

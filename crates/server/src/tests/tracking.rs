@@ -82,7 +82,7 @@ fn automatically_removed_keys_are_invalidated() {
     assert_eq!(fixture.run(&mut reader, ""), K);
     fixture.run(&mut writer, "SET k v");
     fixture.run(&mut reader, "GET k");
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"k"));
     assert_eq!(fixture.run(&mut reader, ""), K);
     // Scenario: the client's own GET removes an expired key. The invalidation must arrive after the reply, and the key
@@ -99,7 +99,7 @@ fn eviction_is_not_attributed_to_a_client() {
     let mut fixture = ServerFixture::new();
     let (mut reader, _) = pair(&mut fixture, "NOLOOP");
     fixture.run(&mut reader, "SET k v\nGET k");
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"k"));
     assert_eq!(fixture.run(&mut reader, ""), K);
 }
@@ -109,7 +109,7 @@ fn a_key_evicted_for_a_command_is_invalidated_before_the_reply() {
     let mut fixture = ServerFixture::new();
     let (mut reader, _) = pair(&mut fixture, "");
     fixture.run(&mut reader, "CONFIG SET maxmemory 100gb\nSET k v\nGET k");
-    fixture.w.policy = EvictionPolicy::AllKeysLru;
+    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     assert!(execute::evict(&mut fixture.w, 0, b"k"));
     assert_eq!(fixture.run(&mut reader, "EXISTS k"), format!("{K}:0 "));
 }
@@ -205,6 +205,6 @@ fn nothing_is_recorded_without_tracking_clients() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     fixture.run(&mut s, "SET k 1\nMSET a 1 b 2\nFLUSHALL");
-    assert!(!fixture.w.effects.want_touched && fixture.w.effects.touched.capacity() == 0);
-    assert!(fixture.w.effects.database_changes.is_empty());
+    assert!(!fixture.w.command.effects.want_touched && fixture.w.command.effects.touched.capacity() == 0);
+    assert!(fixture.w.command.effects.database_changes.is_empty());
 }

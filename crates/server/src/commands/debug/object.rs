@@ -22,8 +22,8 @@ fn with_entry<R>(
 ) -> Result<R, ServerError> {
     let db = call.session.db;
     call.with_key(args.get(2), |locked, w| {
-        let access_ms = w.access.time_ms(w.now_ms);
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+        let access_ms = w.settings.access.time_ms(w.now_ms);
+        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
         match data.peek_entry(args.get(2)) {
             None => Err(CmdError::NoSuchKey.into()),
             Some(entry) => f(entry, access_ms),
@@ -32,7 +32,7 @@ fn with_entry<R>(
 }
 
 pub(super) fn object(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    let max_listpack = call.w.limits.list.max_listpack_size;
+    let max_listpack = call.w.settings.limits.list.max_listpack_size;
     let line = with_entry(call, args, |entry, access_ms| {
         let value = entry.value();
         let shared = matches!(value, ValueRef::Int(0..10_000));

@@ -26,23 +26,27 @@ pub(super) fn sleep(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 pub(super) fn active_expire(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
-    call.server.engine.active_expire.store(on, Ordering::Relaxed);
+    call.server
+        .engine
+        .debug
+        .active_expire
+        .store(on, Ordering::Relaxed);
     call.ok()
 }
 
 pub(super) fn pause_cron(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
-    call.server.engine.cron_paused.store(on, Ordering::Relaxed);
+    call.server.engine.debug.cron_paused.store(on, Ordering::Relaxed);
     call.ok()
 }
 
 pub(super) fn skip_checksum(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let on = leading_int(args.get(2)) != 0;
     let server = call.server;
-    server.engine.skip_checksum.store(on, Ordering::Relaxed);
+    server.engine.debug.skip_checksum.store(on, Ordering::Relaxed);
     server.engine.config.bump_version();
     // Update the worker's cached setting too, so that it applies to the rest of this pipeline.
-    call.w.limits.skip_checksum = on;
+    call.w.settings.limits.skip_checksum = on;
     call.ok()
 }
 
@@ -95,7 +99,7 @@ pub(super) fn reply_buffer(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerRes
 pub(super) fn string_match(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let len = usize::try_from(args.int(2)?)
         .ok()
-        .filter(|len| *len <= call.w.limits.max_string)
+        .filter(|len| *len <= call.w.settings.limits.max_string)
         .ok_or(holdfast_commands::error::CmdError::OutOfRange)?;
     let hit = glob::matches(args.get(3), &vec![b'a'; len], false);
     call.w.reply.int(i64::from(hit));

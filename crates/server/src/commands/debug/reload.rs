@@ -89,7 +89,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
         server
             .persistence
             .aof
-            .reload_aof(&server.persistence, (locked, &mut w.effects))
+            .reload_aof(&server.persistence, (locked, &mut w.command.effects))
     });
     server.engine.set_loading(false);
     drop(claim);
@@ -103,12 +103,12 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 /// Removes the keys, search indexes and function libraries before they are loaded again.
 fn remove_everything(locked: &mut Locked<'_>, w: &mut Worker) {
-    Data::new(locked, 0, w.now_ms, &mut w.effects, &mut w.rng).flush(None);
+    Data::new(locked, 0, w.now_ms, &mut w.command.effects, &mut w.rng).flush(None);
     let mut libraries = w.engine.scripts.libraries.change();
     libraries.set.clear();
     libraries.commit(&w.engine, || {});
     // Do not log the flush, because the AOF and the replicas already have the data that will be loaded.
-    w.effects.dirty = 0;
+    w.command.effects.dirty = 0;
     // Report the flush to the listeners now. If it were reported after the load, it would drop the newly loaded search
     // indexes.
     execute::report_changes_now(w, locked);

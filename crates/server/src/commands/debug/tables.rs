@@ -18,7 +18,7 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
         None => 0,
         Some(_) => not_negative(4)? as usize,
     };
-    if size > call.w.limits.max_string {
+    if size > call.w.settings.limits.max_string {
         return Err(CmdError::StringTooLong.into());
     }
     let db = call.session.db;
@@ -37,7 +37,7 @@ pub(super) fn populate(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult 
                 value.resize(size, 0);
             }
             let mut entry = Entry::new_str(&key, &value, None, false);
-            entry.set_access(w.access.fresh(w.now_ms));
+            entry.set_access(w.settings.access.fresh(w.now_ms));
             table.insert(at.hash, entry, |key| keyspace.table_hash(key));
             shard.touch(db, &key);
         }
@@ -73,7 +73,7 @@ pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerR
 pub(super) fn of_value(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
     let len = call.with_key(args.get(2), |locked, w| {
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.effects, &mut w.rng);
+        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
         let value = data.peek(args.get(2)).ok_or(CmdError::NoSuchKey)?;
         let len = match value {
             ValueRef::Set(set) if value.encoding() == "hashtable" => set.len(),

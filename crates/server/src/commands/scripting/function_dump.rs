@@ -108,8 +108,8 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if agreed::arrived_by_replication(call) {
         return call.ok();
     }
-    let (mut body, _) =
-        open(args.get(2), call.w.limits.skip_checksum).map_err(|e| ServerError(format!("ERR {e}")))?;
+    let (mut body, _) = open(args.get(2), call.w.settings.limits.skip_checksum)
+        .map_err(|e| ServerError(format!("ERR {e}")))?;
     let mut libraries = Vec::new();
     while let Some(&opcode) = body.first() {
         body = &body[1..];

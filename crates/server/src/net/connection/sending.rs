@@ -248,7 +248,7 @@ impl Connection {
     }
 
     pub(super) fn output_high(&self) -> usize {
-        if self.session.engine.is_total_output_high() {
+        if self.session.engine.client_memory.is_crowded() {
             OUTPUT_HIGH_CONGESTED_BYTES
         } else {
             OUTPUT_HIGH_BYTES
