@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_base_net::outbound::PeerStream;
-use holdfast_engine::routing::check::LATE as LEASE_EXPIRED;
+use holdfast_engine::admission::slots::LATE as LEASE_EXPIRED;
 use holdfast_resp::{RespValue, decode_value, encode_command};
 
 use crate::error::{Result, failed, transient};

@@ -202,7 +202,7 @@ fn redirect_waiters_with(cluster: &Cluster, mut all: Option<&mut Locked<'_>>) {
     let rules = cluster.routing.rules(&cluster.engine.config, &view);
     let is_ok = !rules.down || rules.wait;
     for waiter in blocking::waiting_for_keys(&cluster.engine.clients) {
-        if let Some(text) = redirection(&cluster.engine, &view, is_ok, &waiter) {
+        if let Some(text) = redirection(&cluster.engine.config, &view, is_ok, &waiter) {
             let mut reply = holdfast_resp::Reply::new(Vec::new(), waiter.proto);
             reply.error(&text);
             cluster

@@ -6,15 +6,13 @@
 //!
 //! Must not know: sockets, or the format of any reply except those of WAIT and WAITAOF.
 
-mod serve;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_resp::{Proto, Reply};
 use parking_lot::Mutex;
 
-use crate::blocking::Waiter;
+use crate::client::Waiter;
 
 /// Error reply for a WAITAOF that requires a local sync while the append-only file is disabled.
 pub const NO_AOF: &str = "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
@@ -62,17 +60,17 @@ pub struct AckCount {
 /// The acknowledged offsets and the clients waiting for them.
 #[derive(Debug, Default)]
 pub struct Acks {
-    replicas: Mutex<BTreeMap<u64, Acked>>,
+    pub(crate) replicas: Mutex<BTreeMap<u64, Acked>>,
     /// The progress of the in-sync replicas in cluster mode. A failover may promote any in-sync replica, so a write is
     /// safe only when every in-sync replica has the write. `replicas` then holds only replicas that decline promotion.
-    in_sync: Mutex<Option<InSync>>,
+    pub(crate) in_sync: Mutex<Option<InSync>>,
     /// Offset up to which the local append-only file is synced, or `None` if there is no such file.
-    local: Mutex<Option<u64>>,
-    waiters: Mutex<Waiters>,
+    pub(crate) local: Mutex<Option<u64>>,
+    pub(crate) waiters: Mutex<Waiters>,
 }
 
 /// The `numreplicas` and `numlocal` arguments of a WAIT or WAITAOF. Used to group the waiting clients.
-type Kind = (i64, Option<i64>);
+pub(crate) type Kind = (i64, Option<i64>);
 
 /// Waiting clients, grouped by kind of condition.
 ///
@@ -85,7 +83,7 @@ type Kind = (i64, Option<i64>);
 type Waiters = BTreeMap<Kind, BTreeMap<(u64, u64), Arc<Waiter>>>;
 
 impl AckCondition {
-    fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         (self.replicas, self.local)
     }
 

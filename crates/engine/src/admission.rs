@@ -4,6 +4,7 @@
 //! Must not know: how a caller answers or retries a command that was not admitted.
 
 mod checks;
+pub mod slots;
 
 use std::borrow::Cow;
 
@@ -14,7 +15,6 @@ use holdfast_storage::keyspace::{HashedKey, Locked};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::registry::CommandEntry;
-use crate::routing::check;
 use crate::routing::route::Redirect;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -138,7 +138,7 @@ pub fn admit(
         Locked(_),  Queued(s)                    => checks::acl(s, w, entry, frame, Origin::Exec);
         Locked(_),  Blocked(b)                   => acl::permit_waiter(w, &b.client, entry, frame, b.db);
         Locked(l),  Client(s, _) | Script(s, _)  => checks::recheck_slot(s, w, entry, frame, l);
-        Locked(l),  Exec(s, queue)               => check::queue(s, w, queue, Some(l));
+        Locked(l),  Exec(s, queue)               => slots::queue(s, w, queue, Some(l));
         Locked(l),  ScriptCall(s, script)        => checks::script_slot(s, script, w, entry, frame, l);
         Locked(_),  Blocked(b)                   => checks::waiter_slot(w, b);
         Locked(_),  Blocked(b)                   => checks::waiter_restore(w, b);

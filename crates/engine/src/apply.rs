@@ -23,7 +23,8 @@ use holdfast_storage::user_data;
 
 use crate::acl::Acl;
 use crate::client::Client;
-use crate::execute::{self, Caller, add_shards_of_queue};
+use crate::execute::{self, Caller};
+use crate::locking::{self, add_shards_of_queue};
 use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_shards};
 use crate::session::{ServerCommands, Session};
 use crate::worker::Worker;
@@ -429,7 +430,7 @@ impl Applier {
         raw: &[u8],
     ) -> Result<(), ApplyError> {
         let engine = Arc::clone(&self.w.engine);
-        let shards = execute::shards_of(&engine.keyspace, entry, &frame);
+        let shards = locking::shards_of(&engine.keyspace, entry, &frame);
         let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
         if self.is_stopped() {
             return Err(ApplyError::Stopped);

@@ -6,126 +6,34 @@
 //! Lock order: shards, then a waiter's `wait_state`, then the tables of WAIT clients and of scheduled retries. A thread
 //! must hold a waiter's `wait_state` lock to run the waiter's command or to answer it.
 
+mod acknowledged;
 mod alarms;
 mod serve;
 mod wake;
 
 use std::collections::HashSet;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{KeyWait, TimeoutReply};
 use holdfast_commands::spec::{CommandGroup, Flags};
 use holdfast_resp::{OwnedFrame, Proto, Reply};
-use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet, WaitTicket, Waiting};
+use holdfast_storage::keyspace::{Keyspace, Locked, WaitTicket, Waiting};
 use holdfast_storage::slot::key_slot;
 use holdfast_storage::value::Kind;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 
-use crate::acks::{self, AckCondition, Acks};
-use crate::client::{Client, Clients, flag};
+use crate::acks::{self, AckCondition};
+use crate::client::{Client, Clients, WaitState, flag};
 use crate::registry::CommandEntry;
 use alarms::Alarms;
 
+pub use crate::client::Waiter;
 pub use serve::{cron, serve_ready};
 pub use wake::{cancel, unblock};
 
 type Key = (u32, Box<[u8]>);
-
-/// A blocked client.
-#[derive(Debug)]
-pub struct Waiter {
-    /// The client that is blocked.
-    pub client: Arc<Client>,
-    /// The blocking command.
-    pub entry: &'static CommandEntry,
-    /// The command's arguments.
-    pub frame: OwnedFrame,
-    /// The selected database.
-    pub db: u32,
-    /// The protocol for the reply.
-    pub proto: Proto,
-    /// The reply to send on timeout.
-    pub on_timeout: TimeoutReply,
-    /// True if replies are turned off (CLIENT REPLY).
-    pub muted: bool,
-    /// The condition of a WAIT or WAITAOF, or `None` if the client is not waiting for acknowledgements.
-    pub need: Option<AckCondition>,
-    acks: Option<Arc<Acks>>,
-    /// Argument indices of the awaited keys.
-    key_arguments: Range<usize>,
-    /// The waiter's position in the queues of its keys.
-    place: WaitTicket,
-    /// Shards of all keys of the command.
-    shards: ShardSet,
-    /// The time of a scheduled retry, in ms on the monotonic clock, or 0 if there is none. The command then runs again
-    /// even if its keys have not changed.
-    alarm_ms: AtomicI64,
-    /// Whether the waiter can still get a reply. A thread must hold this lock to run the waiter's command or to end the
-    /// wait.
-    wait_state: Mutex<WaitState>,
-    done: AtomicBool,
-}
-
-/// Whether a blocked client is still waiting for its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WaitState {
-    Open,
-    Sealed,
-}
-
-impl Waiter {
-    /// Creates a waiter with no keys or condition yet.
-    fn new(
-        client: &Arc<Client>,
-        entry: &'static CommandEntry,
-        frame: OwnedFrame,
-        proto: Proto,
-        muted: bool,
-    ) -> Self {
-        Self {
-            client: Arc::clone(client),
-            entry,
-            frame,
-            db: 0,
-            proto,
-            on_timeout: TimeoutReply::Null,
-            muted,
-            need: None,
-            acks: None,
-            key_arguments: 0..0,
-            place: WaitTicket::default(),
-            shards: ShardSet::none(),
-            alarm_ms: AtomicI64::new(0),
-            wait_state: Mutex::new(WaitState::Open),
-            done: AtomicBool::new(false),
-        }
-    }
-
-    /// Returns owned copies of [`Self::keys`], each paired with the database.
-    fn own_keys(&self) -> impl Iterator<Item = Key> {
-        self.keys().map(|key| (self.db, key.into()))
-    }
-
-    /// Returns the awaited keys, including duplicates.
-    fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        let frame = self.frame.frame();
-        let indices = self.key_arguments.clone();
-        indices.filter_map(move |index| frame?.get(index))
-    }
-
-    /// Returns the first awaited key.
-    pub fn first_key(&self) -> Option<&[u8]> {
-        self.keys().next()
-    }
-
-    /// Returns `true` once the waiter has been served or cancelled.
-    pub fn is_done(&self) -> bool {
-        self.done.load(Ordering::Acquire)
-    }
-}
 
 /// A command that has to wait.
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,7 @@
 //! The connection's private state is in [`crate::session`], which only its worker touches.
 
 mod describe;
+mod waiter;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -13,9 +14,9 @@ use holdfast_acl::Account;
 use holdfast_storage::keyspace::WatchFlag;
 use parking_lot::{Mutex, RwLock};
 
-use crate::blocking::Waiter;
-
 pub use describe::{client_line, flags_text, write_client_line};
+pub(crate) use waiter::WaitState;
+pub use waiter::Waiter;
 
 /// Fixed memory overhead per client for its socket and session, in bytes.
 pub const CONNECTION_BYTES: usize = 768;

@@ -3,27 +3,29 @@
 //! All commands take this path, including those inside EXEC and those that another thread runs on behalf of a blocked
 //! client.
 
+pub mod record;
+
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
-use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::{Flags, KeyFlags};
 use holdfast_config::Param;
 use holdfast_replication_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::RemovalCause;
-use holdfast_storage::keyspace::{HashCache, HashedKey, KeyHash, Keyspace, Locked, ShardSet};
+use holdfast_storage::keyspace::{HashedKey, KeyHash, Locked};
 use smallvec::SmallVec;
 
+use self::record::{CommandEnd, CommandStart};
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking;
 use crate::changes::ChangeContext;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
-use crate::observe::{self, CommandEnd, CommandStart};
-use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
+use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::OutgoingMessage;
 use crate::worker::{Source, Transaction, Worker};
 
@@ -40,46 +42,6 @@ pub struct Caller<'a> {
     pub known: &'a [HashedKey<'a>],
 }
 
-/// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
-/// the error.
-pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> ShardSet {
-    shards_of_hashed(keyspace, entry, frame, &[])
-}
-
-/// Returns the shards that a command needs, like [`shards_of`]. Reuses the hashes in `known`.
-pub(crate) fn shards_of_hashed(
-    keyspace: &Keyspace,
-    entry: &CommandEntry,
-    frame: &Frame<'_>,
-    known: &[HashedKey<'_>],
-) -> ShardSet {
-    let (mut set, hashes) = (ShardSet::none(), HashCache::new(known));
-    match entry.keys {
-        KeyPlan::None => {}
-        KeyPlan::All => return ShardSet::All,
-        KeyPlan::ShardByShard => set.add(0),
-        KeyPlan::One(i) => {
-            if let Some(key) = frame.get(i as usize) {
-                set.add(keyspace.shard_of(hashes.hash(keyspace, key).slot));
-            }
-        }
-        KeyPlan::Specs => {
-            if needs_all_shards(entry.spec, frame) {
-                return ShardSet::All;
-            }
-            let mut keys = KeyRefs::new();
-            // Ignore the error, because the handler will report the malformed arguments. `keys` still holds the keys
-            // that were found before the error, and the handler uses no others.
-            let _malformed = find_keys(entry.spec, frame, &mut keys);
-            let slots = keys
-                .iter()
-                .map(|key| hashes.hash(keyspace, frame.arg(key.index as usize)).slot);
-            return ShardSet::of(slots.map(|slot| keyspace.shard_of(slot)));
-        }
-    }
-    set
-}
-
 /// Runs a data command on its locked shards, writes its reply and propagates its effects. If the command must block,
 /// writes no reply and returns the keys to wait for.
 pub fn run_locked(
@@ -90,7 +52,7 @@ pub fn run_locked(
     args: Args<'_>,
     locked: &mut Locked<'_>,
 ) -> Option<Box<KeyWait>> {
-    let began = observe::begin(w);
+    let began = record::begin(w);
     let (mark, logged_before) = (w.reply.mark(), w.command.written_to);
     let mut ended = CommandEnd {
         entry,
@@ -163,8 +125,8 @@ pub fn run_locked(
         track_read(w, entry, &args.frame(), locked);
     }
     match wait {
-        None => observe::end(w, began, &ended),
-        Some(_) => observe::suspend(w, &ended),
+        None => record::end(w, began, &ended),
+        Some(_) => record::suspend(w, &ended),
     }
     wait
 }
@@ -172,7 +134,7 @@ pub fn run_locked(
 #[cold]
 fn deny(w: &mut Worker, denial: Denial, began: CommandStart, ended: &CommandEnd<'_>) {
     denial.reply(w);
-    observe::end(
+    record::end(
         w,
         began,
         &CommandEnd {
@@ -679,25 +641,6 @@ fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
         listeners.report_databases(&context, &effects.database_changes);
         effects.database_changes.clear();
     }
-}
-
-/// Returns `all` plus the shards that the commands in `queue` need.
-pub fn add_shards_of_queue(
-    keyspace: &Keyspace,
-    queue: &[(&'static CommandEntry, OwnedFrame)],
-    mut all: ShardSet,
-) -> ShardSet {
-    for (entry, owned) in queue {
-        if locks_all_shards(entry) {
-            return ShardSet::All;
-        }
-        let Some(frame) = owned.frame() else { continue };
-        match shards_of(keyspace, entry, &frame) {
-            ShardSet::All => return ShardSet::All,
-            ShardSet::Some(shards) => shards.into_iter().for_each(|s| all.add(s)),
-        }
-    }
-    all
 }
 
 /// Decides how the running command treats a key that has expired.

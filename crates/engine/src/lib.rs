@@ -28,7 +28,7 @@ pub mod defrag;
 mod engine;
 pub mod execute;
 pub mod gate;
-mod locking;
+pub mod locking;
 pub mod memory;
 pub mod observe;
 pub mod pubsub;

@@ -1,20 +1,19 @@
-//! Takes the locks for a client's data command. If a slow command is running on other keys of the same shard, the
-//! client does not have to wait for it (ADR 0038).
+//! Finds the shards that a command needs, and locks them. If a slow command is running on other keys of the same shard,
+//! the client does not have to wait for it (ADR 0038).
 //!
 //! Must not know: sessions, replies.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
-use holdfast_commands::key_positions::{KeyRefs, find_keys};
-use holdfast_resp::Frame;
-use holdfast_storage::keyspace::{HashedKey, Keyspace, Locked, ShardSet};
+use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
+use holdfast_resp::{Frame, OwnedFrame};
+use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, ShardSet};
 use smallvec::SmallVec;
 
-use crate::registry::{CommandEntry, KeyPlan};
-use crate::{Engine, execute};
+use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
 
 /// Maximum number of attempts to lock individual keys. If all attempts fail, the command waits to lock the whole shards
 /// instead.
@@ -40,7 +39,66 @@ impl Drop for LockWaitTimer<'_> {
     }
 }
 
-/// Locks the keys of a command.
+/// Returns the shards that a command needs. If its keys cannot be determined, the set is empty and the handler reports
+/// the error.
+pub fn shards_of(keyspace: &Keyspace, entry: &CommandEntry, frame: &Frame<'_>) -> ShardSet {
+    shards_of_hashed(keyspace, entry, frame, &[])
+}
+
+/// Returns the shards that a command needs, like [`shards_of`]. Reuses the hashes in `known`.
+fn shards_of_hashed(
+    keyspace: &Keyspace,
+    entry: &CommandEntry,
+    frame: &Frame<'_>,
+    known: &[HashedKey<'_>],
+) -> ShardSet {
+    let (mut set, hashes) = (ShardSet::none(), HashCache::new(known));
+    match entry.keys {
+        KeyPlan::None => {}
+        KeyPlan::All => return ShardSet::All,
+        KeyPlan::ShardByShard => set.add(0),
+        KeyPlan::One(i) => {
+            if let Some(key) = frame.get(i as usize) {
+                set.add(keyspace.shard_of(hashes.hash(keyspace, key).slot));
+            }
+        }
+        KeyPlan::Specs => {
+            if needs_all_shards(entry.spec, frame) {
+                return ShardSet::All;
+            }
+            let mut keys = KeyRefs::new();
+            // Ignore the error, because the handler will report the malformed arguments. `keys` still holds the keys
+            // that were found before the error, and the handler uses no others.
+            let _malformed = find_keys(entry.spec, frame, &mut keys);
+            let slots = keys
+                .iter()
+                .map(|key| hashes.hash(keyspace, frame.arg(key.index as usize)).slot);
+            return ShardSet::of(slots.map(|slot| keyspace.shard_of(slot)));
+        }
+    }
+    set
+}
+
+/// Returns `all` plus the shards that the commands in `queue` need.
+pub fn add_shards_of_queue(
+    keyspace: &Keyspace,
+    queue: &[(&'static CommandEntry, OwnedFrame)],
+    mut all: ShardSet,
+) -> ShardSet {
+    for (entry, owned) in queue {
+        if locks_all_shards(entry) {
+            return ShardSet::All;
+        }
+        let Some(frame) = owned.frame() else { continue };
+        match shards_of(keyspace, entry, &frame) {
+            ShardSet::All => return ShardSet::All,
+            ShardSet::Some(shards) => shards.into_iter().for_each(|s| all.add(s)),
+        }
+    }
+    all
+}
+
+/// Locks the keys of a command. `busy` is set while a script is over its time limit.
 ///
 /// If a slow command is using one of the keys, this function stores that command's id in `awaited` and returns
 /// `KeyInUse`. The caller retries later.
@@ -50,15 +108,14 @@ impl Drop for LockWaitTimer<'_> {
 ///
 /// Time spent waiting is added to `waited_nanos`. If all locks are free, the clock is not read.
 pub(crate) fn lock<'k>(
-    engine: &'k Engine,
+    (keyspace, busy): (&'k Keyspace, &AtomicBool),
     entry: &CommandEntry,
     frame: &Frame<'_>,
     known: &[HashedKey<'_>],
     awaited: &mut Option<SlowCommandId>,
     waited_nanos: &mut u64,
 ) -> Result<Locked<'k>, LockFailure> {
-    let (keyspace, busy) = (&engine.keyspace, &engine.scripts.busy.flag);
-    let set = execute::shards_of_hashed(keyspace, entry, frame, known);
+    let set = shards_of_hashed(keyspace, entry, frame, known);
     let _timer;
     if let ShardSet::Some(shards) = &set
         && entry.keys != KeyPlan::ShardByShard

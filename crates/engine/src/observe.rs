@@ -1,5 +1,6 @@
-//! Records each command when it finishes. The duration and outcome are always recorded, for INFO. Further details are
-//! recorded only if SLOWLOG, COMMANDLOG, LATENCY, MONITOR, HOTKEYS or CLUSTER SLOT-STATS needs them.
+//! The tables in which [`crate::execute::record`] records each command. The duration and outcome are always recorded,
+//! for INFO. Further details are recorded only if SLOWLOG, COMMANDLOG, LATENCY, MONITOR, HOTKEYS or CLUSTER SLOT-STATS
+//! needs them.
 //!
 //! ```text
 //! Meter::begin -> the command -> end ---- counters, histogram   every command
@@ -16,14 +17,13 @@ pub mod histogram;
 pub mod hot_keys;
 pub mod latency;
 pub mod monitor;
-mod record;
 pub mod redact;
 pub mod slot_stats;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use holdfast_commands::args::Args;
+use holdfast_commands::spec::Flags;
 use holdfast_config::{Config, Param};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
@@ -36,7 +36,6 @@ use self::monitor::Monitors;
 use self::slot_stats::SlotStats;
 use crate::registry::CommandEntry;
 
-pub use self::record::{begin, end, feed_monitors_early, locked, runs_script, suspend};
 pub use self::redact::REDACTED;
 
 /// Observability state shared by all threads.
@@ -110,50 +109,29 @@ pub struct BeganEvent {
 /// Times the commands of one worker. Also holds the thresholds above which a command is logged as slow or large.
 #[derive(Debug)]
 pub struct Meter {
-    clock: TickClock,
+    pub(crate) clock: TickClock,
     /// The clock reading at the end of the last command.
-    mark: u64,
+    pub(crate) mark: u64,
     /// The clock reading at the start of the batch, or 0 if the batch has not run a command yet.
     batch: u64,
     /// Thresholds for a command's duration (in ns), request size and reply size (in bytes). A command that stays below
     /// all three skips the checks for SLOWLOG, COMMANDLOG and LATENCY.
-    notice_ns: u64,
-    notice_request: usize,
-    notice_reply: usize,
+    pub(crate) notice_ns: u64,
+    pub(crate) notice_request: usize,
+    pub(crate) notice_reply: usize,
     /// Whether histograms are recorded (`latency-tracking`).
-    tracking: bool,
+    pub(crate) tracking: bool,
     /// True if every command is passed to `record::notice`, for example because MONITOR is active. If false, only
     /// commands over a time or size threshold are passed.
-    watched: bool,
+    pub(crate) watched: bool,
     /// Whether per-slot statistics are recorded.
-    slots: bool,
+    pub(crate) slots: bool,
     /// True if the current command was called by a script.
     pub in_script: bool,
 }
 
 /// If a command takes at least this long (in ns), the worker refreshes its cached time.
-const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
-
-/// State captured at the start of a command.
-#[derive(Clone, Copy, Debug)]
-pub struct CommandStart {
-    ticks: u64,
-    /// Length of the reply buffer when the command started, in bytes.
-    reply: usize,
-}
-
-/// The outcome of a command.
-#[derive(Clone, Copy, Debug)]
-pub struct CommandEnd<'a> {
-    /// The command.
-    pub entry: &'static CommandEntry,
-    /// The command's arguments.
-    pub args: Args<'a>,
-    /// The database that the command ran on.
-    pub db: u32,
-    /// True if the reply was an error.
-    pub failed: bool,
-}
+pub(crate) const CLOCK_STALE_AFTER_NS: u64 = 1_000_000;
 
 impl Default for Meter {
     fn default() -> Self {
@@ -205,7 +183,7 @@ impl Meter {
     }
 
     /// Calls [`Self::skip`]. Returns `true` if so much time has passed that the worker must refresh its cached time.
-    fn skip_long(&mut self) -> bool {
+    pub(crate) fn skip_long(&mut self) -> bool {
         let before = self.mark;
         self.skip();
         self.clock.nanos(before, self.mark) >= CLOCK_STALE_AFTER_NS
@@ -220,6 +198,12 @@ impl Meter {
     pub fn end_batch(&mut self) -> Option<u64> {
         (self.batch != 0).then(|| self.clock.nanos(self.batch, self.clock.ticks()))
     }
+}
+
+/// Returns `true` for commands that run a script, such as EVAL. MONITOR shows these before the commands that the script
+/// calls. EXEC is not included, because MONITOR shows it after its queued commands.
+pub fn runs_script(entry: &CommandEntry) -> bool {
+    entry.is(Flags::SKIP_MONITOR)
 }
 
 /// Returns the process's user and system CPU time so far, in ms.

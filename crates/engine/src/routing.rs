@@ -2,7 +2,6 @@
 //!
 //! Must not know: failovers, migrations, replicas.
 
-pub mod check;
 pub mod endpoint;
 pub mod import;
 pub mod plane;

@@ -210,7 +210,7 @@ thread_local! {
 impl Worker {
     /// Creates a worker. `id` is its index in the per-thread statistics.
     pub fn new(engine: Arc<Engine>, id: usize) -> Self {
-        let router = Router::of(&engine);
+        let router = engine.routing.get().map(Router::new);
         let replies = Arc::clone(&engine.client_memory.replies);
         let mut w = Self {
             local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),

@@ -10,13 +10,13 @@ use holdfast_scripting::ScriptFlags;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::{HashedKey, Locked};
 
-use super::{Denial, ScriptState};
+use super::{Denial, ScriptState, slots};
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::engine::eviction::EvictionOutcome;
 use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::route::Redirect;
-use crate::routing::{check, waiters};
+use crate::routing::waiters;
 use crate::session::Session;
 use crate::worker::{Source, Worker};
 use crate::{READONLY, STALE, observe};
@@ -143,7 +143,7 @@ fn route(
         .first()
         .filter(|_| matches!(entry.keys, KeyPlan::One(_)))
         .map(|key| key.hash);
-    match check::command(session, w, entry, frame, hash) {
+    match slots::command(session, w, entry, frame, hash) {
         // Inside MULTI, queue the command instead of replying ASK. EXEC then routes the whole transaction, and replies
         // ASK only if all of its keys have migrated.
         //
@@ -159,7 +159,7 @@ fn route(
 fn feature_level(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Checked {
     let uses_arrays = matches!(entry.spec.group, CommandGroup::Array)
         || (frame.len() > 3 && restores_array(entry.spec, frame));
-    if uses_arrays && let Some(error) = check::missing_feature(w, Feature::Arrays) {
+    if uses_arrays && let Some(error) = slots::missing_feature(w, Feature::Arrays) {
         return Err(Denial::Error(error.into()));
     }
     Ok(())
@@ -352,11 +352,8 @@ pub(super) fn recheck_slot(
     frame: &Frame<'_>,
     locked: &Locked<'_>,
 ) -> Checked {
-    if w.router
-        .as_ref()
-        .is_some_and(|router| router.needs_recheck(&session.engine))
-    {
-        check::locked_command(session, w, entry, frame, locked)?;
+    if w.router.as_ref().is_some_and(|router| router.needs_recheck()) {
+        slots::locked_command(session, w, entry, frame, locked)?;
     }
     Ok(())
 }
@@ -375,7 +372,7 @@ pub(super) fn script_slot(
         feature_level(w, entry, frame)?;
         let one_slot =
             !script.flags.has(ScriptFlags::COMPAT) && !script.flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS);
-        check::from_script(
+        slots::from_script(
             session,
             w,
             entry,
@@ -390,9 +387,12 @@ pub(super) fn script_slot(
 /// Redirects a blocked client whose slot has moved. While the move is still in progress, the client stays blocked.
 #[inline(always)]
 pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
-    match waiters::elsewhere(&w.engine, waiter) {
+    let Some(routing) = w.engine.routing.get() else {
+        return Ok(());
+    };
+    match waiters::elsewhere(routing, &w.engine.config, waiter) {
         Some(text) => Err(text.into()),
-        None if waiters::must_wait(&w.engine, waiter) => Err(Denial::Wait),
+        None if waiters::must_wait(routing, waiter) => Err(Denial::Wait),
         None => Ok(()),
     }
 }
@@ -409,7 +409,7 @@ pub(super) fn role(w: &Worker, entry: &CommandEntry) -> Checked {
 /// Checks that this primary still has its lease, the time-limited right to serve its slots.
 #[inline(always)]
 pub(super) fn lease(w: &Worker, wrote: bool) -> Checked {
-    check::late(w, wrote).map_or(Ok(()), |text| Err(text.into()))
+    slots::late(w, wrote).map_or(Ok(()), |text| Err(text.into()))
 }
 
 #[inline(always)]

@@ -29,8 +29,7 @@ use holdfast_storage::value::Kind;
 use super::{Key, WaitState, Waiter, awaited_kind};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::client::flag;
-use crate::execute::{self, Caller};
-use crate::observe;
+use crate::execute::{self, Caller, record};
 use crate::registry::Run;
 use crate::worker::{Issuer, Worker};
 
@@ -174,7 +173,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         resumed: true,
     };
     let pusher = std::mem::replace(&mut w.command.issuer, issuer);
-    observe::locked(w);
+    record::locked(w);
     let wait = execute::run_locked(w, &caller, waiter.entry, handler, Args::new(&frame), locked);
     if wait.is_none() && w.router.is_some() {
         let begin = Reply::new(Vec::new(), waiter.proto).mark();

@@ -4,27 +4,25 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::spec::Flags;
+use holdfast_config::Config;
 use holdfast_storage::slot::key_slot;
 
-use super::endpoint;
-use crate::Engine;
-use crate::blocking::Waiter;
-use crate::client::flag;
+use super::{SlotRouting, endpoint};
+use crate::client::{Waiter, flag};
 
 /// Returns the error for a blocked client if its keys have moved or are no longer served. Returns `None` if this node
 /// can still serve the client.
-pub fn elsewhere(engine: &Engine, waiter: &Waiter) -> Option<String> {
-    let cluster = engine.routing.get()?;
+pub fn elsewhere(cluster: &SlotRouting, config: &Config, waiter: &Waiter) -> Option<String> {
     let view = cluster.view();
-    let is_ok = cluster.is_ok(&engine.config, &view);
-    redirection(engine, &view, is_ok, waiter)
+    let is_ok = cluster.is_ok(config, &view);
+    redirection(config, &view, is_ok, waiter)
 }
 
 /// Returns `true` if a blocked write command, such as BLPOP, must keep waiting because its slot is about to change
 /// owner. The new owner would miss a write that ran now. A periodic job retries the command later. The caller must have
 /// locked the key's shard.
-pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
-    let (Some(cluster), Some(key)) = (engine.routing.get(), waiter.first_key()) else {
+pub fn must_wait(cluster: &SlotRouting, waiter: &Waiter) -> bool {
+    let Some(key) = waiter.first_key() else {
         return false;
     };
     let is_handed_over = || cluster.is_sealed() || cluster.slot_pause.holds(key_slot(key));
@@ -37,13 +35,13 @@ pub fn must_wait(engine: &Engine, waiter: &Waiter) -> bool {
 
 /// Returns an error reply if `view` shows that this node cannot serve the blocked client. `is_ok` is true if the
 /// cluster is up.
-pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
+pub fn redirection(config: &Config, view: &View, is_ok: bool, waiter: &Waiter) -> Option<String> {
     let slot = key_slot(waiter.first_key()?);
     if !is_ok {
         return Some("CLUSTERDOWN The cluster is down".into());
     }
     let moved = |node| {
-        let preferred = endpoint::preferred(&engine.config);
+        let preferred = endpoint::preferred(config);
         let address = endpoint::address(node, preferred, endpoint::ClientNetwork::of(&waiter.client));
         Some(format!("MOVED {slot} {address}"))
     };
@@ -64,16 +62,9 @@ pub fn redirection(engine: &Engine, view: &View, is_ok: bool, waiter: &Waiter) -
 }
 
 /// Returns the shard channels whose slots belong to neither this node nor its primary.
-pub fn foreign_channels<'c>(
-    engine: &Engine,
-    channels: impl Iterator<Item = &'c Box<[u8]>>,
-) -> Vec<Box<[u8]>> {
-    let Some(cluster) = engine.routing.get() else {
-        return Vec::new();
-    };
-    let view = cluster.view();
+pub fn foreign_channels<'c>(view: &View, channels: impl Iterator<Item = &'c Box<[u8]>>) -> Vec<Box<[u8]>> {
     channels
-        .filter(|channel| !has(&view, key_slot(channel)))
+        .filter(|channel| !has(view, key_slot(channel)))
         .cloned()
         .collect()
 }

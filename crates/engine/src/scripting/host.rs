@@ -16,11 +16,11 @@ use holdfast_storage::keyspace::{Extender, HashedKey, Locked, ShardSet};
 
 use super::budget::ScriptMemory;
 use super::busy::{RunningScript, ScriptKind};
+use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
 use crate::client::flag;
 use crate::execute::{self, Caller};
 use crate::registry::{CommandEntry, KeyPlan, Registry, Run, locks_all_shards};
-use crate::routing::check;
 use crate::session::Session;
 use crate::worker::Worker;
 use crate::{acl, locking};
@@ -267,7 +267,7 @@ impl ScriptHost<'_, '_> {
                     return self.ensure_all_locked().map(|()| None);
                 }
                 self.check_declared_keys(entry, frame);
-                match execute::shards_of(keyspace, entry, frame) {
+                match locking::shards_of(keyspace, entry, frame) {
                     ShardSet::All => self.ensure_all_locked()?,
                     ShardSet::Some(shards) => {
                         for shard in shards {
@@ -327,7 +327,7 @@ impl ScriptHost<'_, '_> {
         };
         self.locked.extend_to_all(extender);
         if !self.state.wrote {
-            check::mark_admitted(self.w); // the script may have held no locks until now
+            slots::mark_admitted(self.w); // the script may have held no locks until now
         }
         Ok(())
     }

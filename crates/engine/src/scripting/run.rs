@@ -33,8 +33,8 @@ use super::busy::ScriptKind;
 use super::host::{LoadingHost, ScriptEffects, ScriptHost, ScriptRules, UndeclaredKeys};
 use super::libraries::{Function, Library};
 use super::local::Local;
+use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
-use crate::routing::check;
 use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
 use crate::worker::Transaction;
 use crate::{Engine, execute};
@@ -197,7 +197,7 @@ pub fn run(
                 Err(denial) if denial.is_wait() => return Ok(Flow::Paused(job.command.to_owned())),
                 Err(denial) => return Err(refused(denial)),
             }
-            check::mark_admitted(call.w);
+            slots::mark_admitted(call.w);
             // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen
             // until the script ends.
             call.w.read_clocks();

@@ -47,8 +47,11 @@ impl Session {
 
     /// Unsubscribes from shard channels that have moved to another node. Returns the notifications for the client.
     pub fn leave_foreign_channels(&mut self) -> Vec<u8> {
+        let Some(view) = self.engine.routing.get().map(|routing| routing.view()) else {
+            return Vec::new();
+        };
         let mut reply = Reply::new(Vec::new(), self.proto);
-        for channel in waiters::foreign_channels(&self.engine, self.shard_channels.iter()) {
+        for channel in waiters::foreign_channels(&view, self.shard_channels.iter()) {
             self.shard_channels.remove(&channel);
             self.client.note_interest(&channel, false);
             self.engine.pubsub.sunsubscribe(&channel, self.client.id);

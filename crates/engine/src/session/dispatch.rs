@@ -6,9 +6,9 @@ use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
 
 use super::{Arrival, Flow, Interruption, Plan, Session};
-use crate::admission::{Denial, Moment, Requester, admit};
+use crate::admission::{Denial, Moment, Requester, admit, slots};
 use crate::registry::{CommandEntry, LookupError, Registry};
-use crate::routing::{check, route};
+use crate::routing::route;
 use crate::worker::Worker;
 
 /// Maximum time that a command waits for this node to become the owner of its slot, in ms. After that, the reply is
@@ -108,7 +108,7 @@ impl Session {
         let waits = match redirect {
             route::Redirect::Wait => true,
             route::Redirect::Moved(slot, _) => {
-                (check::is_migrating_here(w, *slot) || check::is_behind(w))
+                (slots::is_migrating_here(w, *slot) || slots::is_behind(w))
                     && self.awaits_arrival(w.steady_ms)
             }
             _ => false,

@@ -15,9 +15,10 @@ use super::{Flow, Interruption, Plan, Replies, ServerError, ServerRequest, Sessi
 use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
+use crate::execute::record::{self, CommandEnd};
 use crate::execute::{self, Caller};
 use crate::locking::{self, LockFailure};
-use crate::observe::{self, CommandEnd};
+use crate::observe;
 use crate::registry::{CommandEntry, KeyPlan, Run};
 use crate::routing::import::Importing;
 use crate::worker::Worker;
@@ -323,14 +324,14 @@ impl Session {
         } = *plan;
         let waited_nanos = &mut w.counters.lock_wait_nanos;
         let locked = locking::lock(
-            engine,
+            (&engine.keyspace, &engine.scripts.busy.flag),
             entry,
             frame,
             keys,
             &mut self.awaited_command,
             waited_nanos,
         );
-        observe::locked(w);
+        record::locked(w);
         locked.map_err(|failure| match failure {
             LockFailure::BusyScript => self.refuse(entry, w, engine.scripts.busy.text_now()),
             LockFailure::KeyInUse => {
@@ -351,7 +352,7 @@ impl Session {
         w: &mut Worker,
         locked: Option<&mut Locked<'_>>,
     ) -> Flow {
-        let began = observe::begin(w);
+        let began = record::begin(w);
         let mark = w.reply.mark();
         let mut ended = CommandEnd {
             entry,
@@ -359,7 +360,7 @@ impl Session {
             db: self.db,
             failed: false,
         };
-        observe::feed_monitors_early(w, &ended);
+        record::feed_monitors_early(w, &ended);
         let in_script = w.meter.in_script;
         w.meter.in_script |= observe::runs_script(entry);
         let commands = self.runner.clone();
@@ -392,7 +393,7 @@ impl Session {
         };
         self.retries_since = None;
         ended.db = self.db;
-        observe::end(w, began, &ended);
+        record::end(w, began, &ended);
         flow
     }
 

@@ -24,7 +24,7 @@ use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_commands::{ScanOptions, flags};
-use holdfast_engine::routing::check;
+use holdfast_engine::admission::slots;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Keyspace, Locked};
@@ -205,7 +205,7 @@ fn scan(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let mut visit = |walk: &mut Walk<'_>, locked: &mut Locked<'_>| {
         // Check the routing again with the shard locked. The slot cannot be removed from this node while the lock is
         // held.
-        check::locked_command(session, w, entry, &frame, locked)
+        slots::locked_command(session, w, entry, &frame, locked)
             .map_err(|redirect| ServerError(redirect.text()))?;
         walk.visit(&cluster.view(), locked, &mut keys)
     };

@@ -9,12 +9,11 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, Spec};
-use holdfast_engine::admission::{self, Moment, Requester, admit};
+use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
 use holdfast_engine::client::flag;
-use holdfast_engine::execute::{self, Caller};
-use holdfast_engine::observe;
+use holdfast_engine::execute::{self, Caller, record};
+use holdfast_engine::locking;
 use holdfast_engine::registry::Run;
-use holdfast_engine::routing::check;
 use holdfast_engine::session::{Flow, Multi};
 use holdfast_engine::worker::Transaction;
 use holdfast_storage::keyspace::ShardSet;
@@ -166,7 +165,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                 server.engine.scripts.busy.text_now()
             )));
         };
-        check::mark_admitted(call.w);
+        slots::mark_admitted(call.w);
         let requester = Requester::Exec(call.session, &multi.queue);
         if let Err(denial) = admit(
             Moment::Locked(&locked),
@@ -183,7 +182,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             call.session.discard();
             return Err(ServerError(denial.into_text()));
         }
-        observe::locked(call.w); // start timing the first queued command
+        record::locked(call.w); // start timing the first queued command
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
             call.w.reply.null_array();
         } else {
@@ -252,5 +251,5 @@ fn transaction_shards(call: &Call<'_, '_>, multi: &Multi) -> ShardSet {
     for (_, key) in call.session.watching.keys.keys() {
         all.add(keyspace.shard_of(keyspace.hash(key).slot));
     }
-    execute::add_shards_of_queue(keyspace, &multi.queue, all)
+    locking::add_shards_of_queue(keyspace, &multi.queue, all)
 }

@@ -1,4 +1,4 @@
-//! Routes a session's commands. This module collects a command's keys and passes them to [`super::route`]. It looks up
+//! Routes a session's commands. This module collects a command's keys and passes them to [`crate::routing::route`]. It looks up
 //! whether the keys exist only when routing depends on that.
 //!
 //! A command is first routed before its keys are locked. If the decision may have become outdated while waiting for the
@@ -12,12 +12,12 @@ use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
-use super::endpoint::ClientNetwork;
-use super::import::Importing;
-use super::route::{ClientMode, Redirect, Routing};
-use super::router::Router;
 use crate::Engine;
 use crate::registry::CommandEntry;
+use crate::routing::endpoint::ClientNetwork;
+use crate::routing::import::Importing;
+use crate::routing::route::{ClientMode, Redirect, Routing};
+use crate::routing::router::Router;
 use crate::session::Session;
 use crate::worker::Worker;
 
@@ -41,10 +41,9 @@ pub const LATE: &str =
 /// Finishing is safe for two reasons. A change to the cluster takes effect only after the script releases its locks.
 /// The lease is also checked again when the script ends (see [`late`]).
 pub fn mark_admitted(w: &mut Worker) {
-    let engine = &w.engine;
-    if let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) {
-        let is_ok = cluster.is_ok(&engine.config, router.reader.view());
-        router.is_admitted = is_ok && !router.slot_pause.is_on();
+    if let Some(router) = &mut w.router {
+        let is_ok = router.routing.is_ok(&w.engine.config, router.reader.view());
+        router.is_admitted = is_ok && !router.routing.slot_pause.is_on();
     }
 }
 
@@ -52,7 +51,7 @@ pub fn mark_admitted(w: &mut Worker) {
 /// already have taken over the slot. The keys must still be locked.
 pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     let router = w.router.as_ref()?;
-    if router.holds_lease(&w.engine) {
+    if router.holds_lease() {
         return None;
     }
     if writes {
@@ -65,10 +64,10 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
 /// Returns `true` if this node's view shows that the slot is migrating here. The view can lag, so the migration may
 /// already have finished.
 pub fn is_migrating_here(w: &mut Worker, slot: u16) -> bool {
-    let engine = &w.engine;
-    let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
+    let Some(router) = &mut w.router else {
         return false;
     };
+    let cluster = &router.routing;
     let view = router.reader.view();
     let is_marked = || matches!(view.route(slot), Route::Elsewhere { importing: true, .. });
     let migrates = || {
@@ -185,7 +184,7 @@ fn show_imported_keys(engine: &Engine, entry: &CommandEntry) {
 /// slot is being handed over to another node.
 fn keyless_command(w: &Worker, entry: &CommandEntry) -> Result<(), Redirect> {
     match &w.router {
-        Some(router) if router.slot_pause.blocks_keyless(entry) => Err(Redirect::Wait),
+        Some(router) if router.routing.slot_pause.blocks_keyless(entry) => Err(Redirect::Wait),
         Some(_) | None => Ok(()),
     }
 }
@@ -280,7 +279,7 @@ fn decide<'f>(
     by: RoutedFor,
 ) -> Result<Option<u16>, Redirect> {
     let engine = &session.engine;
-    let (Some(router), Some(cluster)) = (&mut w.router, engine.routing.get()) else {
+    let Some(router) = &mut w.router else {
         return Ok(None);
     };
     let key_lookup = KeyLookup {
@@ -291,7 +290,7 @@ fn decide<'f>(
     };
     let Router {
         reader,
-        slot_pause,
+        routing: cluster,
         open,
         is_admitted,
     } = router;
@@ -346,7 +345,7 @@ fn decide<'f>(
         return Err(Redirect::Wait);
     }
     match routing.slot() {
-        Some(slot) if writes && !ignores_changes && slot_pause.holds(slot) => Err(Redirect::Wait),
+        Some(slot) if writes && !ignores_changes && cluster.slot_pause.holds(slot) => Err(Redirect::Wait),
         slot => Ok(slot),
     }
 }

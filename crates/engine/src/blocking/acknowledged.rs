@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_resp::Reply;
 
-use super::{AckCondition, Acked, Acks, InSync, Kind, NO_AOF};
 use crate::Engine;
+use crate::acks::{AckCondition, Acked, Acks, InSync, Kind, NO_AOF};
 use crate::blocking::{self, Waiter};
 
 impl Acks {

@@ -1,5 +1,6 @@
 //! Times each command, and feeds the command logs, MONITOR and the statistics.
 
+use holdfast_commands::args::Args;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
 use holdfast_config::Param;
@@ -7,14 +8,35 @@ use holdfast_resp::Frame;
 use holdfast_storage::slot::key_slot;
 use smallvec::SmallVec;
 
-use super::command_log::{CommandLogLimits, LogKind, Sender};
-use super::hot_keys::Cost;
-use super::latency::LatencyEvent;
-use super::monitor::MonitorSource;
-use super::redact::Secrets;
-use super::{CLOCK_STALE_AFTER_NS, CommandEnd, CommandStart, cpu_ms};
+use crate::observe::command_log::{CommandLogLimits, LogKind, Sender};
+use crate::observe::hot_keys::Cost;
+use crate::observe::latency::LatencyEvent;
+use crate::observe::monitor::MonitorSource;
+use crate::observe::redact::Secrets;
+use crate::observe::{CLOCK_STALE_AFTER_NS, cpu_ms, runs_script};
 use crate::registry::CommandEntry;
 use crate::worker::Worker;
+
+/// State captured at the start of a command.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandStart {
+    ticks: u64,
+    /// Length of the reply buffer when the command started, in bytes.
+    reply: usize,
+}
+
+/// The outcome of a command.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandEnd<'a> {
+    /// The command.
+    pub entry: &'static CommandEntry,
+    /// The command's arguments.
+    pub args: Args<'a>,
+    /// The database that the command ran on.
+    pub db: u32,
+    /// True if the reply was an error.
+    pub failed: bool,
+}
 
 /// Excludes the time spent waiting for locks from the command's duration. After a long wait, also refreshes the
 /// worker's cached time. Call this right after acquiring the locks.
@@ -65,12 +87,6 @@ pub fn feed_monitors_early(w: &mut Worker, ended: &CommandEnd<'_>) {
     if w.meter.watched && runs_script(ended.entry) {
         show(w, ended);
     }
-}
-
-/// Returns `true` for commands that run a script, such as EVAL. MONITOR shows these before the commands that the script
-/// calls. EXEC is not included, because MONITOR shows it after its queued commands.
-pub fn runs_script(entry: &CommandEntry) -> bool {
-    entry.is(Flags::SKIP_MONITOR)
 }
 
 #[cold]
