@@ -54,10 +54,7 @@ pub fn start(
     } else {
         "http"
     };
-    let runtime = holdfast_base_threads::runtime()
-        .thread_name("admin-metrics")
-        .enable_all()
-        .build()?;
+    let runtime = holdfast_base_threads::runtime().enable_all().build()?;
     let service = Arc::new(AdminService::new(engine, backend));
     let connections = Arc::default();
     for socket in sockets {

@@ -38,9 +38,10 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Returns `true` if this thread is running an async task. A panic in a task ends the task, but not the thread.
+/// Returns `true` if this thread is running an async task, or a job that a task awaits. A panic then ends the task or
+/// the job, but not the thread.
 pub fn in_task() -> bool {
-    IN_TASK.get() || tokio::task::try_id().is_some()
+    IN_TASK.get() || crate::jobs::is_awaited() || tokio::task::try_id().is_some()
 }
 
 /// A set of tasks with their sockets and timers. Any thread of a [`crate::pool::LoopPool`] can run the loop, but only

@@ -1,6 +1,9 @@
 //! Starts threads and runtimes so that their memory counts towards `maxmemory`. No other server code may start a thread
 //! or build a runtime; `tests/e2e/architecture` checks that.
 //!
+//! Background work is a task of the [`control`] runtime or, if it may block, one of the [`jobs`]. A thread or a runtime
+//! of its own needs a reason (ADR 0060).
+//!
 //! The allocator counts allocated and freed bytes per thread. One thread may allocate a buffer that another thread
 //! frees, so only the sum over all threads is meaningful. That sum is correct only if every thread publishes its
 //! counters, including when it exits.
@@ -8,12 +11,16 @@
 //! Must not know: what the threads do.
 
 pub mod budget;
+pub mod control;
 pub mod event_loop;
+pub mod jobs;
 pub mod memory;
 pub mod pool;
 
 use std::io;
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
+
+pub use jobs::blocking;
 
 /// Starts a thread. If the thread is long-lived, it must call [`memory::publish`] each time before it blocks, so that
 /// its allocations are counted. A runtime built by this crate does this automatically.
@@ -73,7 +80,7 @@ pub fn runtime() -> tokio::runtime::Builder {
 pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder
-        .on_thread_start(memory::publish) // runs on each thread of the blocking pool
+        .on_thread_start(memory::publish) // runs on the threads in which tokio resolves host names
         .on_thread_park(move || {
             before_sleep();
             memory::publish();
@@ -89,13 +96,4 @@ pub fn spawn_owned<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     let mut task = tokio::task::JoinSet::new();
     task.spawn_on(work, runtime);
     async move { task.join_next().await.expect("the set has one task") }
-}
-
-/// Runs `work`, which may block, on another thread of the current runtime.
-pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> tokio::task::JoinHandle<T> {
-    tokio::task::spawn_blocking(move || {
-        let result = work();
-        memory::publish();
-        result
-    })
 }

@@ -74,6 +74,7 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
 fn serve(config: Config) -> anyhow::Result<()> {
     holdfast_persistence::writable::check(&config).map_err(anyhow::Error::msg)?;
     raise_file_limit(&config);
+    holdfast_base_threads::control::start().context("Cannot start the control runtime")?;
     Registry::get().rename(config.lines(Param::RenameCommand))?;
     let pidfile = pidfile(&config);
     let threads = config.int(Param::IoThreads).max(1) as usize;

@@ -101,10 +101,7 @@ impl BusCalls {
     }
 
     pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> std::io::Result<Self> {
-        let runtime = holdfast_base_threads::runtime()
-            .thread_name("cluster-query")
-            .enable_all()
-            .build()?;
+        let runtime = holdfast_base_threads::runtime().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel();
         holdfast_base_threads::spawn("cluster-calls", move || {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use holdfast_base_net::stream::ClientStream;
+use holdfast_base_threads::jobs::BlockingJob;
 use holdfast_config::Param;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
@@ -22,7 +23,6 @@ use holdfast_replication_log::LogReader;
 use smallvec::SmallVec;
 use tokio::io::ReadBuf;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::sync::{Payload, SnapshotChunk, Start};
@@ -53,7 +53,7 @@ enum TransferPhase {
     /// The snapshot file is being written.
     Writing(Box<Start>),
     /// A part of the file is being read.
-    Reading(Box<Start>, u64, JoinHandle<io::Result<(File, Vec<u8>)>>),
+    Reading(Box<Start>, u64, BlockingJob<io::Result<(File, Vec<u8>)>>),
     /// The snapshot has been sent, and the task is waiting for the replica's first acknowledgement. Sending the log now
     /// would hide the snapshot's EOF marker, because the replica looks for it only at the end of the received data.
     Ack(LogReader),
@@ -437,7 +437,7 @@ impl<'a> ReplicaLink<'a> {
 }
 
 /// Reads the next chunk of a snapshot file on a blocking thread.
-fn read(mut file: File, left: u64) -> JoinHandle<io::Result<(File, Vec<u8>)>> {
+fn read(mut file: File, left: u64) -> BlockingJob<io::Result<(File, Vec<u8>)>> {
     holdfast_base_threads::blocking(move || {
         let mut part = Vec::with_capacity(CHUNK_BYTES);
         (&mut file)
