@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use holdfast_acl::{Account, Context, Incident, User};
-use holdfast_config::{Param, TlsAuthClients};
+use holdfast_config::TlsAuthClients;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
@@ -186,13 +186,12 @@ impl HttpAuth {
             return Ok(());
         }
         let config = &self.engine.config;
-        let needs_certificate = config.int(Param::Port) == 0
-            && config.int(Param::TlsPort) != 0
-            && config.int(Param::TlsAuthClients) == TlsAuthClients::Yes as i64;
+        let needs_certificate =
+            config.port() == 0 && config.tls_port() != 0 && config.tls_auth_clients() == TlsAuthClients::Yes;
         let is_remote = !peer.remote.ip().to_canonical().is_loopback();
         let reason = if needs_certificate {
             "The server requires client certificates, which the admin port does not check."
-        } else if is_remote && config.flag(Param::ProtectedMode) && self.engine.acl.users.default_is_open() {
+        } else if is_remote && config.protected_mode() && self.engine.acl.users.default_is_open() {
             "The server is in protected mode, and the request comes from another machine."
         } else {
             return Ok(());
@@ -216,7 +215,7 @@ impl HttpAuth {
             username: user.into(),
         };
         let client = format!("addr={} laddr={} name=holdfast-console", peer.remote, peer.local);
-        let max_len = self.engine.config.int(Param::AcllogMaxLen) as usize;
+        let max_len = self.engine.config.acllog_max_len();
         self.engine
             .acl
             .log

@@ -8,7 +8,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -49,7 +48,7 @@ pub fn start(
     if sockets.is_empty() {
         return Ok(());
     }
-    let scheme = if engine.config.flag(Param::AdminTls) {
+    let scheme = if engine.config.admin_tls() {
         "https"
     } else {
         "http"

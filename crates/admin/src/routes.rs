@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 use hyper::body::Incoming;
@@ -131,8 +130,7 @@ impl AdminService {
     }
 
     fn check_origin(&self, head: &Parts) -> HttpResult<()> {
-        let admin_hosts = self.engine.config.text(Param::AdminHosts);
-        let host = origin::check_host(&head.headers, &String::from_utf8_lossy(&admin_hosts))?;
+        let host = origin::check_host(&head.headers, &self.engine.config.admin_hosts())?;
         if is_api(head) {
             origin::check_same_origin(&head.headers, &host)?;
         }
@@ -173,7 +171,7 @@ impl AdminService {
 
     /// Sets the session cookie, or deletes it if `token` is `None`.
     fn with_cookie(&self, mut response: HttpResponse, head: &Parts, token: Option<&str>) -> HttpResponse {
-        let is_https = self.engine.config.flag(Param::AdminTls)
+        let is_https = self.engine.config.admin_tls()
             || header(&head.headers, "origin").is_some_and(|origin| origin.starts_with("https:"));
         let cookie = format!(
             "{}={}; Path=/; HttpOnly; SameSite=Strict{}",

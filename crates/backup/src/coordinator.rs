@@ -6,7 +6,6 @@ use std::time::Duration;
 use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::Endpoint;
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::endpoint;
 
@@ -136,7 +135,7 @@ fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
 /// Connects to `node` with the same settings as a replication link, such as `tls-replication`.
 fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
     let config = &engine.config;
-    let port = endpoint::port(node, config.flag(Param::TlsReplication));
+    let port = endpoint::port(node, config.tls_replication());
     let address = format!("{}:{port}", node.ip);
     let timeouts = PeerTimeouts {
         handshake: NODE_TIMEOUT,
@@ -148,10 +147,5 @@ fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
         PeerStream::open(config, &engine.tls, &node.ip, tcp, timeouts)
     })
     .map_err(|error| transient(error).about(&address))?;
-    ServerLink::open(
-        address,
-        stream,
-        &config.text(Param::Masteruser),
-        &config.text(Param::Masterauth),
-    )
+    ServerLink::open(address, stream, &config.masteruser(), &config.masterauth())
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_config::Param;
 use holdfast_engine::{Engine, crash};
 use holdfast_replication::Replication;
 use holdfast_resp::RespValue;
@@ -226,7 +225,7 @@ impl Backups {
                 "The data is incomplete until 'holdfast restore' finishes. If it was interrupted, run it again."
             );
         }
-        let interval_s = self.engine.config.int(Param::BackupInterval);
+        let interval_s = self.engine.config.backup_interval_s();
         if interval_s > 0
             && self.is_scheduler()
             && self.is_due(interval_s)
@@ -320,7 +319,7 @@ impl BackupGuard {
             bytes = manifest.bytes(),
             "Backup complete"
         );
-        let keep = config.int(Param::BackupKeep) as u64;
+        let keep = config.backup_keep();
         if keep > 0
             && let Err(error) = catalog::prune(store, &manifest, keep)
         {

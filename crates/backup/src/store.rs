@@ -7,7 +7,7 @@ mod s3;
 
 use std::io::Read;
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use rusty_s3::Credentials;
 
 pub use s3::S3Options;
@@ -42,19 +42,20 @@ pub fn open(
 /// Opens the store that the `backup-*` directives describe.
 pub fn configured(config: &Config) -> Result<Box<dyn BackupStore>> {
     let options = S3Options {
-        s3_endpoint: text(config, Param::BackupS3Endpoint),
-        s3_region: text(config, Param::BackupS3Region).unwrap_or_default(),
-        s3_ca_cert_file: text(config, Param::BackupS3CaCertFile).map(Into::into),
+        s3_endpoint: non_empty(config.backup_s3_endpoint()),
+        s3_region: config.backup_s3_region(),
+        s3_ca_cert_file: non_empty(config.backup_s3_ca_cert_file()).map(Into::into),
     };
-    let credentials = text(config, Param::BackupS3AccessKey)
-        .map(|key| Credentials::new(key, text(config, Param::BackupS3SecretKey).unwrap_or_default()));
+    let [key, secret] = [config.backup_s3_access_key(), config.backup_s3_secret_key()]
+        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let credentials = non_empty(key).map(|key| Credentials::new(key, secret));
     open(&destination(config)?, &options, credentials)
 }
 
 pub fn destination(config: &Config) -> Result<String> {
-    text(config, Param::BackupDestination).ok_or_else(|| failed("backup-destination is not set"))
+    non_empty(config.backup_destination()).ok_or_else(|| failed("backup-destination is not set"))
 }
 
-fn text(config: &Config, param: Param) -> Option<String> {
-    Some(String::from_utf8_lossy(&config.text(param)).into_owned()).filter(|text| !text.is_empty())
+fn non_empty(text: String) -> Option<String> {
+    Some(text).filter(|text| !text.is_empty())
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// A listening socket.
@@ -23,8 +23,7 @@ pub struct Listening {
 /// Returns an error that includes the address that could not be bound.
 pub fn bind_tcp(config: &Config) -> io::Result<Vec<Listening>> {
     let mut listeners = Vec::new();
-    for (param, tls) in [(Param::Port, false), (Param::TlsPort, true)] {
-        let port = config.int(param) as u16;
+    for (port, tls) in [(config.port(), false), (config.tls_port(), true)] {
         if port != 0 {
             let sockets = bind_port(config, port)?;
             listeners.extend(sockets.into_iter().map(|socket| Listening { socket, tls }));
@@ -51,15 +50,11 @@ pub fn bind_bus(config: &Config, port: u16) -> io::Result<Vec<std::net::TcpListe
 /// # Errors
 /// Returns an error naming the address that could not be bound.
 pub fn bind_admin(config: &Config) -> io::Result<Vec<std::net::TcpListener>> {
-    let port = config.int(Param::AdminPort) as u16;
+    let port = config.admin_port();
     if port == 0 {
         return Ok(Vec::new());
     }
-    let addresses = String::from_utf8_lossy(&config.text(Param::AdminBind))
-        .split_whitespace()
-        .map(|word| (word.trim_start_matches('-').to_owned(), word.starts_with('-')))
-        .collect();
-    let listeners = bind_each(config, addresses, port)?;
+    let listeners = bind_each(config, config.admin_bind(), port)?;
     if listeners.is_empty() {
         return Err(io::Error::other("admin-bind contains no available address"));
     }
@@ -76,7 +71,7 @@ fn bind_each(
     addresses: Vec<(String, bool)>,
     port: u16,
 ) -> io::Result<Vec<std::net::TcpListener>> {
-    let backlog = config.int(Param::TcpBacklog) as i32;
+    let backlog = config.tcp_backlog();
     let mut listeners = Vec::new();
     for (address, optional) in addresses {
         match bind_one(&address, port, backlog) {
@@ -98,8 +93,7 @@ fn bind_each(
 /// Returns `true` if this server accepts clients on the given local address. Comparing only the port is not enough,
 /// because another server may use the same port on a different address.
 pub fn is_own(config: &Config, address: SocketAddr) -> bool {
-    let ports = [Param::Port, Param::TlsPort].map(|param| config.int(param));
-    ports.contains(&address.port().into())
+    [config.port(), config.tls_port()].contains(&address.port())
         && config.bind().iter().any(|(host, _)| match &host[..] {
             "*" | "0.0.0.0" => address.is_ipv4(),
             "::*" | "::" => address.is_ipv6(),
@@ -136,7 +130,7 @@ fn bind_one(address: &str, port: u16, backlog: i32) -> io::Result<std::net::TcpL
 /// # Errors
 /// Returns the operating system's error.
 pub fn bind_address(address: SocketAddr, config: &Config) -> io::Result<std::net::TcpListener> {
-    bind_socket(address, config.int(Param::TcpBacklog) as i32)
+    bind_socket(address, config.tcp_backlog())
 }
 
 fn bind_socket(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpListener> {
@@ -156,22 +150,21 @@ fn bind_socket(address: SocketAddr, backlog: i32) -> io::Result<std::net::TcpLis
 /// # Errors
 /// Returns the operating system's error, with the path added.
 pub fn bind_unix(config: &Config) -> io::Result<Option<std::os::unix::net::UnixListener>> {
-    let path = config.text(Param::Unixsocket);
+    let path = config.unixsocket();
     if path.is_empty() {
         return Ok(None);
     }
-    let path = String::from_utf8_lossy(&path).into_owned();
     let named =
         |e: io::Error| io::Error::new(e.kind(), format!("Failed opening Unix socket: bind: {path}: {e}"));
     if Path::new(&path).exists() {
         std::fs::remove_file(&path).map_err(named)?;
     }
     let listener = std::os::unix::net::UnixListener::bind(&path).map_err(named)?;
-    let group = config.text(Param::Unixsocketgroup);
+    let group = config.unixsocketgroup();
     if !group.is_empty() {
-        set_group(&path, &String::from_utf8_lossy(&group)).map_err(named)?;
+        set_group(&path, &group).map_err(named)?;
     }
-    let mode = config.int(Param::Unixsocketperm) as u32;
+    let mode = config.unixsocketperm();
     if mode != 0 {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).map_err(named)?;
     }

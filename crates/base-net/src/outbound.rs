@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
 
@@ -54,7 +54,7 @@ impl PeerStream {
     ) -> io::Result<Self> {
         tcp.set_nodelay(true)?;
         tcp.set_write_timeout(Some(timeouts.write))?;
-        let stream = match config.flag(Param::TlsReplication) {
+        let stream = match config.tls_replication() {
             true => Self::Tls(Box::new(over_tls(tls, host, tcp, timeouts.handshake)?)),
             false => Self::Plain(tcp),
         };
@@ -127,7 +127,7 @@ pub fn connect(config: &Config, address: SocketAddr, within: Duration) -> io::Re
         socket2::Type::STREAM,
         Some(socket2::Protocol::TCP),
     )?;
-    let local = String::from_utf8_lossy(&config.text(Param::BindSourceAddr)).into_owned();
+    let local = config.bind_source_addr();
     if let Ok(ip) = local.parse::<IpAddr>() {
         socket.bind(&SocketAddr::new(ip, 0).into())?;
     }

@@ -31,15 +31,6 @@ use crate::x509_v1::V1Certificate;
 pub use explain::explain;
 use verify::PeerVerifier;
 
-/// The directives that set the certificate, the private key and the key's password. They apply to incoming connections.
-const SERVER_FILES: [Param; 3] = [Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass];
-/// The directives that override [`SERVER_FILES`] for outgoing connections.
-const CLIENT_FILES: [Param; 3] = [
-    Param::TlsClientCertFile,
-    Param::TlsClientKeyFile,
-    Param::TlsClientKeyFilePass,
-];
-
 const UNSUPPORTED_ENCRYPTION: &str = "the key is encrypted with an unsupported method. Convert it with \
     'openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD.key -out NEW.key'";
 
@@ -116,8 +107,8 @@ impl Tls {
     }
 
     fn load(&self, config: &Config) -> Result<(), TlsError> {
-        let outgoing = config.flag(Param::TlsReplication) || config.flag(Param::TlsCluster);
-        let made = if config.int(Param::TlsPort) == 0 && !config.flag(Param::AdminTls) && !outgoing {
+        let outgoing = config.tls_replication() || config.tls_cluster();
+        let made = if config.tls_port() == 0 && !config.admin_tls() && !outgoing {
             TlsConfigs::default()
         } else {
             make(config, outgoing)?
@@ -164,18 +155,23 @@ pub fn is_tls_param(param: Param) -> bool {
 
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     let provider = crypto_provider();
-    let versions = versions(&text(config, Param::TlsProtocols))?;
-    let auth = TlsAuthClients::from_code(config.int(Param::TlsAuthClients));
+    let versions = versions(&config.tls_protocols())?;
+    let auth = config.tls_auth_clients();
     let verifier = Arc::new(verifier(config, &provider)?);
-    let verifies_clients = config.int(Param::TlsPort) != 0 && auth != TlsAuthClients::No;
+    let verifies_clients = config.tls_port() != 0 && auth != TlsAuthClients::No;
     if verifier.is_empty() && (outgoing || verifies_clients) {
         return Err(TlsError::Missing(
             "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or \
              tls-auth-clients are enabled!",
         ));
     }
-    let own = identity(config, &provider, SERVER_FILES)?
-        .ok_or(TlsError::Missing("No tls-cert-file configured!"))?;
+    let own = identity(
+        &provider,
+        config.tls_cert_file(),
+        config.tls_key_file(),
+        &config.tls_key_file_pass(),
+    )?
+    .ok_or(TlsError::Missing("No tls-cert-file configured!"))?;
     let builder =
         ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions)?;
     let incoming = |verifier: Arc<dyn ClientCertVerifier>, cached_sessions| {
@@ -187,14 +183,12 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
         TlsAuthClients::Optional => Arc::new(verifier.optional()),
         TlsAuthClients::Yes => verifier.clone(),
     };
-    let cached_sessions = config.int(Param::TlsSessionCacheSize) as usize;
+    let cached_sessions = config.tls_session_cache_size();
     let server = Some(incoming(
         client_verifier,
-        config.flag(Param::TlsSessionCaching).then_some(cached_sessions),
+        config.tls_session_caching().then_some(cached_sessions),
     ));
-    let admin = config
-        .flag(Param::AdminTls)
-        .then(|| incoming(Arc::new(NoClientAuth), None));
+    let admin = config.admin_tls().then(|| incoming(Arc::new(NoClientAuth), None));
     if !outgoing {
         return Ok(TlsConfigs {
             server,
@@ -204,10 +198,14 @@ fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {
     }
     // Disable TLS session resumption on the cluster bus, so that the peer's certificate is verified on every
     // connection.
-    let bus = config
-        .flag(Param::TlsCluster)
-        .then(|| incoming(verifier.clone(), None));
-    let own = identity(config, &provider, CLIENT_FILES)?.unwrap_or(own);
+    let bus = config.tls_cluster().then(|| incoming(verifier.clone(), None));
+    let own = identity(
+        &provider,
+        config.tls_client_cert_file(),
+        config.tls_client_key_file(),
+        &config.tls_client_key_file_pass(),
+    )?
+    .unwrap_or(own);
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)?
         .dangerous()
@@ -237,11 +235,11 @@ fn with_session_cache(mut server: ServerConfig, size: Option<usize>) -> Arc<Serv
 
 /// Reads a certificate and its key. Returns `None` if no certificate is configured.
 fn identity(
-    config: &Config,
     provider: &CryptoProvider,
-    directives: [Param; 3],
+    path: String,
+    key_path: String,
+    password: &[u8],
 ) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
-    let [path, key_path, password] = directives.map(|param| text(config, param));
     if path.is_empty() {
         return Ok(None);
     }
@@ -250,7 +248,7 @@ fn identity(
     }
     let wrong = |path: &str, cause: &str| TlsError::File(path.into(), cause.to_owned());
     let chain = certificates(Path::new(&path))?;
-    let key = private_key(Path::new(&key_path), &password)?;
+    let key = private_key(Path::new(&key_path), &String::from_utf8_lossy(password))?;
     let key = provider.key_provider.load_private_key(key).map_err(|_| {
         wrong(
             &key_path,
@@ -309,10 +307,7 @@ fn private_key(path: &Path, password: &str) -> Result<PrivateKeyDer<'static>, Tl
 
 /// Returns the paths of the CA file and of all certificate files in the CA directory.
 fn ca_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
-    let (file, dir) = (
-        text(config, Param::TlsCaCertFile),
-        text(config, Param::TlsCaCertDir),
-    );
+    let (file, dir) = (config.tls_ca_cert_file(), config.tls_ca_cert_dir());
     let mut files = Vec::new();
     if !file.is_empty() {
         files.push(PathBuf::from(file));
@@ -332,7 +327,7 @@ fn ca_files(config: &Config) -> Result<Vec<PathBuf>, TlsError> {
 
 /// Loads the trusted CAs from the CA file and directory.
 fn verifier(config: &Config, provider: &CryptoProvider) -> Result<PeerVerifier, TlsError> {
-    let file = PathBuf::from(text(config, Param::TlsCaCertFile));
+    let file = PathBuf::from(config.tls_ca_cert_file());
     let mut verifier = PeerVerifier::new(provider.signature_verification_algorithms);
     for path in ca_files(config)? {
         for certificate in certificates(&path)? {
@@ -365,8 +360,4 @@ fn versions(protocols: &str) -> Result<Vec<&'static SupportedProtocolVersion>, T
         (true, false) => Err(TlsError::Protocols(protocols.to_owned())),
         (false, _) => Ok(versions),
     }
-}
-
-fn text(config: &Config, param: Param) -> String {
-    String::from_utf8_lossy(&config.text(param)).into_owned()
 }

@@ -4,7 +4,7 @@
 //! The environment variable `HOLDFAST_HEALTH_FILE` holds the path. The file is empty while the server loads its data at
 //! startup. Afterwards the file holds the options for `holdfast healthcheck`, one per line.
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 
 /// Updates the file, if the variable is set. Call this when the server starts listening, becomes ready or rebinds.
 pub fn write(config: &Config, is_ready: bool) {
@@ -18,7 +18,7 @@ pub fn write(config: &Config, is_ready: bool) {
 }
 
 fn options(config: &Config) -> String {
-    if let Some(socket) = absolute_path(config, Param::Unixsocket) {
+    if let Some(socket) = absolute_path(&config.unixsocket()) {
         return format!("--socket={socket}\n");
     }
     let bind = config.bind();
@@ -27,9 +27,9 @@ fn options(config: &Config) -> String {
         Some("::*" | "::") => "::1",
         Some(host) => host,
     };
-    match config.int(Param::Port) {
+    match config.port() {
         0 => {
-            let (port, identity) = (config.int(Param::TlsPort), identity(config).unwrap_or_default());
+            let (port, identity) = (config.tls_port(), identity(config).unwrap_or_default());
             format!("--host={host}\n--port={port}\n--tls\n{identity}")
         }
         port => format!("--host={host}\n--port={port}\n"),
@@ -39,23 +39,26 @@ fn options(config: &Config) -> String {
 /// Returns the `holdfast healthcheck` options that select this server's client certificate. Returns `None` if there is
 /// no certificate, or if its key needs a password.
 fn identity(config: &Config) -> Option<String> {
-    let [cert, key, password] = match config.text(Param::TlsClientCertFile).is_empty() {
-        true => [Param::TlsCertFile, Param::TlsKeyFile, Param::TlsKeyFilePass],
-        false => [
-            Param::TlsClientCertFile,
-            Param::TlsClientKeyFile,
-            Param::TlsClientKeyFilePass,
-        ],
+    let (cert, key, password) = match config.tls_client_cert_file().is_empty() {
+        true => (
+            config.tls_cert_file(),
+            config.tls_key_file(),
+            config.tls_key_file_pass(),
+        ),
+        false => (
+            config.tls_client_cert_file(),
+            config.tls_client_key_file(),
+            config.tls_client_key_file_pass(),
+        ),
     };
-    let (cert, key) = (absolute_path(config, cert)?, absolute_path(config, key)?);
-    config
-        .text(password)
+    let (cert, key) = (absolute_path(&cert)?, absolute_path(&key)?);
+    password
         .is_empty()
         .then(|| format!("--cert={cert}\n--key={key}\n"))
 }
 
-/// Returns `None` if the directive is empty.
-fn absolute_path(config: &Config, param: Param) -> Option<String> {
-    let path = std::path::absolute(&*String::from_utf8_lossy(&config.text(param))).ok()?;
+/// Returns `None` if the path is empty.
+fn absolute_path(path: &str) -> Option<String> {
+    let path = std::path::absolute(path).ok()?;
     Some(path.display().to_string())
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_config::{Config, LogFormat, LogLevel, LogTimestampFormat, Param};
+use holdfast_config::{Config, Keyword, LogFormat, LogLevel, LogTimestampFormat};
 use holdfast_storage::user_data;
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
@@ -37,7 +37,7 @@ static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 /// Returns an error if the log file cannot be opened.
 pub fn start(config: &Config) -> io::Result<()> {
     configure(config);
-    let is_daemon = config.flag(Param::Daemonize) && Supervisor::detect(config) == Supervisor::None;
+    let is_daemon = config.daemonize() && Supervisor::detect(config) == Supervisor::None;
     let layer = LineLayer {
         output: Mutex::new(LogOutput::new(config.logfile(), is_daemon)?),
         syslog: Syslog::configured(config),
@@ -51,18 +51,18 @@ pub fn start(config: &Config) -> io::Result<()> {
 
 /// Applies the log directives that CONFIG SET can change.
 pub fn configure(config: &Config) {
-    LEVEL.store(config.int(Param::Loglevel), Relaxed);
-    FORMAT.store(config.int(Param::LogFormat), Relaxed);
+    LEVEL.store(config.loglevel() as i64, Relaxed);
+    FORMAT.store(config.log_format() as i64, Relaxed);
     TIMESTAMP_FORMAT.store(effective_timestamp_format(config) as i64, Relaxed);
-    user_data::set_hidden(config.flag(Param::HideUserDataFromLog));
+    user_data::set_hidden(config.hide_user_data_from_log());
     // `tracing` caches whether each log statement is enabled. Rebuild that cache, because the level may have changed.
     tracing::callsite::rebuild_interest_cache();
 }
 
 /// Returns `log-timestamp-format`. For logfmt and JSON, `auto` becomes ISO 8601, which includes the UTC offset.
 fn effective_timestamp_format(config: &Config) -> LogTimestampFormat {
-    let chosen = LogTimestampFormat::from_code(config.int(Param::LogTimestampFormat));
-    let is_structured = LogFormat::from_code(config.int(Param::LogFormat)) != LogFormat::Legacy;
+    let chosen = config.log_timestamp_format();
+    let is_structured = config.log_format() != LogFormat::Legacy;
     if chosen == LogTimestampFormat::Auto && is_structured {
         LogTimestampFormat::Iso8601
     } else {

@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-use holdfast_config::{Config, OOM_SCORE_ABSOLUTE, Param};
+use holdfast_config::{Config, OomScoreAdj};
 use parking_lot::Mutex;
 
 const SCORE_FILE: &str = "/proc/self/oom_score_adj";
@@ -16,7 +16,7 @@ struct OomScoreState {
     /// The score before the first adjustment. Relative values are added to it.
     original: Option<i32>,
     /// The last requested mode and value, or `None` while `oom-score-adj` is off.
-    requested: Option<(i64, i32)>,
+    requested: Option<(OomScoreAdj, i32)>,
 }
 
 impl OomScore {
@@ -26,17 +26,17 @@ impl OomScore {
     /// Returns the system's error, usually because lowering the score needs privileges. The change is not retried.
     pub fn update(&self, config: &Config, is_replica: bool) -> io::Result<()> {
         let mut state = self.0.lock();
-        let mode = config.int(Param::OomScoreAdj);
-        let requested = (mode != 0).then(|| (mode, config.oom_score(is_replica)));
+        let mode = config.oom_score_adj();
+        let requested = (mode != OomScoreAdj::No).then(|| (mode, config.oom_score(is_replica)));
         if std::mem::replace(&mut state.requested, requested) == requested {
             return Ok(());
         }
         let original = state.original.map_or_else(current, Ok)?;
         state.original = Some(original);
         let score = match requested {
-            None => original,
-            Some((OOM_SCORE_ABSOLUTE, value)) => value,
-            Some((_, value)) => original + value,
+            None | Some((OomScoreAdj::No, _)) => original,
+            Some((OomScoreAdj::Absolute, value)) => value,
+            Some((OomScoreAdj::Relative, value)) => original + value,
         };
         fs::write(SCORE_FILE, score.clamp(-1000, 1000).to_string())
     }

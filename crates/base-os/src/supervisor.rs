@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use holdfast_config::{Config, Param, Supervised};
+use holdfast_config::{Config, Supervised};
 use nix::sys::signal::{Signal, raise};
 
 /// Maximum time to wait for systemd to accept a notification.
@@ -29,7 +29,7 @@ impl Supervisor {
     pub fn detect(config: &Config) -> Self {
         let systemd = env::var_os("NOTIFY_SOCKET").map(Self::Systemd);
         let upstart = env::var_os("UPSTART_JOB").map(|_| Self::Upstart);
-        let found = match Supervised::from_code(config.int(Param::Supervised)) {
+        let found = match config.supervised() {
             Supervised::No => None,
             Supervised::Systemd => systemd,
             Supervised::Upstart => upstart,
@@ -49,7 +49,7 @@ impl Supervisor {
 
     /// Reports that startup has begun. Logs a warning if the configured service manager is absent.
     pub fn starting(&self, config: &Config) {
-        let wanted = Supervised::from_code(config.int(Param::Supervised));
+        let wanted = config.supervised();
         if *self == Self::None && matches!(wanted, Supervised::Systemd | Supervised::Upstart) {
             let name = wanted.word();
             tracing::warn!(

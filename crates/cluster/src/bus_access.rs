@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use holdfast_cluster_consensus::runtime::BusAccess;
 use holdfast_cluster_state::state::{ClusterEntry, View};
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::acl::PasswordHash;
 use tokio::task::JoinHandle;
@@ -26,7 +25,7 @@ impl BusRules {
     /// Creates the rules. Logs a warning if they admit any host, or no new node.
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
         let engine = &cluster.engine;
-        let is_protected = engine.config.flag(Param::TlsCluster) || has_secret(engine);
+        let is_protected = engine.config.tls_cluster() || has_secret(engine);
         if !is_protected && !requires_key(engine) {
             tracing::warn!(
                 "The cluster bus accepts unauthenticated peers: set requirepass, cluster-bus-secret or tls-cluster"
@@ -48,7 +47,7 @@ impl BusAccess for BusRules {
         };
         let engine = &cluster.engine;
         if has_secret(engine) {
-            return vec![engine.config.text(Param::ClusterBusSecret).to_vec()];
+            return vec![engine.config.cluster_bus_secret().to_vec()];
         }
         let member_key = member_key(&cluster.plane().view().get()).map(Vec::from);
         let passwords = passwords(engine).into_iter().map(|hash| hash.hex().into_bytes());
@@ -64,7 +63,7 @@ impl BusAccess for BusRules {
             Err(
                 "knows no password of this node. Give both nodes the same requirepass, masterauth or administrator",
             )
-        } else if config.flag(Param::ProtectedMode) && !config.flag(Param::TlsCluster) && !ip.is_loopback() {
+        } else if config.protected_mode() && !config.tls_cluster() && !ip.is_loopback() {
             Err(
                 "is on another host, and this node is in protected mode. Set requirepass on all nodes, or protected-mode no",
             )
@@ -75,22 +74,22 @@ impl BusAccess for BusRules {
 }
 
 fn has_secret(engine: &Engine) -> bool {
-    !engine.config.text(Param::ClusterBusSecret).is_empty()
+    !engine.config.cluster_bus_secret().is_empty()
 }
 
 /// Returns `true` if the passwords and users of this node close the bus.
 fn requires_key(engine: &Engine) -> bool {
     if engine.acl.is_open_to_administer() {
-        return !engine.config.text(Param::Masterauth).is_empty();
+        return !engine.config.masterauth().is_empty();
     }
     // If certificates replace all passwords, the certificate of the peer is sufficient.
-    !engine.config.flag(Param::TlsCluster) || !passwords(engine).is_empty()
+    !engine.config.tls_cluster() || !passwords(engine).is_empty()
 }
 
 /// Returns the hashes of the passwords that admit a node. An application's password is not among them, because a member
 /// of the cluster can create users.
 fn passwords(engine: &Engine) -> Vec<PasswordHash> {
-    let masterauth = engine.config.text(Param::Masterauth);
+    let masterauth = engine.config.masterauth();
     let masterauth = (!masterauth.is_empty()).then(|| PasswordHash::of(&masterauth));
     masterauth
         .into_iter()

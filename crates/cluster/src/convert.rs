@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use holdfast_cluster_state::state::{ClusterEntry, Former, View};
 use holdfast_cluster_state::{BusAddress, NodeId, Seeds};
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use nix::fcntl::{Flock, FlockArg};
@@ -203,7 +203,7 @@ impl Conversion {
         if view.state.nodes.len() > 1 {
             return Missing::Some;
         }
-        let seeds = String::from_utf8_lossy(&cluster.engine.config.text(Param::ClusterSeeds)).into_owned();
+        let seeds = cluster.engine.config.cluster_seeds();
         if let Some(first) = seeds.split([',', ' ']).find(|seed| !seed.is_empty()) {
             return Missing::Seed(first.to_owned());
         }

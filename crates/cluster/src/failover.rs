@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
-use holdfast_config::Param;
 use holdfast_engine::WritePause;
 use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
@@ -100,8 +99,7 @@ impl ManualFailover {
 pub fn take_over(cluster: &Arc<Cluster>, fence: Fence) -> Pending<()> {
     let cluster = Arc::clone(cluster);
     Box::pin(async move {
-        let timeout_ms = cluster.engine.config.int(Param::ClusterManualFailoverTimeout);
-        let deadline = Instant::now() + Duration::from_millis(timeout_ms.unsigned_abs());
+        let deadline = Instant::now() + cluster.engine.config.cluster_manual_failover_timeout();
         loop {
             let view = cluster.view();
             let node_group = view
@@ -228,7 +226,7 @@ pub fn before_shutdown(cluster: &Arc<Cluster>, time: Duration, patience: Duratio
 
 fn has_no_files(cluster: &Cluster) -> bool {
     let config = &cluster.engine.config;
-    !config.flag(Param::Appendonly) && config.save_points().is_empty()
+    !config.appendonly() && config.save_points().is_empty()
 }
 
 /// Returns `true` on a serving primary whose data would be lost by an exit, while a replica is about to get a copy.

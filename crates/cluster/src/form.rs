@@ -11,14 +11,12 @@ use std::sync::atomic::Ordering;
 
 use holdfast_cluster_state::placement::plan;
 use holdfast_cluster_state::state::{ClusterEntry, Node};
-use holdfast_config::Param;
 
 use crate::Cluster;
 
 /// Forms the cluster if that is still needed and this node is the leader. Called once a second.
 pub fn form(cluster: &Arc<Cluster>) {
-    let count = |param| usize::try_from(cluster.engine.config.int(param)).unwrap_or(0);
-    let primaries = count(Param::ClusterInitialPrimaries);
+    let primaries = cluster.engine.config.cluster_initial_primaries();
     let view = cluster.view();
     let leads = || cluster.plane().group().leader == Some(view.me);
     let has_been_formed =
@@ -27,7 +25,7 @@ pub fn form(cluster: &Arc<Cluster>) {
         return;
     }
     let is_present = |node: &Node| cluster.is_present(&view, node);
-    let replicas = count(Param::ClusterReplicasPerPrimary);
+    let replicas = cluster.engine.config.cluster_replicas_per_primary();
     let Some(node_groups) = plan(&view.state, primaries, replicas, is_present) else {
         return;
     };
@@ -50,8 +48,8 @@ pub fn form(cluster: &Arc<Cluster>) {
 /// Logs a startup warning if cluster formation is misconfigured.
 pub fn warn(cluster: &Cluster) {
     let config = &cluster.engine.config;
-    let seeds = !config.text(Param::ClusterSeeds).is_empty();
-    if config.int(Param::ClusterInitialPrimaries) > 1 && !seeds {
+    let seeds = !config.cluster_seeds().is_empty();
+    if config.cluster_initial_primaries() > 1 && !seeds {
         tracing::warn!(
             "cluster-initial-primaries needs other nodes, but no cluster-seeds are set to discover them"
         );

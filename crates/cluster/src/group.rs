@@ -20,7 +20,6 @@ use holdfast_cluster_state::state::{
     Applied, ClusterEntry, Endpoint, FailoverProfile, NodeGroup, View, ViewCell,
 };
 use holdfast_cluster_state::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
@@ -66,7 +65,7 @@ impl RaftControlPlane {
         let bus_port = config
             .cluster_bus_port()
             .ok_or("there is no port for the cluster bus: set cluster-port")?;
-        let feature_level = match config.int(Param::ClusterFeatureLevel) as u32 {
+        let feature_level = match config.cluster_feature_level() {
             0 => NEWEST_FEATURE_LEVEL,
             level => level.min(NEWEST_FEATURE_LEVEL),
         };
@@ -161,7 +160,7 @@ fn contact_ms(handle: &ClusterHandle) -> Option<i64> {
 
 /// Returns the TLS settings of the cluster bus. The caller must add the access rules.
 pub(crate) fn security(engine: &Arc<Engine>) -> Result<Security, String> {
-    if engine.config.flag(Param::TlsCluster) {
+    if engine.config.tls_cluster() {
         return Ok(Security::new(Arc::new(CurrentCertificates(Arc::downgrade(
             engine,
         )))));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::election::DataSource;
 use holdfast_cluster_state::state::{ClusterEntry, DataPosition, FailoverProfile, NodeGroup};
-use holdfast_config::{Param, ReplicationAcks};
+use holdfast_config::ReplicationAcks;
 use holdfast_persistence::saving;
 use holdfast_replication_log::ReplId;
 use parking_lot::Mutex;
@@ -122,11 +122,11 @@ pub(crate) fn leaves_promotion_to_others(cluster: &Cluster, group: &NodeGroup) -
 pub(crate) fn profile(cluster: &Cluster) -> FailoverProfile {
     let config = &cluster.engine.config;
     FailoverProfile {
-        has_aof: config.flag(Param::Appendonly),
+        has_aof: config.appendonly(),
         is_asynchronous: config.replication_acks() == ReplicationAcks::None,
-        needs_replica: config.int(Param::MinInSyncReplicas) > 0,
-        declines_promotion: config.flag(Param::ClusterReplicaNoFailover)
-            || config.int(Param::ReplicaPriority) == 0
+        needs_replica: config.min_in_sync_replicas() > 0,
+        declines_promotion: config.cluster_replica_no_failover()
+            || config.replica_priority() == 0
             || cluster.engine.shutdown_elapsed().is_some(),
         wait_ms: config.cluster_primary_wait_ms(),
     }

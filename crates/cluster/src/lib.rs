@@ -49,7 +49,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{NodeId, SlotSet};
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_engine::routing::plane::ControlPlane;
@@ -202,8 +202,8 @@ impl Cluster {
                 (node_group.primary, since)
             })
             .collect();
-        let time_limit = config.int(Param::ClusterNodeTimeout);
-        let has_dead_owner = dead.values().any(|since| now_ms - since >= time_limit);
+        let timeout_ms = config.cluster_node_timeout_ms();
+        let has_dead_owner = dead.values().any(|since| now_ms.abs_diff(*since) >= timeout_ms);
         self.routing.set_dead_owner(has_dead_owner);
         self.log_state_change(config, &view);
     }

@@ -13,7 +13,6 @@ use holdfast_cluster_state::election::DataPlaneReport;
 use holdfast_cluster_state::state::{Route, View};
 use holdfast_cluster_state::{SLOTS, SlotSet};
 use holdfast_commands::args::Args;
-use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::execute::{self, Caller};
@@ -107,7 +106,7 @@ fn update_role(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
     let Some(shard) = view.my_node_group() else {
         return;
     };
-    let by_tls = cluster.engine.config.flag(Param::TlsReplication);
+    let by_tls = cluster.engine.config.tls_replication();
     let primary = view
         .state
         .nodes
@@ -264,11 +263,7 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
 
 /// Passes the memory limit and the longest failover time to the control plane. Called once a second.
 pub fn set_limits(cluster: &Arc<Cluster>) {
-    let node_timeout_ms = cluster
-        .engine
-        .config
-        .int(Param::ClusterNodeTimeout)
-        .unsigned_abs();
+    let node_timeout_ms = cluster.engine.config.cluster_node_timeout_ms();
     cluster
         .plane()
         .set_limits(cluster.engine.memory_limit(), node_timeout_ms);
@@ -299,9 +294,9 @@ pub fn priority(cluster: &Cluster) -> u32 {
     // restart.
     let lacks_files = cluster.replication.acks_after_aof_write() && cluster.persistence.aof.is_outdated();
     let lacks_data = lacks_files || cluster.replication.lacks_valid_data();
-    match lacks_data || cluster.engine.config.flag(Param::ClusterReplicaNoFailover) {
+    match lacks_data || cluster.engine.config.cluster_replica_no_failover() {
         true => 0,
-        false => u32::try_from(cluster.engine.config.int(Param::ReplicaPriority)).unwrap_or(0),
+        false => cluster.engine.config.replica_priority(),
     }
 }
 

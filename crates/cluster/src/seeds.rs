@@ -1,14 +1,14 @@
 //! Parses the directive `cluster-seeds`.
 
 use holdfast_cluster_state::BusAddress;
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 
 /// Parses `cluster-seeds`.
 ///
 /// # Errors
 /// Returns a message for the operator.
 pub fn seeds(config: &Config) -> Result<Vec<BusAddress>, String> {
-    let text = String::from_utf8_lossy(&config.text(Param::ClusterSeeds)).into_owned();
+    let text = config.cluster_seeds();
     text.split([',', ' '])
         .filter(|word| !word.is_empty())
         .map(|word| {

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use holdfast_cluster_consensus::engine::can_hand_over_seat;
 use holdfast_cluster_state::placement::{could_spread, single_points_of_failure, swaps};
 use holdfast_cluster_state::state::{Node, View};
-use holdfast_config::Param;
 use holdfast_engine::routing::{endpoint, failover_time};
 
 use crate::Cluster;
@@ -39,8 +38,8 @@ pub fn announce(cluster: &Arc<Cluster>) {
 /// costs a Raft entry, so the answer is `false` in a cluster that no move could improve.
 fn is_movable(cluster: &Cluster) -> bool {
     let (engine, view) = (&cluster.engine, cluster.view());
-    engine.config.flag(Param::ClusterAllowReplicaMigration)
-        && !engine.config.flag(Param::ClusterReplicaNoFailover)
+    engine.config.cluster_allow_replica_migration()
+        && !engine.config.cluster_replica_no_failover()
         && !view.is_primary()
         && !engine.is_loading()
         && could_spread(&view.state)

@@ -7,7 +7,6 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::failover_time;
@@ -49,7 +48,7 @@ pub fn check(cluster: &Cluster, slowest_batch: Duration) {
     let engine = &cluster.engine;
     let limit = failover_time(&engine.config) * STALL_FAILOVER_TIMES;
     // One slow command delays only the clients of its keys, so it gets more time.
-    let command_limit = Duration::from_millis(engine.config.int(Param::ClusterNodeTimeout).unsigned_abs());
+    let command_limit = engine.config.cluster_node_timeout();
     let mut detector = cluster.stall.lock();
     let reason = if detector.aof_progress.is_stuck_for(engine, limit) {
         Some("the append-only file takes no writes")

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_state::NodeId;
-use holdfast_config::Param;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
@@ -41,7 +40,7 @@ pub fn start(
             10_000
         ));
     }
-    let name = String::from_utf8_lossy(&engine.config.text(Param::ClusterConfigFile)).into_owned();
+    let name = engine.config.cluster_config_file();
     // Make the path absolute. The file is reopened after a disk error, and CONFIG SET dir may have changed the working
     // directory by then.
     let path = std::path::absolute(&name)

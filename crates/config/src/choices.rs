@@ -5,6 +5,15 @@
 
 use super::row::Choice;
 
+/// An enum with one variant per keyword.
+pub trait Keyword {
+    /// The keywords and their codes, in the order used in error messages.
+    const CHOICES: &'static [Choice];
+
+    /// Returns the variant whose discriminant is `code`, or the first variant if there is none.
+    fn from_code(code: i64) -> Self;
+}
+
 macro_rules! choices {
     ($($(#[$meta:meta])* $name:ident { $($variant:ident = $word:literal),+ $(,)? })+) => { $(
         $(#[$meta])*
@@ -12,18 +21,17 @@ macro_rules! choices {
         #[allow(missing_docs)] // each variant is described by its keyword
         pub enum $name { $($variant),+ }
 
-        impl $name {
-            /// All variants, in the order used in error messages.
-            pub const ALL: &'static [$name] = &[$($name::$variant),+];
-            /// The keywords and their codes.
-            pub const CHOICES: &'static [Choice] =
-                &[$(Choice { name: $word, code: $name::$variant as i64 }),+];
+        impl Keyword for $name {
+            const CHOICES: &'static [Choice] = &[$(Choice { name: $word, code: $name::$variant as i64 }),+];
 
-            /// Returns the variant for `code`, or the first variant if the code is unknown.
-            pub fn from_code(code: i64) -> Self {
-                usize::try_from(code).ok().and_then(|i| Self::ALL.get(i)).copied().unwrap_or(Self::ALL[0])
+            #[inline]
+            fn from_code(code: i64) -> Self {
+                const ALL: &[$name] = &[$($name::$variant),+];
+                usize::try_from(code).ok().and_then(|i| ALL.get(i)).copied().unwrap_or(ALL[0])
             }
+        }
 
+        impl $name {
             /// Returns the keyword used in the configuration file.
             pub fn word(self) -> &'static str {
                 match self { $($name::$variant => $word),+ }
@@ -56,6 +64,8 @@ choices! {
         AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
         Noeviction = "noeviction",
     }
+    /// How `oom-score-adj-values` changes the score for the kernel's OOM killer.
+    OomScoreAdj { No = "no", Relative = "relative", Absolute = "absolute" }
     /// The action to take when a command from the primary or the AOF fails.
     PropagationErrors { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
     /// Which replicas must acknowledge a write before a cluster primary replies.
@@ -100,13 +110,11 @@ const fn choice(name: &'static str, code: i64) -> Choice {
 
 /// Values of `oom-score-adj`. `yes` is an alias for `relative`.
 pub const OOM_SCORE_ADJ: &[Choice] = &[
-    choice("no", 0),
-    choice("yes", 1),
-    choice("relative", 1),
-    choice("absolute", OOM_SCORE_ABSOLUTE),
+    choice("no", OomScoreAdj::No as i64),
+    choice("yes", OomScoreAdj::Relative as i64),
+    choice("relative", OomScoreAdj::Relative as i64),
+    choice("absolute", OomScoreAdj::Absolute as i64),
 ];
-/// The number that is stored when `oom-score-adj` is set to `absolute`.
-pub const OOM_SCORE_ABSOLUTE: i64 = 2;
 
 /// Values of `cluster-config-save-behavior`.
 pub const CLUSTER_SAVE_BEHAVIOR: &[Choice] = &[choice("sync", 0), choice("best-effort", 1)];

@@ -1,7 +1,6 @@
 //! Tests for parsing files and the command line: valid input, invalid input and error messages.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -43,7 +42,7 @@ fn lines_comments_and_quotes() {
     let config = read(text.as_bytes()).unwrap();
     assert_eq!((config.port(), config.int(Param::Maxmemory)), (7312, 10));
     assert_eq!(&*config.text(Param::Masterauth), b"a b");
-    assert_eq!(config.path(Param::Dbfilename), Some("xy".into()));
+    assert_eq!(config.dbfilename(), "xy");
 }
 
 #[test]
@@ -387,10 +386,7 @@ fn hostile_files() {
     );
     let config = read(b"masterauth \xff\xfe\ndbfilename \xff").unwrap();
     assert_eq!(&*config.text(Param::Masterauth), b"\xff\xfe");
-    assert_eq!(
-        config.path(Param::Dbfilename),
-        Some(OsString::from_vec(vec![0xff]).into())
-    );
+    assert_eq!(&*config.text(Param::Dbfilename), b"\xff");
     assert_eq!(
         fault(read(b"\xff\xfe 1")).2,
         "Bad directive or wrong number of arguments"

@@ -3,6 +3,7 @@
 //! ```text
 //! params.rs   the rows                     value.rs, composite.rs, rules.rs   arguments <-> values
 //! file.rs     redis.conf -> Settings       command_line.rs                    arguments -> Invocation
+//! kinds.rs    values -> Rust types         access.rs                          values that need more than a row
 //! lib.rs      Settings -> Config           rewrite.rs, sample.rs              values -> text
 //! ```
 //!
@@ -19,6 +20,7 @@ mod command_line;
 mod composite;
 mod environment;
 mod file;
+mod kinds;
 mod params;
 mod rewrite;
 mod row;
@@ -45,10 +47,10 @@ use holdfast_storage::glob;
 use parking_lot::{Mutex, RwLock};
 
 pub use choices::{
-    AclPubsubDefault, Appendfsync, ClusterVoting, DisklessLoad, EndpointType, Guard, LogFormat, LogLevel,
-    LogTimestampFormat, MaxmemoryPolicy, OOM_SCORE_ABSOLUTE, PropagationErrors, RdbDialect, ReplicationAcks,
-    SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE, SHUTDOWN_SAVE, Sanitize,
-    SearchOnTimeout, Supervised, SyslogFacility, TlsAuthClients, TlsUserField,
+    AclPubsubDefault, Appendfsync, ClusterVoting, DisklessLoad, EndpointType, Guard, Keyword, LogFormat,
+    LogLevel, LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrors, RdbDialect,
+    ReplicationAcks, SHUTDOWN_FAILOVER, SHUTDOWN_FORCE, SHUTDOWN_NOSAVE, SHUTDOWN_NOW, SHUTDOWN_SAFE,
+    SHUTDOWN_SAVE, Sanitize, SearchOnTimeout, Supervised, SyslogFacility, TlsAuthClients, TlsUserField,
 };
 pub use command_line::{Invocation, help_text, parse_command_line};
 pub use composite::{OutputClass, OutputLimit, SavePoint, events};
@@ -129,23 +131,15 @@ impl Config {
         config
     }
 
-    /// Returns the value of a directive that is a number, a boolean (0 or 1), a choice (its code) or a set of flags.
-    /// Returns 0 for a text directive.
-    ///
-    /// Memory sizes are in bytes. A `maxmemory-clients` percentage is negative.
+    /// Returns the stored form of a number, a boolean, a choice or a set of flags. Other crates use the typed methods
+    /// that the table generates.
     #[inline]
-    pub fn int(&self, param: Param) -> i64 {
+    fn int(&self, param: Param) -> i64 {
         self.ints[param as usize].load(Ordering::Relaxed)
     }
 
-    /// Returns `true` if a boolean directive is `yes`.
-    #[inline]
-    pub fn flag(&self, param: Param) -> bool {
-        self.int(param) != 0
-    }
-
-    /// Returns the value of a text directive, or empty text for a numeric one.
-    pub fn text(&self, param: Param) -> Arc<[u8]> {
+    /// Returns the stored form of any other value.
+    fn text(&self, param: Param) -> Arc<[u8]> {
         self.texts[param as usize].read().clone()
     }
 
@@ -163,15 +157,6 @@ impl Config {
     /// Returns the absolute path of the file the server was started with.
     pub fn file(&self) -> Option<&std::path::Path> {
         self.file.as_deref()
-    }
-
-    /// Iterates over the configuration lines for `param`, in order, and yields each line's arguments. Used for
-    /// repeatable directives that CONFIG SET cannot change, such as `rename-command` and `user`.
-    pub fn lines(&self, param: Param) -> impl Iterator<Item = &[Vec<u8>]> {
-        self.lines
-            .iter()
-            .filter(move |(of, _)| *of == param)
-            .map(|(_, words)| words.as_slice())
     }
 
     /// Returns the ignored directives that are set to a non-default value, as (name, reason for ignoring) pairs. The

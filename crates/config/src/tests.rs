@@ -171,7 +171,7 @@ fn protected_rows_follow_the_guard() {
         config.set(&[(b"dbfilename", b"x.rdb")], true),
         Ok(vec![Param::Dbfilename])
     );
-    assert_eq!(config.path(Param::Dbfilename), Some("x.rdb".into()));
+    assert_eq!(config.dbfilename(), "x.rdb");
 }
 
 /// Test cases from redis-server 7.0.15: name, value, and the resulting CONFIG GET output or error.

@@ -9,7 +9,7 @@ mod permit;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_acl::{Account, AclLog, Catalog, Defaults, RuleError, User, Users, join_selectors};
-use holdfast_config::{AclPubsubDefault, Config, Param};
+use holdfast_config::{AclPubsubDefault, Config};
 use parking_lot::Mutex;
 
 use crate::registry::Registry;
@@ -80,7 +80,7 @@ impl Acl {
 
     /// Sets the default user's password from `requirepass`.
     pub fn apply_requirepass(&self, config: &Config) {
-        let password = config.text(Param::Requirepass);
+        let password = config.requirepass();
         if !password.is_empty() || !self.users.default_is_open() {
             self.users.set_default_password(&password, &defaults(config));
         }

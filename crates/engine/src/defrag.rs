@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use holdfast_storage::defrag::{DefragCounts, DefragPass};
 use holdfast_storage::keyspace::Keyspace;
 
@@ -82,7 +82,7 @@ impl DefragJob {
     /// Does one step of defragmentation: starts, continues or ends a pass over the keyspace. `pause` is how long the
     /// caller sleeps between two calls.
     pub fn tick(&mut self, keyspace: &Keyspace, config: &Config, stats: &DefragStats, pause: Duration) {
-        if !config.flag(Param::Activedefrag) {
+        if !config.activedefrag() {
             return self.stop(stats, None);
         }
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
@@ -120,17 +120,15 @@ impl DefragJob {
 impl RunningPass {
     fn work(&mut self, keyspace: &Keyspace, config: &Config, stats: &DefragStats, pause: Duration) {
         let thresholds = [
-            Param::ActiveDefragThresholdLower,
-            Param::ActiveDefragThresholdUpper,
-        ]
-        .map(|param| config.int(param));
-        let efforts =
-            [Param::ActiveDefragCycleMin, Param::ActiveDefragCycleMax].map(|param| config.int(param));
+            config.active_defrag_threshold_lower(),
+            config.active_defrag_threshold_upper(),
+        ];
+        let efforts = [config.active_defrag_cycle_min(), config.active_defrag_cycle_max()];
         let percent = cpu_percent(self.peak_percent, thresholds, efforts);
         stats.cpu_percent.store(percent.into(), Relaxed);
         let deadline = Instant::now() + (pause * percent / (100 - percent)).min(MAX_WORK_PER_TICK);
-        let lock_time = Duration::from_micros(config.int(Param::ActiveDefragCycleUs) as u64);
-        let max_allocations = config.int(Param::ActiveDefragMaxScanFields) as u64;
+        let lock_time = config.active_defrag_cycle();
+        let max_allocations = config.active_defrag_max_scan_fields();
         while !self.pass.is_complete(keyspace) && Instant::now() < deadline {
             let unlock_at = deadline.min(Instant::now() + lock_time);
             let counts = self
@@ -156,8 +154,8 @@ fn excess_fragmentation_percent(config: &Config) -> Option<i64> {
     let figures = memory::figures();
     let wasted = figures.active.saturating_sub(figures.allocated);
     let percent = (wasted * 100).checked_div(figures.allocated)? as i64;
-    let is_excessive = wasted >= config.int(Param::ActiveDefragIgnoreBytes) as u64
-        && percent >= config.int(Param::ActiveDefragThresholdLower);
+    let is_excessive =
+        wasted >= config.active_defrag_ignore_bytes() && percent >= config.active_defrag_threshold_lower();
     is_excessive.then_some(percent)
 }
 

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use holdfast_base_net::tls::Tls;
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::keyspace::Keyspace;
@@ -147,13 +147,12 @@ impl Engine {
     pub fn new(config: Config, threads: usize) -> (Arc<Self>, Receiver<Vec<Garbage>>) {
         let rows = ThreadRows::new(threads);
         let (reclaim, garbage) = Reclaim::new();
-        let databases = config.int(if config.flag(Param::ClusterEnabled) {
-            Param::ClusterDatabases
-        } else {
-            Param::Databases
-        }) as u32;
+        let databases = match config.cluster_enabled() {
+            true => config.cluster_databases(),
+            false => config.databases(),
+        };
         let log = Arc::new(ReplicationLog::new(UNREAD_LOG_BYTES));
-        if config.flag(Param::ClusterEnabled) {
+        if config.cluster_enabled() {
             // Start the log even though no replica is connected yet. A cluster needs log offsets to decide on failovers
             // and to maintain the in-sync set.
             log.start_recording();

@@ -11,7 +11,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Ctx, Handler, KeyWait, Outcome};
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::{Flags, KeyFlags};
-use holdfast_config::Param;
 use holdfast_replication_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
@@ -455,7 +454,7 @@ pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     let volatile_only = w.settings.policy.volatile_only();
     // Free the value immediately unless lazy eviction is enabled. If the `reclaim` thread freed it later, eviction
     // would continue in the meantime and remove too many keys.
-    let free_now = !w.engine.config.flag(Param::LazyfreeLazyEviction);
+    let free_now = !w.engine.config.lazyfree_lazy_eviction();
     let engine = w.engine_handle();
     remove_one(w, db, key, free_now, |data, key| {
         // Check the role again under the shard lock, where it cannot change. The server may have just become a replica,

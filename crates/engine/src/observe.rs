@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use holdfast_commands::spec::Flags;
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
@@ -80,7 +80,7 @@ impl Observe {
 
     /// Starts timing an event other than a command. Returns `None` if latency monitoring is off.
     pub fn begin_event(&self, config: &Config) -> Option<BeganEvent> {
-        let least_ms = u64::try_from(config.int(Param::LatencyMonitorThreshold)).ok()?;
+        let least_ms = config.latency_monitor_threshold_ms();
         (least_ms > 0).then(|| BeganEvent {
             at: Instant::now(),
             least_ms,
@@ -154,22 +154,22 @@ impl Default for Meter {
 
 impl Meter {
     /// Loads the thresholds for SLOWLOG, COMMANDLOG and LATENCY from the configuration.
-    pub fn configure(&mut self, c: &Config, observe: &Observe) {
-        // A threshold of -1 logs no commands, and 0 logs all commands.
-        let threshold = |param: Param| u64::try_from(c.int(param)).ok();
-        let slow = threshold(Param::SlowlogLogSlowerThan).map(|us| us.saturating_mul(1000));
-        let latency = threshold(Param::LatencyMonitorThreshold).filter(|ms| *ms > 0);
+    pub fn configure(&mut self, config: &Config, observe: &Observe) {
+        let slow = config
+            .slowlog_log_slower_than_us()
+            .map(|us| us.saturating_mul(1000));
+        let latency = Some(config.latency_monitor_threshold_ms()).filter(|ms| *ms > 0);
         let latency = latency.map(|ms| ms.saturating_mul(1_000_000));
-        let bytes = |param| threshold(param).map_or(usize::MAX, |bytes| bytes as usize);
+        let bytes = |threshold: Option<u64>| threshold.map_or(usize::MAX, |bytes| bytes as usize);
         self.notice_ns = slow
             .into_iter()
             .chain(latency)
             .fold(CLOCK_STALE_AFTER_NS, u64::min);
-        self.notice_request = bytes(Param::CommandlogRequestLargerThan);
-        self.notice_reply = bytes(Param::CommandlogReplyLargerThan);
-        self.tracking = c.flag(Param::LatencyTracking);
+        self.notice_request = bytes(config.commandlog_request_larger_than());
+        self.notice_reply = bytes(config.commandlog_reply_larger_than());
+        self.tracking = config.latency_tracking();
 
-        self.slots = c.flag(Param::ClusterSlotStatsEnabled);
+        self.slots = config.cluster_slot_stats_enabled();
         self.watched = self.slots || observe.monitors.any() || observe.hot_keys.is_running();
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{MIN_FAILOVER_MS, SLOTS, SlotSet};
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use holdfast_storage::keyspace::Hidden;
 use parking_lot::{Mutex, RwLock};
 
@@ -81,7 +81,7 @@ impl SlotRouting {
 
     /// Returns `true` if the cluster is up as far as this node can tell (cluster_state).
     pub fn is_ok(&self, config: &Config, view: &View) -> bool {
-        self.is_up(config, view) && (self.is_covered() || !config.flag(Param::ClusterRequireFullCoverage))
+        self.is_up(config, view) && (self.is_covered() || !config.cluster_require_full_coverage())
     }
 
     /// Returns `true` if every slot has an owner, and no owner has been dead for `cluster-node-timeout`.
@@ -99,7 +99,7 @@ impl SlotRouting {
         if view.is_primary() {
             return self.plane.is_lease_valid();
         }
-        self.plane.silent_ms() <= config.int(Param::ClusterNodeTimeout) as u64
+        self.plane.silent_ms() <= config.cluster_node_timeout_ms()
     }
 
     /// Returns the current routing rules.
@@ -109,8 +109,8 @@ impl SlotRouting {
         RoutingRules {
             down,
             wait: self.note_lease(config, view, down),
-            reads_when_down: config.flag(Param::ClusterAllowReadsWhenDown),
-            pubsub_when_down: config.flag(Param::ClusterAllowPubsubshardWhenDown),
+            reads_when_down: config.cluster_allow_reads_when_down(),
+            pubsub_when_down: config.cluster_allow_pubsubshard_when_down(),
             endpoint: endpoint::preferred(config),
         }
     }
@@ -200,11 +200,12 @@ impl SlotRouting {
 
 /// Returns the configured time from a primary's failure until its slots are writable again.
 pub fn failover_time(config: &Config) -> Duration {
-    let wanted = config.int(Param::ClusterFailoverTime);
+    let wanted = config.cluster_failover_time();
     // Administrators of Redis expect a lower `cluster-node-timeout` to make failovers faster, so use that
     // directive as an upper limit.
-    let ms = wanted.min(config.int(Param::ClusterNodeTimeout)) as u64;
-    Duration::from_millis(ms.max(MIN_FAILOVER_MS))
+    wanted
+        .min(config.cluster_node_timeout())
+        .max(Duration::from_millis(MIN_FAILOVER_MS))
 }
 
 /// A message for the subscribers on other nodes.

@@ -30,7 +30,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use holdfast_config::{Appendfsync, Param};
+use holdfast_config::Appendfsync;
 use holdfast_engine::gate;
 use holdfast_engine::throttle::Cause;
 use holdfast_persistence_files::aof::{AofDir, AofDirError};
@@ -398,7 +398,7 @@ impl Aof {
     /// # Errors
     /// Returns an error message for the client.
     pub fn apply_appendonly(&self, persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
-        if !persistence.engine.config.flag(Param::Appendonly) {
+        if !persistence.engine.config.appendonly() {
             self.rewriting.scheduled.store(false, Ordering::Relaxed);
             persistence.snapshots.cancel_rewrite();
             if let Err(error) = self.stop(persistence) {
@@ -556,7 +556,7 @@ impl Aof {
     /// the previous files outdated, clients still expect durability. The server then refuses writes until a new base
     /// file exists.
     fn mark_base_missing(&self, persistence: &Persistence, error: &str) {
-        if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.flag(Param::Appendonly) {
+        if self.needs_new_base.load(Ordering::Acquire) && persistence.engine.config.appendonly() {
             self.report_error(persistence, Some(error));
         }
     }
@@ -592,8 +592,8 @@ impl Aof {
     /// Returns an error if another server holds the directory or its contents are unusable.
     fn open_dir(&self, persistence: &Persistence) -> Result<AofDir, OpenError> {
         let fs: Arc<dyn Fs> = Arc::clone(&persistence.saving.fs);
-        let name = |param| String::from_utf8_lossy(&persistence.engine.config.text(param)).into_owned();
-        let (dirname, filename) = (name(Param::Appenddirname), name(Param::Appendfilename));
+        let config = &persistence.engine.config;
+        let (dirname, filename) = (config.appenddirname(), config.appendfilename());
         // Resolve `dir` once, here. If the setting changes later, the AOF stays in this directory.
         let parent = persistence.engine.config.dir();
         let mut lock = self.lock.lock();

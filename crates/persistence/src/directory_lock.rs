@@ -7,7 +7,7 @@
 
 use std::fs::File;
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
@@ -31,7 +31,7 @@ impl Neighbours {
                 "Another server is running in {}. If it saves to {} as well, they overwrite each other's \
                  snapshots: give each its own `dir` or `dbfilename`.",
                 dir.display(),
-                String::from_utf8_lossy(&config.text(Param::Dbfilename))
+                config.dbfilename()
             ),
             Err(_) => {}
         }

@@ -13,9 +13,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use holdfast_config::Param;
 use holdfast_engine::memory;
 use holdfast_engine::throttle::Throttle;
 use holdfast_storage::snapshot::{Pressure, PressureWatcher, SnapshotCut};
@@ -84,8 +83,7 @@ impl Images {
     fn follow_disk(&self, persistence: &Persistence) {
         let to_disk = [Purpose::Save, Purpose::BackgroundSave, Purpose::Rewrite];
         let engine = &persistence.engine;
-        if persistence.snapshots.running_for(&to_disk).is_none()
-            || engine.config.int(Param::SnapshotBufferLimit) != 0
+        if persistence.snapshots.running_for(&to_disk).is_none() || engine.config.snapshot_buffer_limit() != 0
         {
             return;
         }
@@ -127,7 +125,7 @@ impl Images {
 
 /// Returns the memory limit for old values kept for a snapshot (`snapshot-buffer-limit`), in bytes.
 pub fn limit(persistence: &Persistence) -> u64 {
-    match persistence.engine.config.int(Param::SnapshotBufferLimit) as u64 {
+    match persistence.engine.config.snapshot_buffer_limit() {
         0 => DEFAULT_BASE_BYTES + memory::used() / USED_MEMORY_DIVISOR,
         bytes => bytes,
     }
@@ -137,9 +135,9 @@ pub fn limit(persistence: &Persistence) -> u64 {
 pub fn cron(persistence: &Persistence) {
     let images = &persistence.snapshots.images;
     images.follow_disk(persistence);
-    let timeout_ms = persistence.engine.config.int(Param::SnapshotHoldTimeout) as u64;
+    let timeout = persistence.engine.config.snapshot_hold_timeout();
     let since = *images.full_since.lock();
-    let (Some(since), true) = (since, timeout_ms > 0) else {
+    let (Some(since), false) = (since, timeout.is_zero()) else {
         return;
     };
     let paced = [Purpose::FullSync, Purpose::SlotMigration];
@@ -148,7 +146,7 @@ pub fn cron(persistence: &Persistence) {
         // snapshot. If the receiver stops reading completely, it is disconnected.
         return;
     }
-    if since.elapsed() < Duration::from_millis(timeout_ms) {
+    if since.elapsed() < timeout {
         return;
     }
     let Some(cut) = images.current.lock().clone() else {

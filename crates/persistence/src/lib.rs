@@ -21,7 +21,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::session::ServerCommands;
@@ -110,9 +109,7 @@ impl Persistence {
             aof: Aof::default(),
             loading: Loading::default(),
         });
-        persistence
-            .loading
-            .set_key_delay(engine.config.int(Param::KeyLoadDelay));
+        persistence.loading.set_key_delay(engine.config.key_load_delay());
         engine.listeners.add(&persistence);
         persistence
     }
@@ -121,7 +118,7 @@ impl Persistence {
     /// `maxmemory`, and leaves a quarter of the process's limit for memory that `used_memory` does not count.
     pub fn memory_for_copies(&self) -> u64 {
         let of_process = holdfast_engine::memory::process_limit() / 4 * 3;
-        match self.engine.config.int(Param::Maxmemory) as u64 {
+        match self.engine.config.maxmemory() {
             0 => of_process,
             maxmemory => maxmemory.min(of_process),
         }

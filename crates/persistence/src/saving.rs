@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
 
-use holdfast_config::Param;
 use holdfast_engine::crash::{self, PanicPhase};
 use holdfast_persistence_files::encryption::EncryptedFs;
 use holdfast_persistence_files::fs::Fs;
@@ -124,7 +123,7 @@ pub fn changes(persistence: &Persistence) -> u64 {
 /// Returns the absolute path of the RDB file. Because the path is absolute, CONFIG SET dir does not affect a save that
 /// is already running.
 pub fn path(persistence: &Persistence) -> PathBuf {
-    let name = String::from_utf8_lossy(&persistence.engine.config.text(Param::Dbfilename)).into_owned();
+    let name = persistence.engine.config.dbfilename();
     // Ignore the error if the working directory was deleted. The caller gets an error later, when it uses the path.
     persistence.saving.fs.working_dir().unwrap_or_default().join(name)
 }

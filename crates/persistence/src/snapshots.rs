@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use holdfast_config::Param;
 use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
 use holdfast_persistence_files::rdb::Watcher;
@@ -294,7 +293,7 @@ pub fn begin_file(
     let clocks = Clocks {
         now_ms: persistence.engine.steady_ms(),
         lfu: policy.is_lfu(),
-        lfu_decay_minutes: persistence.engine.config.int(Param::LfuDecayTime) as u32,
+        lfu_decay_minutes: persistence.engine.config.lfu_decay_minutes(),
         lru: matches!(policy, EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru),
     };
     let config = &persistence.engine.config;
@@ -303,12 +302,7 @@ pub fn begin_file(
     if format.dialect() != dialect {
         tracing::warn!("Ignoring 'rdb-dialect valkey' to keep all data: the snapshot uses {format}");
     }
-    let mut file = FileWriter::new(
-        config.flag(Param::Rdbcompression),
-        config.flag(Param::Rdbchecksum),
-        format,
-        clocks,
-    );
+    let mut file = FileWriter::new(config.rdbcompression(), config.rdbchecksum(), format, clocks);
     file.aux("redis-ver", REDIS_VERSION.as_bytes());
     file.aux("redis-bits", usize::BITS.to_string().as_bytes());
     file.aux(
@@ -383,7 +377,7 @@ impl Watcher for Progress<'_> {
 
     /// Returns the delay per key from `rdb-key-save-delay`. A value of `-n` means one microsecond per `n` keys.
     fn delay(&self) -> Duration {
-        match self.0.engine.config.int(Param::RdbKeySaveDelay) {
+        match self.0.engine.config.rdb_key_save_delay() {
             us @ 0.. => Duration::from_micros(us as u64),
             keys => Duration::from_nanos(1000 / keys.unsigned_abs().max(1)),
         }
@@ -392,10 +386,10 @@ impl Watcher for Progress<'_> {
     /// Returns `aof-rewrite-incremental-fsync` for a rewrite, and `rdb-save-incremental-fsync` otherwise.
     fn incremental_fsync(&self) -> bool {
         let rewrites = self.0.snapshots.running_for(&[Purpose::Rewrite]).is_some();
-        self.0.engine.config.flag(match rewrites {
-            true => Param::AofRewriteIncrementalFsync,
-            false => Param::RdbSaveIncrementalFsync,
-        })
+        match rewrites {
+            true => self.0.engine.config.aof_rewrite_incremental_fsync(),
+            false => self.0.engine.config.rdb_save_incremental_fsync(),
+        }
     }
 }
 

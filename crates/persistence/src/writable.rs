@@ -2,7 +2,7 @@
 //!
 //! Must not know: the files' contents.
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, Uid, faccessat};
@@ -27,7 +27,7 @@ pub fn check(config: &Config) -> Result<(), String> {
         error.desc(),
         Uid::effective()
     );
-    if config.flag(Param::StopWritesOnBgsaveError) {
+    if config.stop_writes_on_bgsave_error() {
         return Err(message);
     }
     tracing::warn!("{message}");

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use holdfast_cluster_state::NodeId;
-use holdfast_config::Param;
 use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
 use holdfast_engine::client::flag;
@@ -137,7 +136,7 @@ impl Primary {
         replication
             .engine
             .log
-            .resize(replication.engine.config.int(Param::ReplBacklogSize) as usize);
+            .resize(replication.engine.config.repl_backlog_size());
     }
 
     /// Applies a change to `repl-backlog-size`.
@@ -327,8 +326,8 @@ impl Primary {
     /// the server starts refusing writes.
     pub fn refresh_good(&self, replication: &Replication) {
         let (least, max_lag_s) = (
-            replication.engine.config.int(Param::MinReplicasToWrite),
-            replication.engine.config.int(Param::MinReplicasMaxLag),
+            replication.engine.config.min_replicas_to_write(),
+            replication.engine.config.min_replicas_max_lag_s(),
         );
         if least == 0 || max_lag_s == 0 {
             replication.engine.set_too_few_replicas(false);
@@ -344,7 +343,7 @@ impl Primary {
         self.good.store(good as u64, Ordering::Relaxed);
         replication
             .engine
-            .set_too_few_replicas(!replication.engine.role.is_replica() && (good as i64) < least);
+            .set_too_few_replicas(!replication.engine.role.is_replica() && good < least);
     }
 
     /// Resets the counters for CONFIG RESETSTAT.
@@ -395,7 +394,7 @@ pub fn log_lagging_replicas(replication: &Replication, offset: u64) {
 
 /// Returns `true` if shutdown must wait for replicas (`shutdown-timeout`).
 pub fn has_lagging_replicas(replication: &Replication) -> bool {
-    replication.engine.config.int(Param::ShutdownTimeout) > 0
+    !replication.engine.config.shutdown_timeout().is_zero()
         && behind(replication, replication.engine.log.end_offset()) > 0
 }
 

@@ -72,7 +72,7 @@ pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex
         } else {
             LARGE_SCAN_TIME
         };
-    let maxmemory = engine.config.int(holdfast_config::Param::Maxmemory) as u64;
+    let maxmemory = engine.config.maxmemory();
     for partition in 0..index.build.cursors.len() {
         while Instant::now() < end
             && !is_memory_full(engine, maxmemory)

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{cluster_wide, convert, form, react, spread};
-use holdfast_config::Param;
 use holdfast_engine::client::{ClientClass, flag};
 use holdfast_engine::crash::{self, PanicPhase};
 use holdfast_engine::defrag::DefragJob;
@@ -30,7 +29,7 @@ const JOBS: &[(&str, u32, Job)] = &[
     ("evict", 1, evict),
     ("defrag", 1, defragment),
     ("background-purge", 0, |_, w| {
-        memory::set_background_purge(w.engine.config.flag(Param::JemallocBgThread))
+        memory::set_background_purge(w.engine.config.jemalloc_bg_thread())
     }),
     ("clients", 0, clients),
     ("blocked-clients", 1, |_, w| blocking::cron(w)),
@@ -142,7 +141,7 @@ pub fn run(server: &Arc<Server>, row: usize) {
     let mut tick = 0u32;
     runtime.block_on(async {
         loop {
-            let hz = server.engine.config.int(Param::Hz).clamp(1, 500) as u32;
+            let hz = server.engine.config.hz().clamp(1, 500);
             let pause = period(&server.engine);
             tokio::select! {
                 () = server.engine.shutdown.cancelled() => return,
@@ -197,7 +196,7 @@ fn active_expire(cron: &mut Cron, w: &mut Worker) {
 /// expired keys are skipped cheaply. Returns `false` if time ran out before all shards were scanned.
 fn remove_expired(cron: &mut Cron, w: &mut Worker, began: Instant) -> bool {
     let engine = Arc::clone(&w.engine);
-    let effort = engine.config.int(Param::ActiveExpireEffort).clamp(1, 10) as u32;
+    let effort = engine.config.active_expire_effort();
     let budget = cron.expire_pace.budget(period(&engine), effort * 25);
     let shards = engine.keyspace.shard_count();
     for _ in 0..shards {
@@ -286,7 +285,7 @@ impl TimeBudget {
 
 /// Returns the duration of one `hz` tick.
 fn period(engine: &Engine) -> Duration {
-    let hz = engine.config.int(Param::Hz).clamp(1, 500) as u32;
+    let hz = engine.config.hz().clamp(1, 500);
     Duration::from_secs(1) / hz
 }
 
@@ -324,7 +323,7 @@ fn defragment(cron: &mut Cron, w: &mut Worker) {
 /// Disconnects clients that have been idle for `timeout`, or whose output has been over its soft limit for too long.
 fn clients(_: &mut Cron, w: &mut Worker) {
     let engine = &w.engine;
-    let timeout_ms = engine.config.int(Param::Timeout) * 1000;
+    let timeout_ms = engine.config.idle_timeout_s() * 1000;
     let mut output = 0;
     for client in engine.clients.all() {
         output += client.output.load(Ordering::Relaxed);

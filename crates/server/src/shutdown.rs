@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::failover;
-use holdfast_config::Param;
 use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_persistence::aof::AofState;
@@ -198,7 +197,7 @@ fn serves_slots(server: &Server) -> bool {
 fn timeout(server: &Server) -> Duration {
     // Limit the timeout so that computing the deadline cannot overflow. The limit is too large to matter in practice.
     let far = Duration::from_secs(u64::from(u32::MAX));
-    Duration::from_secs(server.engine.config.int(Param::ShutdownTimeout).unsigned_abs()).min(far)
+    server.engine.config.shutdown_timeout().min(far)
 }
 
 /// Pauses writes, then waits for all replicas to catch up, for at most `shutdown-timeout`. Returns `false` if SHUTDOWN
@@ -271,8 +270,7 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
         return Err("the append only file cannot be written".into());
     }
     let wanted = save_asked.unwrap_or_else(|| !server.engine.config.save_points().is_empty());
-    let is_unwritten =
-        server.engine.config.flag(Param::Appendonly) && server.persistence.aof.state() == AofState::Off;
+    let is_unwritten = server.engine.config.appendonly() && server.persistence.aof.state() == AofState::Off;
     if is_unwritten
         && !wanted
         && save_asked.is_none()

@@ -44,16 +44,16 @@ pub enum ExitReason {
 /// Returns an error if startup fails because a directory, file or address is unavailable. The caller should print the
 /// message, because the operator may not check the log file.
 pub fn run(config: Config) -> anyhow::Result<ExitReason> {
-    let dir = text(&config, Param::Dir);
-    std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{dir}'"))?;
+    let dir = config.dir();
+    std::env::set_current_dir(&dir).with_context(|| format!("Can't chdir to '{}'", dir.display()))?;
     // Do not daemonize under a service manager, because the manager would lose track of the forked process.
-    if config.flag(Param::Daemonize) && Supervisor::detect(&config) == Supervisor::None {
+    if config.daemonize() && Supervisor::detect(&config) == Supervisor::None {
         // Only the detached process returns. It keeps the working directory and closes the standard streams.
         fork::daemon(true, false).context("can't run in the background")?;
     }
-    let logfile = text(&config, Param::Logfile);
-    let level = LogLevel::from_code(config.int(Param::Loglevel));
-    logging::start(&config).with_context(|| format!("Can't open the log file {logfile}"))?;
+    let logfile = config.logfile().unwrap_or_default();
+    let level = config.loglevel();
+    logging::start(&config).with_context(|| format!("Can't open the log file {}", logfile.display()))?;
     holdfast_base_os::command_line::hide_secrets();
     panic_report::install();
     banner(&config);
@@ -61,7 +61,7 @@ pub fn run(config: Config) -> anyhow::Result<ExitReason> {
         Ok(()) => Ok(ExitReason::Asked),
         Err(error) => {
             tracing::error!("{}. Exiting.", format!("{error:#}").trim_end_matches('.'));
-            if logfile.is_empty() && level != LogLevel::Nothing {
+            if logfile.as_os_str().is_empty() && level != LogLevel::Nothing {
                 Ok(ExitReason::Failed)
             } else {
                 Err(error)
@@ -75,9 +75,9 @@ fn serve(config: Config) -> anyhow::Result<()> {
     holdfast_persistence::writable::check(&config).map_err(anyhow::Error::msg)?;
     raise_file_limit(&config);
     holdfast_base_threads::control::start().context("Cannot start the control runtime")?;
-    Registry::get().rename(config.lines(Param::RenameCommand))?;
+    Registry::get().rename(config.rename_command_lines())?;
     let pidfile = pidfile(&config);
-    let threads = config.int(Param::IoThreads).max(1) as usize;
+    let threads = config.io_threads();
     let (server, garbage) = Server::new(config, threads, DiskOptions::default());
     panic_report::watch(&server)?;
     server.supervisor.starting(&server.engine.config);
@@ -94,12 +94,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
         .tls
         .configure(&server.engine.config)
         .map_err(|error| anyhow::anyhow!("Failed to configure TLS: {error}"))?;
-    let no_port = || {
-        format!(
-            "Failed listening on port {} (tcp)",
-            server.engine.config.int(Param::Port)
-        )
-    };
+    let no_port = || format!("Failed listening on port {} (tcp)", server.engine.config.port());
     let tcp = bind::bind_tcp(&server.engine.config).with_context(no_port)?;
     let unix = bind::bind_unix(&server.engine.config).context("Failed listening on the unix socket")?;
     if tcp.is_empty() && unix.is_none() {
@@ -109,7 +104,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     note_port(&server);
     // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
     // leave those files untouched.
-    if server.engine.config.flag(Param::ClusterEnabled) {
+    if server.engine.config.cluster_enabled() {
         let cluster = holdfast_cluster::start(
             &server.replication,
             &server.search,
@@ -160,7 +155,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             tokio::spawn(listener::accept_unix(Arc::clone(&server), l));
             tracing::info!(
                 "The server is now ready to accept connections at {}",
-                text(&server.engine.config, Param::Unixsocket)
+                server.engine.config.unixsocket()
             );
         }
         let mut loading = Some(load(&server)?);
@@ -212,7 +207,7 @@ server.update_oom_score();
         tracing::info!("Removing the pid file.");
         let _best_effort = std::fs::remove_file(path);
     }
-    let socket = text(&server.engine.config, Param::Unixsocket);
+    let socket = server.engine.config.unixsocket();
     if !socket.is_empty() {
         tracing::info!("Removing the unix socket file.");
         let _best_effort = std::fs::remove_file(socket);
@@ -223,9 +218,9 @@ server.update_oom_score();
 
 fn log_ready(config: &Config) {
     let listening = [
-        (config.int(Param::Port) != 0, "tcp"),
-        (config.int(Param::TlsPort) != 0, "tls"),
-        (!config.text(Param::Unixsocket).is_empty(), "unix"),
+        (config.port() != 0, "tcp"),
+        (config.tls_port() != 0, "tls"),
+        (!config.unixsocket().is_empty(), "unix"),
     ];
     for (_, kind) in listening.iter().filter(|(is_on, _)| *is_on) {
         tracing::info!("Ready to accept connections {kind}");
@@ -286,16 +281,13 @@ async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Resu
 
 /// Updates INFO's `tcp_port`. Uses the TLS port if there is no plain one.
 fn note_port(server: &Server) {
-    let (plain, tls) = (
-        server.engine.config.int(Param::Port),
-        server.engine.config.int(Param::TlsPort),
-    );
+    let (plain, tls) = (server.engine.config.port(), server.engine.config.tls_port());
     let port = if plain == 0 { tls } else { plain };
-    server.tcp_port.store(port as u64, Ordering::Relaxed);
+    server.tcp_port.store(port.into(), Ordering::Relaxed);
 }
 
 fn same_port(server: &Server, accepting: &Accepting) -> bool {
-    let ports = [Param::Port, Param::TlsPort].map(|p| server.engine.config.int(p) as u16);
+    let ports = [server.engine.config.port(), server.engine.config.tls_port()];
     accepting
         .sockets
         .iter()
@@ -326,7 +318,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
 async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
     let flags = match why {
         ShutdownCause::Asked => return true, // the SHUTDOWN command has already done the save
-        ShutdownCause::Signal(param) => server.engine.config.int(param),
+        ShutdownCause::Signal(flags) => flags,
     };
     let options = ShutdownOptions {
         save: match (flags & SHUTDOWN_SAVE != 0, flags & SHUTDOWN_NOSAVE != 0) {
@@ -352,9 +344,8 @@ async fn prepare_shutdown(server: &Arc<Server>, why: ShutdownCause) -> bool {
 enum ShutdownCause {
     /// A client sent SHUTDOWN.
     Asked,
-    /// The process received a signal. The `Param` is the directive that configures the shutdown for this signal, such
-    /// as `shutdown-on-sigterm`.
-    Signal(Param),
+    /// The process received a signal. The number holds the flags of `shutdown-on-sigterm` or `shutdown-on-sigint`.
+    Signal(i64),
 }
 
 /// The signal listeners. They stay registered during a shutdown, because the shutdown may be aborted and another signal
@@ -380,11 +371,11 @@ impl Signals {
             tokio::select! {
                 _ = self.term.recv() => {
                     tracing::warn!("Received SIGTERM scheduling shutdown...");
-                    return ShutdownCause::Signal(Param::ShutdownOnSigterm);
+                    return ShutdownCause::Signal(server.engine.config.shutdown_on_sigterm());
                 }
                 _ = self.int.recv() => {
                     tracing::warn!("Received SIGINT scheduling shutdown...");
-                    return ShutdownCause::Signal(Param::ShutdownOnSigint);
+                    return ShutdownCause::Signal(server.engine.config.shutdown_on_sigint());
                 }
                 _ = self.hup.recv() => tracing::info!("ignoring SIGHUP: the log file is reopened for every line"),
                 () = server.engine.shutdown.cancelled() => {
@@ -394,10 +385,6 @@ impl Signals {
             }
         }
     }
-}
-
-fn text(config: &Config, param: Param) -> String {
-    String::from_utf8_lossy(&config.text(param)).into_owned()
 }
 
 fn banner(config: &Config) {
@@ -417,8 +404,8 @@ fn banner(config: &Config) {
     tracing::info!(
         "Running mode={}, port={}, threads={}, dir={}",
         mode(config),
-        config.int(Param::Port),
-        config.int(Param::IoThreads).max(1),
+        config.port(),
+        config.io_threads(),
         dir.display()
     );
     tracing::info!(" PID: {}", std::process::id());
@@ -445,7 +432,7 @@ fn report_ignored(config: &Config) {
         tracing::warn!("{warning}");
         // Print the warning even if logging is off, because ignoring a directive such as `tls-ciphers` affects
         // security.
-        if config.int(Param::Loglevel) == LogLevel::Nothing as i64 {
+        if config.loglevel() == LogLevel::Nothing {
             eprintln!("{warning}");
         }
     }
@@ -453,7 +440,7 @@ fn report_ignored(config: &Config) {
 
 /// Returns INFO's `redis_mode`.
 fn mode(config: &Config) -> &'static str {
-    if config.flag(Param::ClusterEnabled) {
+    if config.cluster_enabled() {
         "cluster"
     } else {
         "standalone"
@@ -463,8 +450,8 @@ fn mode(config: &Config) -> &'static str {
 /// Returns the path of the pid file, if any. If `daemonize` is on and `pidfile` is not set, returns Redis's default
 /// path.
 fn pidfile(config: &Config) -> Option<String> {
-    let path = text(config, Param::Pidfile);
-    match (path.is_empty(), config.flag(Param::Daemonize)) {
+    let path = config.pidfile();
+    match (path.is_empty(), config.daemonize()) {
         (false, _) => Some(path),
         (true, true) => Some("/var/run/redis.pid".into()),
         (true, false) => None,
@@ -476,7 +463,7 @@ fn pidfile(config: &Config) -> Option<String> {
 /// # Errors
 /// Returns the CONFIG SET error message if the system does not allow that limit.
 pub fn allow_clients(config: &Config) -> Result<(), String> {
-    let wanted = config.int(Param::Maxclients) as u64 + reserved_files(config);
+    let wanted = config.maxclients() as u64 + reserved_files(config);
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|e| e.to_string())?;
     if soft >= wanted {
         return Ok(());
@@ -491,7 +478,7 @@ pub fn allow_clients(config: &Config) -> Result<(), String> {
 
 /// Returns the number of file descriptors that are not available to clients.
 fn reserved_files(config: &Config) -> u64 {
-    match config.int(Param::AdminPort) {
+    match config.admin_port() {
         0 => RESERVED_FILES,
         _ => RESERVED_FILES + holdfast_admin::MAX_OPEN_FILES as u64,
     }
@@ -511,44 +498,41 @@ fn raise_file_limit(config: &Config) {
     }
     tracing::warn!(
         "You requested maxclients of {}, which the limit of {hard} open files does not allow: maxclients has been reduced to {clients}. Raise the limit with 'ulimit -n'.",
-        config.int(Param::Maxclients)
+        config.maxclients()
     );
     let _stored = config.store(Param::Maxclients, &[clients.to_string().as_bytes()]);
 }
 
 /// Sets the process title from `proc-title-template`.
 fn set_title(server: &Server) {
-    if !server.engine.config.flag(Param::SetProcTitle) {
+    if !server.engine.config.set_proc_title() {
         return;
     }
-    let template = text(&server.engine.config, Param::ProcTitleTemplate);
-    let bind = text(&server.engine.config, Param::Bind);
+    let template = server.engine.config.proc_title_template();
+    let bind = String::from_utf8_lossy(&server.engine.config.print(Param::Bind)).into_owned();
     let first = bind.split_whitespace().next().unwrap_or("*");
     let host = if first.trim_start_matches('-').contains('*') {
         "*"
     } else {
         first
     };
-    let socket = text(&server.engine.config, Param::Unixsocket);
+    let socket = server.engine.config.unixsocket();
     let title = template
         .replace("{title}", "holdfast")
         .replace(
             "{listen-addr}",
-            &format!("{host}:{}", server.engine.config.int(Param::Port)),
+            &format!("{host}:{}", server.engine.config.port()),
         )
         .replace(
             "{server-mode}",
-            if server.engine.config.flag(Param::ClusterEnabled) {
+            if server.engine.config.cluster_enabled() {
                 "[cluster]"
             } else {
                 ""
             },
         )
-        .replace("{port}", &server.engine.config.int(Param::Port).to_string())
-        .replace(
-            "{tls-port}",
-            &server.engine.config.int(Param::TlsPort).to_string(),
-        )
+        .replace("{port}", &server.engine.config.port().to_string())
+        .replace("{tls-port}", &server.engine.config.tls_port().to_string())
         .replace("{unixsocket}", &socket)
         .replace(
             "{config-file}",

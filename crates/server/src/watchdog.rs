@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use holdfast_config::Param;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
@@ -90,10 +89,10 @@ impl ThreadWatch {
     /// script's Lua hook does this, but the hook cannot run while the script is stuck in a single command.
     fn note_script(&self, server: &Server, took: Duration) {
         let busy = &server.engine.scripts.busy;
-        let threshold = server.engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
+        let threshold = server.engine.config.busy_reply_threshold();
         if let Some(running) = busy.on_thread(self.row) {
             busy.note_slow(&running, threshold);
-        } else if took >= Duration::from_millis(threshold)
+        } else if took >= threshold
             && let Some(kind) = script_on(server, self.row)
         {
             busy.mark_unresponsive(self.row, kind);

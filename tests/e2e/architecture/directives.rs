@@ -4,8 +4,13 @@ use std::collections::BTreeSet;
 
 use super::workspace;
 
-/// Directives that are read only by the configuration file parser or by CONFIG SET.
-const READ_BY_CONFIG: [&str; 3] = ["EnableProtectedConfigs", "Include", "Loadmodule"];
+/// Directives that only the `config` crate reads: in the file parser, in CONFIG SET, or to store them in another form.
+const READ_BY_CONFIG: [&str; 4] = [
+    "ClientOutputBufferLimit",
+    "EnableProtectedConfigs",
+    "Include",
+    "Loadmodule",
+];
 
 #[test]
 fn every_effective_directive_is_read() {
@@ -24,36 +29,27 @@ fn every_effective_directive_is_read() {
     );
 }
 
-/// Returns the unused directives in `table`, except those declared as ignored. A directive counts as used if `code`
-/// mentions its `Param::Name` or calls its accessor method. `accessors` holds the source of those methods.
+/// Returns the unused directives in `table`, except those declared as ignored. A directive counts as used if `code` calls
+/// the method of its row, or calls a method in `accessors` that reads it.
 fn unread<'a>(table: &'a str, accessors: &str, code: &str) -> Vec<&'a str> {
-    let mut read: BTreeSet<_> = words_after("Param::", code).collect();
-    let is_called = |method: &str| code.contains(&format!(".{method}("));
-    // An accessor is either a function, or a line `method => Name` in a macro.
-    for function in accessors
-        .split("fn ")
-        .filter(|function| is_called(first_word(function)))
-    {
-        read.extend(words_after("Param::", function));
-    }
-    for (method, name) in accessors
-        .lines()
-        .filter_map(|line| line.trim().split_once(" => "))
-    {
-        if is_called(method) {
-            read.insert(first_word(name));
+    let code: String = code.split_whitespace().collect();
+    let mut called: BTreeSet<_> = words_after("config.", &code).collect();
+    let mut read = BTreeSet::new();
+    for function in accessors.split("fn ") {
+        if called.contains(first_word(function)) {
+            read.extend(words_after("Param::", function));
+            called.extend(words_after("self.", function));
         }
     }
-    table
-        .split(";\n")
-        .filter(|row| !row.contains(".ignored("))
+    let rows = table.split_once("table! {\n").map_or("", |(_, rows)| rows);
+    rows.split(";\n")
+        .filter(|row| row.contains("Directive::new(") && !row.contains(".ignored("))
         .filter_map(|row| {
-            row.split_once(" => Directive::new(")?
-                .0
-                .split_whitespace()
-                .next_back()
+            let name = first_word(row.trim_start());
+            let method = row.trim_start()[name.len()..].strip_prefix(", ").map(first_word);
+            let is_read = read.contains(name) || method.is_some_and(|method| called.contains(method));
+            (!is_read).then_some(name)
         })
-        .filter(|name| !read.contains(name))
         .collect()
 }
 
@@ -69,9 +65,9 @@ fn first_word(text: &str) -> &str {
 
 #[test]
 fn a_directive_with_only_a_dead_accessor_is_reported() {
-    let rows = ["A", "B", "C", "D"].map(|name| format!("{name} => Directive::new();\n"));
-    let table = rows.concat() + "E => Directive::new().ignored(X);";
-    let accessors = "flags! {\nb => B,\nc => C,\n}\nfn d() { Param::D }";
-    let code = "config.int(Param::A) + config.b() + config.d()";
+    let rows = ["A, a: u8", "B, b: u8", "C, c: u8", "D"].map(|row| format!("{row} => Directive::new();\n"));
+    let table = format!("table! {{\n{}E => Directive::new().ignored(X);", rows.concat());
+    let accessors = "fn d() { Param::D + self.b() } fn dead() { self.c() }";
+    let code = "config.a() + config\n    .d()";
     assert_eq!(unread(&table, accessors, code), ["C"]);
 }

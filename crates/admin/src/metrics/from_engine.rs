@@ -1,6 +1,5 @@
 //! Metrics that are not in INFO. They cover latency histograms, waiting for locks, delayed replies and the slow log.
 
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::observe::command_log::LogKind;
 use holdfast_engine::registry::{CommandEntry, Registry};
@@ -24,13 +23,12 @@ pub fn add(page: &mut MetricsPage, engine: &Engine) {
         "Unix time of startup.",
         (engine.clock.started_ms() / 1000) as f64,
     );
-    for param in [Param::IoThreads, Param::Maxclients, Param::Maxmemory] {
-        let name = format!("redis_config_{}", param.name().replace('-', "_"));
-        page.gauge(
-            &name,
-            "Value of the directive.",
-            engine.config.int(param) as u64 as f64,
-        );
+    for (name, value) in [
+        ("redis_config_io_threads", engine.config.io_threads() as f64),
+        ("redis_config_maxclients", engine.config.maxclients() as f64),
+        ("redis_config_maxmemory", engine.config.maxmemory() as f64),
+    ] {
+        page.gauge(name, "Value of the directive.", value);
     }
     add_waits(page, engine);
     add_slow_log(page, engine);

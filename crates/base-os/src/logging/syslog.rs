@@ -5,7 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_config::{Config, LogLevel, Param, SyslogFacility};
+use holdfast_config::{Config, LogLevel, SyslogFacility};
 
 /// A message is dropped if the daemon does not accept it within this time.
 const SEND_TIMEOUT: Duration = Duration::from_millis(50);
@@ -20,10 +20,10 @@ pub(super) struct Syslog {
 impl Syslog {
     /// Reads the settings. Returns `None` unless `syslog-enabled` is set.
     pub fn configured(config: &Config) -> Option<Self> {
-        config.flag(Param::SyslogEnabled).then(|| Self {
+        config.syslog_enabled().then(|| Self {
             socket: "/dev/log".into(),
-            ident: String::from_utf8_lossy(&config.text(Param::SyslogIdent)).into_owned(),
-            facility: SyslogFacility::from_code(config.int(Param::SyslogFacility)),
+            ident: config.syslog_ident(),
+            facility: config.syslog_facility(),
         })
     }
 
@@ -50,6 +50,8 @@ impl Syslog {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_config::Param;
+
     use super::*;
 
     #[test]

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, NodeGroup, View};
-use holdfast_config::{Param, ReplicationAcks};
+use holdfast_config::ReplicationAcks;
 use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
@@ -292,7 +292,7 @@ impl Inner {
             .engine
             .gate
             .set_strict_reads(self.holds_replies && !node_group.replicas.is_empty());
-        self.least = usize::try_from(config.int(Param::MinInSyncReplicas)).unwrap_or(0);
+        self.least = config.min_in_sync_replicas();
         let candidates = self
             .rule
             .candidates()
@@ -340,7 +340,7 @@ impl Inner {
             }
         });
         let replicas: Vec<Replica> = replicas.collect();
-        let max_lag_ms = u64::try_from(cluster.engine.config.int(Param::ReplicaLagMax)).unwrap_or(0);
+        let max_lag_ms = cluster.engine.config.replica_lag_max_ms();
         let limits = InSyncLimits {
             max_lag_ms,
             least: self.least,

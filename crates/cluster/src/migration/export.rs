@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
-use holdfast_config::Param;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
@@ -209,7 +208,7 @@ impl<'a> ExportAttempt<'a> {
             cluster,
             migration,
             host: node.endpoint.ip.clone(),
-            port: endpoint::port(&node.endpoint, cluster.engine.config.flag(Param::TlsReplication)),
+            port: endpoint::port(&node.endpoint, cluster.engine.config.tls_replication()),
             began: Instant::now(),
         })
     }
@@ -239,7 +238,7 @@ impl<'a> ExportAttempt<'a> {
     }
 
     fn time_limit(&self) -> Duration {
-        let timeout = Duration::from_secs(self.cluster.engine.config.int(Param::ReplTimeout).max(1) as u64);
+        let timeout = self.cluster.engine.config.repl_timeout();
         timeout.min(STALLED_TARGET_TIMEOUT)
     }
 
@@ -329,12 +328,7 @@ impl<'a> ExportAttempt<'a> {
     /// returns `true`.
     fn limit_rate(&self, sent: u64, is_urgent: impl Fn() -> bool) -> Result<(), ExportError> {
         loop {
-            let rate = self
-                .cluster
-                .engine
-                .config
-                .int(Param::ClusterSlotMigrationMaxRate)
-                .max(0) as u64;
+            let rate = self.cluster.engine.config.cluster_slot_migration_max_rate();
             if rate == 0 || sent as f64 / rate as f64 <= self.began.elapsed().as_secs_f64() || is_urgent() {
                 return Ok(());
             }
@@ -389,8 +383,7 @@ impl<'a> ExportAttempt<'a> {
                 .cluster
                 .engine
                 .config
-                .int(Param::ClusterSlotMigrationHandoffMaxLagBytes)
-                .max(0) as u64;
+                .cluster_slot_migration_handoff_max_lag_bytes();
             if more && left > limit && will_take * HANDOFF_TIME_DIVISOR > took {
                 continue;
             }
@@ -430,13 +423,11 @@ impl<'a> ExportAttempt<'a> {
     /// which case writes resume and streaming continues.
     fn transfer_ownership(&self, rest: &mut CatchUp<'_>) -> Result<bool, ExportError> {
         self.stage(MigrationStage::Handoff);
-        let timeout = Duration::from_millis(
-            self.cluster
-                .engine
-                .config
-                .int(Param::ClusterSlotMigrationWritePauseTimeout)
-                .max(1) as u64,
-        );
+        let timeout = self
+            .cluster
+            .engine
+            .config
+            .cluster_slot_migration_write_pause_timeout();
         let pause = Pause::begin(
             &self.cluster.engine,
             &self.cluster.routing.slot_pause,

@@ -11,7 +11,6 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_resp::{encode_command, parse_i64};
 
@@ -112,10 +111,7 @@ impl<'a> SlotSender<'a> {
     }
 
     fn log_in(&mut self, engine: &Engine) -> Result<(), SendError> {
-        let (user, password) = (
-            engine.config.text(Param::Masteruser),
-            engine.config.text(Param::Masterauth),
-        );
+        let (user, password) = (engine.config.masteruser(), engine.config.masterauth());
         if password.is_empty() {
             return Ok(());
         }

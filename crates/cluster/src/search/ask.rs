@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_cluster_consensus::runtime::BusCallError;
 use holdfast_cluster_state::NodeId;
-use holdfast_config::Param;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
 use holdfast_search::QueryError;
@@ -98,7 +97,7 @@ impl SearchNode {
     ) -> Result<Vec<Bytes>, ServerError> {
         let busy = |_| ServerError::new("ERR Too many queries are waiting for other nodes");
         let _asking = self.asking.try_acquire().map_err(busy)?;
-        let node_timeout = Duration::from_millis(self.engine.config.int(Param::ClusterNodeTimeout) as u64);
+        let node_timeout = self.engine.config.cluster_node_timeout();
         let retry_until = deadline.unwrap_or_else(|| Instant::now() + node_timeout.min(LONGEST_QUERY));
         let deadline = deadline.unwrap_or_else(|| Instant::now() + LONGEST_QUERY);
         let (mut pause, mut keys_move) = (MIN_RETRY_PAUSE, false);
@@ -161,7 +160,7 @@ impl SearchNode {
     ) -> Result<Vec<Bytes>, AttemptError> {
         let view = self.routing.view();
         let holders = self.holders.get(&view, || Arc::new(KeyHolders::of(&view.state)));
-        let needs_all = self.engine.config.flag(Param::ClusterRequireFullCoverage);
+        let needs_all = self.engine.config.cluster_require_full_coverage();
         if holders.nodes.is_empty() || (needs_all && !holders.own_all_slots()) {
             return Err(AttemptError::Failed(
                 "CLUSTERDOWN Hash slot not served".to_owned(),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use holdfast_acl::{Declared, parse_file, print_file};
-use holdfast_config::{Param, replace_file};
+use holdfast_config::replace_file;
 use holdfast_storage::keyspace::Locked;
 
 use super::{declared, defaults, disconnect_denied_subscribers, disconnect_user};
@@ -19,7 +19,7 @@ const NO_FILE: &str = "This Redis instance is not configured to use an ACL file.
 /// # Errors
 /// Returns a message for the operator if both sources are configured or one is invalid.
 pub fn load_at_start(engine: &Engine) -> Result<(), String> {
-    let lines: Vec<_> = engine.config.lines(Param::User).collect();
+    let lines: Vec<_> = engine.config.user_lines().collect();
     let has_file = engine.config.aclfile().is_some();
     if has_file && !lines.is_empty() {
         return Err(

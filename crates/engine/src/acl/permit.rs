@@ -2,7 +2,6 @@
 
 use holdfast_acl::{Account, Context, Denied, Incident, SortOption};
 use holdfast_commands::spec::KeyFlags;
-use holdfast_config::Param;
 use holdfast_resp::Frame;
 
 use crate::client::{Client, client_line};
@@ -188,7 +187,7 @@ fn note_denied(
 }
 
 fn add_to_log(w: &Worker, client: &Client, incident: Incident) {
-    let most = usize::try_from(w.engine.config.int(Param::AcllogMaxLen)).unwrap_or(0);
+    let most = w.engine.config.acllog_max_len();
     let line = client_line(client, w.steady_ms);
     w.engine.acl.log.lock().add(incident, line, w.now_ms, most);
 }

@@ -8,7 +8,6 @@ use holdfast_cluster_state::Feature;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
-use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_storage::keyspace::{KeyHash, Keyspace, Locked};
 
@@ -57,7 +56,7 @@ pub fn late(w: &Worker, writes: bool) -> Option<&'static str> {
     if writes {
         return Some(LATE);
     }
-    let reads = w.engine.config.flag(Param::ClusterAllowReadsWhenDown);
+    let reads = w.engine.config.cluster_allow_reads_when_down();
     (!reads).then_some("CLUSTERDOWN The cluster is down")
 }
 

@@ -5,7 +5,6 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use holdfast_config::Param;
 use holdfast_storage::evict::EvictionPolicy;
 
 use super::Engine;
@@ -83,10 +82,10 @@ impl Engine {
 
     /// Updates the limits of client buffers and the tracking table, which follow the configuration and the free memory.
     pub fn update_budgets(&self) {
-        let maxmemory = self.config.int(Param::Maxmemory) as u64;
+        let maxmemory = self.config.maxmemory();
         let used = memory::used().saturating_sub(memory::client_buffers());
         self.client_memory
-            .set_limit(self.config.int(Param::MaxmemoryClients), maxmemory);
+            .set_limit(self.config.maxmemory_clients(), maxmemory);
         self.client_memory
             .set_automatic_limit(memory::process_limit(), used, maxmemory);
         self.tracking.set_budget(self.cache_budget());
@@ -95,12 +94,12 @@ impl Engine {
     /// Returns the limit of which memory budgets are a fraction, in bytes: the lowest of `maxmemory`, the cgroup's limit
     /// and the machine's memory.
     pub fn memory_limit(&self) -> u64 {
-        holdfast_base_threads::budget::effective_limit(self.config.int(Param::Maxmemory) as u64)
+        holdfast_base_threads::budget::effective_limit(self.config.maxmemory())
     }
 
     /// Returns `true` on a replica that leaves eviction to its primary.
     pub fn ignores_maxmemory(&self) -> bool {
-        self.role.is_replica() && self.config.flag(Param::ReplicaIgnoreMaxmemory)
+        self.role.is_replica() && self.config.replica_ignore_maxmemory()
     }
 
     /// Evicts keys until memory use is within `maxmemory` or the time limit is reached. Returns `false` if memory is
@@ -136,8 +135,8 @@ impl Engine {
     fn evict_until_time_limit(&self, w: &mut Worker) -> EvictionOutcome {
         const KEYS_PER_TIME_CHECK: usize = 16;
         let began = Instant::now();
-        let samples = self.config.int(Param::MaxmemorySamples) as usize;
-        let limit_us = eviction_limit_us(self.config.int(Param::MaxmemoryEvictionTenacity));
+        let samples = self.config.maxmemory_samples();
+        let limit_us = eviction_limit_us(self.config.maxmemory_eviction_tenacity());
         loop {
             for _ in 0..KEYS_PER_TIME_CHECK {
                 if let ControlFlow::Break(outcome) = self.evict_one(w, samples) {
@@ -201,10 +200,10 @@ impl Engine {
 
 /// Converts `maxmemory-eviction-tenacity` to a time limit in µs. The limit rises linearly to 500 µs at tenacity 10,
 /// then by 15% per step. Returns `None` (no limit) for tenacity 100.
-fn eviction_limit_us(tenacity: i64) -> Option<u64> {
+fn eviction_limit_us(tenacity: u8) -> Option<u64> {
     match tenacity {
-        ..=10 => Some(50 * tenacity.max(0) as u64),
+        ..=10 => Some(50 * u64::from(tenacity)),
         100.. => None,
-        t => Some((500.0 * 1.15f64.powi(t as i32 - 10)) as u64),
+        t => Some((500.0 * 1.15f64.powi(i32::from(t) - 10)) as u64),
     }
 }

@@ -16,7 +16,7 @@ impl Engine {
 
     /// Returns `true` if `notify-keyspace-events` enables subkey notifications, which list the affected hash fields.
     pub(super) fn wants_subkeys(&self) -> bool {
-        let flags = self.config.int(Param::NotifyKeyspaceEvents);
+        let flags = self.config.notify_keyspace_events();
         flags & events::SUBKEYS != 0 && flags & events::HASH != 0
     }
 
@@ -61,7 +61,7 @@ impl Engine {
             subkeys,
         }: &KeyEvent,
     ) {
-        let flags = self.config.int(Param::NotifyKeyspaceEvents);
+        let flags = self.config.notify_keyspace_events();
         let name = event.1.as_bytes();
         let fields: Vec<_> = subkeys.iter().map(|field| length_prefixed(field)).collect();
         let fields = fields.join(&b',');

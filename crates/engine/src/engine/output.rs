@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use holdfast_config::{self as config, OutputLimit, Param};
+use holdfast_config::{self as config, OutputLimit};
 
 use super::Engine;
 use crate::client::{Client, ClientClass, flag};
@@ -24,7 +24,7 @@ impl Engine {
         if class == ClientClass::Replica && limit.hard_bytes > 0 {
             // Raise a replica's limit to at least the backlog size. A lower limit would save no memory, because the
             // backlog is kept anyway.
-            let kept = self.config.int(Param::ReplBacklogSize).unsigned_abs();
+            let kept = self.config.repl_backlog_size() as u64;
             limit.hard_bytes = limit.hard_bytes.max(kept);
         }
         limit

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use holdfast_commands::spec::{CommandGroup, Flags};
-use holdfast_config::{Guard, Param};
+use holdfast_config::Guard;
 use parking_lot::Mutex;
 
 use super::Engine;
@@ -175,7 +175,7 @@ impl Engine {
     /// Checks for data loss at startup. A primary that has no keys after loading its files is marked as suspect. A
     /// server without persistence is not marked, because it is expected to start empty.
     pub fn check_empty_start(&self) {
-        let persists = self.config.flag(Param::Appendonly) || !self.config.save_points().is_empty();
+        let persists = self.config.appendonly() || !self.config.save_points().is_empty();
         if persists && !self.role.is_replica() && self.keyspace.is_empty() {
             self.role.empty_start.suspect(self.steady_ms());
         }
@@ -287,7 +287,7 @@ impl Engine {
     fn disk_refusal(&self) -> Option<Cow<'static, str>> {
         let bits = self.refusals.bits.load(Ordering::Relaxed);
         let unsaved = bits & refuse::UNSAVED != 0
-            && self.config.flag(Param::StopWritesOnBgsaveError)
+            && self.config.stop_writes_on_bgsave_error()
             && !self.config.save_points().is_empty();
         if bits & refuse::AOF != 0
             && let Some(error) = self.aof_error()
@@ -314,7 +314,7 @@ impl Engine {
         let agreed_on =
             |e: &CommandEntry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
         let writes = |e: &CommandEntry| e.is(Flags::WRITE) && !agreed_on(e);
-        if self.config.flag(Param::ReplicaReadOnly) && (writes(entry) || queued(&writes)) {
+        if self.config.replica_read_only() && (writes(entry) || queued(&writes)) {
             return Some(READONLY);
         }
         let needs_fresh = |e: &CommandEntry| !e.is(Flags::STALE);
@@ -327,13 +327,13 @@ impl Engine {
     /// Returns `true` on a replica that accepts no writes from clients.
     #[inline]
     pub fn is_read_only(&self) -> bool {
-        self.role.is_replica() && self.config.flag(Param::ReplicaReadOnly)
+        self.role.is_replica() && self.config.replica_read_only()
     }
 
     /// Returns `true` on a disconnected replica that must not serve stale data (`replica-serve-stale-data no`).
     pub fn is_stale(&self) -> bool {
         self.role.is_replica()
-            && !self.config.flag(Param::ReplicaServeStaleData)
+            && !self.config.replica_serve_stale_data()
             && !self.role.owner().is_some_and(|owner| owner.is_link_up())
     }
 
@@ -343,11 +343,11 @@ impl Engine {
             return false;
         }
         let guard = match entry.spec.name {
-            "module|load" | "module|loadex" | "module|unload" => Param::EnableModuleCommand,
-            name if name.split('|').next() == Some("debug") => Param::EnableDebugCommand,
+            "module|load" | "module|loadex" | "module|unload" => self.config.enable_module_command(),
+            name if name.split('|').next() == Some("debug") => self.config.enable_debug_command(),
             _ => return false,
         };
-        match Guard::from_code(self.config.int(guard)) {
+        match guard {
             Guard::Yes => false,
             Guard::Local => !client.is_local(),
             Guard::No => true,

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::limits::Limits;
-use holdfast_config::{MaxmemoryPolicy, Param};
+use holdfast_config::MaxmemoryPolicy;
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::types::hash::HashLimits;
@@ -26,53 +26,52 @@ impl Engine {
 
     /// Returns the configured size limits for handlers.
     pub fn limits(&self) -> Limits {
-        let c = &self.config;
-        let size = |p| c.int(p).max(0) as usize;
+        let config = &self.config;
         Limits {
             list: ListLimits {
-                max_listpack_size: c.int(Param::ListMaxListpackSize) as i32,
+                max_listpack_size: config.list_max_listpack_size(),
             },
             set: SetLimits {
-                max_intset_entries: size(Param::SetMaxIntsetEntries),
-                max_listpack_entries: size(Param::SetMaxListpackEntries),
-                max_listpack_value: size(Param::SetMaxListpackValue),
+                max_intset_entries: config.set_max_intset_entries(),
+                max_listpack_entries: config.set_max_listpack_entries(),
+                max_listpack_value: config.set_max_listpack_value(),
             },
             hash: HashLimits {
-                max_listpack_entries: size(Param::HashMaxListpackEntries),
-                max_listpack_value: size(Param::HashMaxListpackValue),
+                max_listpack_entries: config.hash_max_listpack_entries(),
+                max_listpack_value: config.hash_max_listpack_value(),
             },
             zset: ZsetLimits {
-                max_listpack_entries: size(Param::ZsetMaxListpackEntries),
-                max_listpack_value: size(Param::ZsetMaxListpackValue),
+                max_listpack_entries: config.zset_max_listpack_entries(),
+                max_listpack_value: config.zset_max_listpack_value(),
             },
             stream: StreamLimits {
-                node_max_bytes: size(Param::StreamNodeMaxBytes),
-                node_max_entries: c.int(Param::StreamNodeMaxEntries).max(0) as u64,
+                node_max_bytes: config.stream_node_max_bytes(),
+                node_max_entries: config.stream_node_max_entries(),
             },
             stream_dedup: DedupLimits {
-                duration_s: c.int(Param::StreamIdmpDuration) as u32,
-                max_size: c.int(Param::StreamIdmpMaxsize) as u32,
+                duration_s: config.stream_idmp_duration_s(),
+                max_size: config.stream_idmp_maxsize(),
             },
-            hll_sparse_max_bytes: size(Param::HllSparseMaxBytes),
-            max_string: size(Param::ProtoMaxBulkLen),
+            hll_sparse_max_bytes: config.hll_sparse_max_bytes(),
+            max_string: config.proto_max_bulk_len(),
             command_memory_bytes: self.command_memory_limit(),
             lfu: self.policy().is_lfu(),
-            lfu_decay_minutes: c.int(Param::LfuDecayTime) as u32,
-            rdb_compression: c.flag(Param::Rdbcompression),
-            rdb_dialect: c.rdb_dialect().into(),
+            lfu_decay_minutes: config.lfu_decay_minutes(),
+            rdb_compression: config.rdbcompression(),
+            rdb_dialect: config.rdb_dialect().into(),
             skip_checksum: self.debug.skip_checksum.load(Ordering::Relaxed),
-            cluster: c.flag(Param::ClusterEnabled),
+            cluster: config.cluster_enabled(),
         }
     }
 
     /// Returns the effective value of `command-memory-limit`, in bytes.
     pub fn command_memory_limit(&self) -> usize {
-        match self.config.int(Param::CommandMemoryLimit) {
+        match self.config.command_memory_limit() {
             // All commands together may take twice the limit, which is then a quarter of the process's memory.
             0 => (self.memory_limit() / 4)
                 .min(crate::memory::process_limit() / 8)
                 .clamp(16 << 20, 512 << 20) as usize,
-            bytes => bytes as usize,
+            bytes => bytes,
         }
     }
 
@@ -80,11 +79,11 @@ impl Engine {
     pub fn access_policy(&self) -> AccessPolicy {
         AccessPolicy {
             lfu: self.policy().is_lfu(),
-            lfu_log_factor: self.config.int(Param::LfuLogFactor) as u32,
-            lfu_decay_minutes: self.config.int(Param::LfuDecayTime) as u32,
+            lfu_log_factor: self.config.lfu_log_factor(),
+            lfu_decay_minutes: self.config.lfu_decay_minutes(),
             no_touch: false,
             writes_only: matches!(
-                MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)),
+                self.config.maxmemory_policy(),
                 MaxmemoryPolicy::AllkeysLrm | MaxmemoryPolicy::VolatileLrm
             ),
             ahead_ms: self.steady_ms() - self.now_ms(),
@@ -93,24 +92,23 @@ impl Engine {
 
     /// Returns `true` if file checksums are verified.
     pub fn verifies_checksums(&self) -> bool {
-        self.config.flag(Param::Rdbchecksum) && !self.debug.skip_checksum.load(Ordering::Relaxed)
+        self.config.rdbchecksum() && !self.debug.skip_checksum.load(Ordering::Relaxed)
     }
 
     /// Copies the settings that commands need into a worker.
     pub fn copy_settings(&self, w: &mut Worker) {
-        let c = &self.config;
-        let size = |p| c.int(p).max(0) as usize;
+        let config = &self.config;
         w.settings.limits = self.limits();
-        w.settings.decode_limits.max_bulk_len = size(Param::ProtoMaxBulkLen);
-        w.settings.decode_limits.max_query_buffer = size(Param::ClientQueryBufferLimit);
+        w.settings.decode_limits.max_bulk_len = config.proto_max_bulk_len();
+        w.settings.decode_limits.max_query_buffer = config.client_query_buffer_limit();
         w.settings.access = AccessPolicy {
             ahead_ms: w.settings.access.ahead_ms,
             ..self.access_policy()
         };
-        w.settings.tracking_max_keys = size(Param::TrackingTableMaxKeys);
+        w.settings.tracking_max_keys = config.tracking_table_max_keys();
         self.update_budgets();
-        w.settings.import_mode = c.flag(Param::ImportMode);
-        w.settings.maxmemory = c.int(Param::Maxmemory) as u64;
+        w.settings.import_mode = config.import_mode();
+        w.settings.maxmemory = config.maxmemory();
         w.settings.policy = self.policy();
         w.command.effects.event_mask = self.event_mask();
         if w.source != Source::Clients {
@@ -129,7 +127,7 @@ impl Engine {
 
     /// Returns the configured `maxmemory-policy`.
     pub fn policy(&self) -> EvictionPolicy {
-        match MaxmemoryPolicy::from_code(self.config.int(Param::MaxmemoryPolicy)) {
+        match self.config.maxmemory_policy() {
             MaxmemoryPolicy::Noeviction => EvictionPolicy::NoEviction,
             MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => EvictionPolicy::AllKeysLru,
             MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,

@@ -3,7 +3,6 @@
 use holdfast_commands::args::Args;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
 use holdfast_commands::spec::Flags;
-use holdfast_config::Param;
 use holdfast_resp::Frame;
 use holdfast_storage::slot::key_slot;
 use smallvec::SmallVec;
@@ -106,8 +105,8 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
     let observe = &w.engine.observe;
     let time = w.now_ms / 1000;
     let ms = nanos / 1_000_000;
-    let threshold = config.int(Param::LatencyMonitorThreshold);
-    if threshold > 0 && ms >= threshold as u64 {
+    let threshold = config.latency_monitor_threshold_ms();
+    if threshold > 0 && ms >= threshold {
         let event = match () {
             () if w.command.issuer.resumed => LatencyEvent::CommandUnblocking,
             () if ended.entry.is(Flags::FAST) => LatencyEvent::FastCommand,
@@ -119,34 +118,33 @@ fn notice(w: &mut Worker, ended: &CommandEnd<'_>, nanos: u64, reply: usize) {
         return;
     }
     let frame = ended.args.frame();
-    let over = |param: Param, value: u64| u64::try_from(config.int(param)).is_ok_and(|least| value >= least);
     let request = request_bytes(&frame);
     let micros = nanos / 1000;
-    for (kind, param, most, value) in [
+    for (kind, threshold, entries, value) in [
         (
             LogKind::Slow,
-            Param::SlowlogLogSlowerThan,
-            Param::SlowlogMaxLen,
+            config.slowlog_log_slower_than_us(),
+            config.slowlog_max_len(),
             micros,
         ),
         (
             LogKind::LargeRequest,
-            Param::CommandlogRequestLargerThan,
-            Param::CommandlogLargeRequestMaxLen,
+            config.commandlog_request_larger_than(),
+            config.commandlog_large_request_max_len(),
             request as u64,
         ),
         (
             LogKind::LargeReply,
-            Param::CommandlogReplyLargerThan,
-            Param::CommandlogLargeReplyMaxLen,
+            config.commandlog_reply_larger_than(),
+            config.commandlog_large_reply_max_len(),
             reply as u64,
         ),
     ] {
-        if over(param, value) {
+        if threshold.is_some_and(|threshold| value >= threshold) {
             let limits = CommandLogLimits {
-                entries: config.int(most) as usize,
-                arguments: config.int(Param::SlowlogEntryMaxArgc) as usize,
-                argument_bytes: config.int(Param::SlowlogEntryMaxStringLen) as usize,
+                entries,
+                arguments: config.slowlog_entry_max_argc(),
+                argument_bytes: config.slowlog_entry_max_string_len(),
             };
             let secrets = Secrets::of(ended.entry, &frame);
             observe

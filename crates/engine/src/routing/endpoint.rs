@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use holdfast_cluster_state::state::{Endpoint, MAX_ADDRESS_BYTES, Node, Placement, Voting};
-use holdfast_config::{ClusterVoting, Config, EndpointType, Param};
+use holdfast_config::{ClusterVoting, Config, EndpointType};
 use holdfast_resp::Reply;
 
 use crate::client::{Client, flag};
@@ -58,41 +58,36 @@ impl ClientNetwork {
 /// Returns this node's configured addresses. The IP address comes from `cluster-announce-ip` or `bind`. It is empty if
 /// neither gives an address that other hosts can use. A peer then learns the address when it first meets this node.
 pub fn own(config: &Config) -> Endpoint {
-    let port = |announced: Param, real: Param| match config.int(announced) {
-        0 => config.int(real) as u16,
-        port => port as u16,
-    };
-    let text = |param| String::from_utf8_lossy(&config.text(param)).into_owned();
+    let port = |announced: u16, real: u16| if announced == 0 { real } else { announced };
     // A character takes up to four bytes.
-    let name = |param| {
-        text(param)
-            .chars()
+    let name = |text: &str| {
+        text.chars()
             .filter(|c| !c.is_control())
             .take(MAX_ADDRESS_BYTES / 4)
             .collect()
     };
-    let announced = text(Param::ClusterAnnounceIp);
+    let announced = config.cluster_announce_ip();
     Endpoint {
         ip: if announced.is_empty() {
             bound(&config.bind())
         } else {
             announced
         },
-        port: port(Param::ClusterAnnouncePort, Param::Port),
-        tls_port: port(Param::ClusterAnnounceTlsPort, Param::TlsPort),
-        bus_port: match config.int(Param::ClusterAnnounceBusPort) {
+        port: port(config.cluster_announce_port(), config.port()),
+        tls_port: port(config.cluster_announce_tls_port(), config.tls_port()),
+        bus_port: match config.cluster_announce_bus_port() {
             0 => config.cluster_bus_port().unwrap_or_default(),
-            port => port as u16,
+            port => port,
         },
-        hostname: text(Param::ClusterAnnounceHostname),
-        client_ipv4: text(Param::ClusterAnnounceClientIpv4).parse().ok(),
-        client_ipv6: text(Param::ClusterAnnounceClientIpv6).parse().ok(),
-        client_port: config.int(Param::ClusterAnnounceClientPort) as u16,
-        client_tls_port: config.int(Param::ClusterAnnounceClientTlsPort) as u16,
+        hostname: config.cluster_announce_hostname(),
+        client_ipv4: config.cluster_announce_client_ipv4().parse().ok(),
+        client_ipv6: config.cluster_announce_client_ipv6().parse().ok(),
+        client_port: config.cluster_announce_client_port(),
+        client_tls_port: config.cluster_announce_client_tls_port(),
         placement: Placement {
-            zone: name(Param::AvailabilityZone),
-            host_id: name(Param::ClusterHostId),
-            voting: match ClusterVoting::from_code(config.int(Param::ClusterVoting)) {
+            zone: name(&String::from_utf8_lossy(&config.availability_zone())),
+            host_id: name(&config.cluster_host_id()),
+            voting: match config.cluster_voting() {
                 ClusterVoting::Auto => Voting::Auto,
                 ClusterVoting::AsPrimary => Voting::AsPrimary,
                 ClusterVoting::Witness => Voting::Witness,
@@ -119,7 +114,7 @@ fn bound(bind: &[(String, bool)]) -> String {
 
 /// Returns the value of `cluster-preferred-endpoint-type`.
 pub fn preferred(config: &Config) -> EndpointType {
-    EndpointType::from_code(config.int(Param::ClusterPreferredEndpointType))
+    config.cluster_preferred_endpoint_type()
 }
 
 /// Returns the TLS port if `tls` is true, otherwise the plaintext port. If only one of the two is configured, returns

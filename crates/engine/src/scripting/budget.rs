@@ -2,8 +2,6 @@
 //!
 //! Must not know: how Lua enforces a limit.
 
-use holdfast_config::Param;
-
 use crate::Engine;
 use crate::memory::{self, MemoryCharge};
 
@@ -14,9 +12,9 @@ const AUTOMATIC_BYTES: (u64, u64) = (64 << 20, 1 << 30);
 
 /// Returns the limit for all running scripts together, in bytes.
 pub(super) fn limit(engine: &Engine) -> usize {
-    let bytes = match engine.config.int(Param::LuaMemoryLimit) {
+    let bytes = match engine.config.lua_memory_limit() {
         0 => automatic_limit(engine.memory_limit(), memory::process_limit()),
-        bytes => bytes.unsigned_abs(),
+        bytes => bytes,
     };
     bytes.max(MIN_BYTES) as usize
 }

@@ -190,9 +190,9 @@ impl Busy {
     }
 
     /// Marks a script as slow and logs a warning if it has run for at least `threshold_ms`. This happens once per run.
-    pub fn note_slow(&self, running: &RunningScript, threshold_ms: u64) {
+    pub fn note_slow(&self, running: &RunningScript, threshold: Duration) {
         let took = running.began.elapsed();
-        if took < Duration::from_millis(threshold_ms) || running.slow.swap(true, Ordering::Relaxed) {
+        if took < threshold || running.slow.swap(true, Ordering::Relaxed) {
             return;
         }
         self.add_slow(running.kind);

@@ -8,7 +8,6 @@ use std::time::Duration;
 use holdfast_commands::args::Args;
 use holdfast_commands::key_positions::needs_all_shards;
 use holdfast_commands::spec::Flags;
-use holdfast_config::Param;
 use holdfast_resp::{Frame, Proto};
 use holdfast_scripting::{Called, Host, LogLevel, OUT_OF_MEMORY, Tick};
 use holdfast_storage::encoding::table::keys_equal;
@@ -393,7 +392,7 @@ impl Host for ScriptHost<'_, '_> {
             tracing::info!("Lua script killed by user with SCRIPT KILL.");
             return Tick::Stop;
         }
-        let threshold = engine.config.int(Param::BusyReplyThreshold).max(0) as u64;
+        let threshold = engine.config.busy_reply_threshold();
         engine.scripts.busy.note_slow(running, threshold);
         let has_had_time = || {
             engine

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_config::{Param, PropagationErrors};
+use holdfast_config::PropagationErrors;
 use holdfast_engine::apply::{Applier, ApplyError, Source};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
@@ -87,7 +87,7 @@ const NOT_LAST: &str = " The truncated file is not the last one: later files can
 /// # Errors
 /// See [`StartError`].
 pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> Result<(), StartError> {
-    if !persistence.engine.config.flag(Param::Appendonly) {
+    if !persistence.engine.config.appendonly() {
         load_snapshot(persistence, history)?;
         return Ok(());
     }

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
-use holdfast_config::Param;
 use holdfast_engine::crash;
 use holdfast_persistence_files::aof::{AofDir, write_commands};
 use holdfast_persistence_files::rdb;
@@ -234,10 +233,8 @@ fn spawn(persistence: &Arc<Persistence>, claim: Claim) -> Result<Begun, String> 
 
 fn run(persistence: &Arc<Persistence>, claim: &Claim, cut_made: impl FnOnce()) -> Result<(), String> {
     match persistence.aof.state() {
-        AofState::Off if persistence.engine.config.flag(Param::Appendonly) => {
-            begin(persistence, claim, cut_made)
-                .inspect_err(|error| persistence.aof.mark_base_missing(persistence, error))
-        }
+        AofState::Off if persistence.engine.config.appendonly() => begin(persistence, claim, cut_made)
+            .inspect_err(|error| persistence.aof.mark_base_missing(persistence, error)),
         AofState::Off => rewrite_while_disabled(persistence, claim, cut_made),
         AofState::Beginning | AofState::On => rewrite(persistence, claim, cut_made),
     }
@@ -406,7 +403,7 @@ pub fn cron(persistence: &Arc<Persistence>) {
     {
         return;
     }
-    let wanted = persistence.engine.config.flag(Param::Appendonly);
+    let wanted = persistence.engine.config.appendonly();
     let missing = wanted && persistence.aof.state() == AofState::Off;
     let due = missing || rewriting.scheduled.load(Ordering::Relaxed) || has_grown(persistence);
     if due && let Some(claim) = persistence.snapshots.claim(Purpose::Rewrite) {
@@ -415,12 +412,8 @@ pub fn cron(persistence: &Arc<Persistence>) {
 }
 
 fn has_grown(persistence: &Persistence) -> bool {
-    let percentage = persistence
-        .engine
-        .config
-        .int(Param::AutoAofRewritePercentage)
-        .max(0) as u64;
-    let least = persistence.engine.config.int(Param::AutoAofRewriteMinSize).max(0) as u64;
+    let percentage = persistence.engine.config.auto_aof_rewrite_percentage();
+    let least = persistence.engine.config.auto_aof_rewrite_min_size();
     let size = persistence.aof.current_size();
     if percentage == 0 || size <= least || persistence.aof.state() != AofState::On {
         return false;

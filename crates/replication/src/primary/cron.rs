@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use holdfast_config::Param;
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::stats::Counters;
@@ -38,14 +37,14 @@ pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     clock.second_ms = steady_ms;
     end_silent(replication, steady_ms);
     primary.refresh_good(replication);
-    let period_ms = replication.engine.config.int(Param::ReplPingReplicaPeriod) * 1000;
+    let period_ms = replication.engine.config.repl_ping_replica_period_s() * 1000;
     if steady_ms - *clock.ping_ms.get_or_insert(steady_ms) >= period_ms {
         clock.ping_ms = Some(steady_ms);
         if primary.count() > 0 && replication.append_control(PING).is_some() {
             replication.engine.log.notify();
         }
     }
-    let ttl_s = replication.engine.config.int(Param::ReplBacklogTtl);
+    let ttl_s = replication.engine.config.repl_backlog_ttl_s();
     if primary.drop_unused_backlog(replication, steady_ms, ttl_s) {
         tracing::info!("Replication backlog freed after {ttl_s} seconds without connected replicas.");
     }
@@ -101,7 +100,7 @@ fn disconnect_lagging(replication: &Replication, replica: &AttachedReplica, lag:
 /// Enforces `repl-timeout`. Disconnects a replica if it has sent nothing for that long, or if its snapshot transfer has
 /// been stuck for that long.
 fn end_silent(replication: &Replication, steady_ms: i64) {
-    let timeout_ms = replication.engine.config.int(Param::ReplTimeout) * 1000;
+    let timeout_ms = replication.engine.config.repl_timeout().as_millis() as i64;
     let primary = &replication.primary;
     for replica in primary.replicas() {
         let what = match replica.stage() {
@@ -271,7 +270,7 @@ fn drop_most_lagging(replication: &Replication, replicas: &[Arc<AttachedReplica>
 
 /// Disconnects replicas that have stalled while catching up, so that they no longer keep writers throttled.
 fn drop_stalled(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
-    let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.int(Param::ReplTimeout) * 1000);
+    let timeout_ms = STALL_TIMEOUT_MS.min(replication.engine.config.repl_timeout().as_millis() as i64);
     let steady_ms = replication.engine.steady_ms();
     for replica in replicas.iter().filter(|r| r.is_catching_up()) {
         if replica.stuck_ms(steady_ms) > timeout_ms && !replica.client.is_killed() {
@@ -292,9 +291,9 @@ fn drop_stalled(replication: &Replication, replicas: &[Arc<AttachedReplica>]) {
 
 /// Returns the memory budget for full syncs in bytes (`repl-full-sync-buffer`).
 fn bound(replication: &Replication) -> u64 {
-    match replication.engine.config.int(Param::ReplFullSyncBuffer) {
+    match replication.engine.config.repl_full_sync_buffer() {
         0 => BASE_BUDGET_BYTES + memory::used() / 20,
-        bytes => bytes.unsigned_abs(),
+        bytes => bytes,
     }
 }
 

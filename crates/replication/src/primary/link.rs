@@ -16,7 +16,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use holdfast_base_net::stream::ClientStream;
 use holdfast_base_threads::jobs::BlockingJob;
-use holdfast_config::Param;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
 use holdfast_replication_log::LogReader;
@@ -121,7 +120,7 @@ impl<'a> ReplicaLink<'a> {
             }
             Begin::Snapshot(started) => TransferPhase::Waiting(started),
         };
-        if session.engine.config.flag(Param::ReplDisableTcpNodelay)
+        if session.engine.config.repl_disable_tcp_nodelay()
             && let Err(error) = stream.set_nodelay(false)
         {
             tracing::debug!(%error, "repl-disable-tcp-nodelay has no effect");

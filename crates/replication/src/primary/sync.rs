@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_config::Param;
 use holdfast_engine::{crash, memory};
 use holdfast_persistence::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
 use holdfast_persistence_files::rdb::Watcher;
@@ -129,7 +128,7 @@ pub fn wait(replication: &Arc<Replication>, replica: &Arc<AttachedReplica>) -> o
             .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     }
     let kind = SyncKind {
-        on_disk: !replica.who.eof || !replication.engine.config.flag(Param::ReplDisklessSync),
+        on_disk: !replica.who.eof || !replication.engine.config.repl_diskless_sync(),
         content: replica.who.content,
     };
     primary.syncs.waiting.lock().push(WaitingReplica {
@@ -182,8 +181,8 @@ pub fn start_if_due(replication: &Arc<Replication>) -> bool {
 fn due(replication: &Replication, waiting: &[WaitingReplica]) -> Option<SyncKind> {
     let config = &replication.engine.config;
     let now = Instant::now();
-    let delay = Duration::from_secs(config.int(Param::ReplDisklessSyncDelay).max(0) as u64);
-    let enough = config.int(Param::ReplDisklessSyncMaxReplicas).max(0) as usize;
+    let delay = config.repl_diskless_sync_delay();
+    let enough = config.repl_diskless_sync_max_replicas();
     let ready = || waiting.iter().filter(|w| w.not_before <= now);
     let oldest = ready().find(|w| {
         let count = ready().filter(|other| other.kind == w.kind).count();

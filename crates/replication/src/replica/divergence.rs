@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_config::Param;
 use holdfast_persistence::Persistence;
 use holdfast_persistence_files::fs::{Fs, directory_of};
 
@@ -28,8 +27,8 @@ impl Divergence {
     /// Reads the state that an earlier process has left.
     pub(crate) fn load(persistence: &Persistence) -> Self {
         let (config, fs) = (&persistence.engine.config, Arc::clone(&persistence.disk.fs));
-        let marker = config.flag(Param::ClusterEnabled).then(|| {
-            let name = String::from_utf8_lossy(&config.text(Param::ClusterConfigFile)).into_owned();
+        let marker = config.cluster_enabled().then(|| {
+            let name = config.cluster_config_file();
             config.dir().join(format!("{name}.diverged"))
         });
         let is_set = marker

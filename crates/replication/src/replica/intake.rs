@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use holdfast_config::Param;
 use holdfast_engine::apply::StreamCommand;
 use holdfast_engine::memory;
 use holdfast_resp::encode_command;
@@ -157,7 +156,7 @@ impl<'l> Intake<'l> {
         if stored > applied {
             argv.extend([&b"STORED"[..], offsets[1].as_bytes()]);
         }
-        if replication.engine.config.flag(Param::Appendonly) {
+        if replication.engine.config.appendonly() {
             argv.extend([&b"FACK"[..], offsets[2].as_bytes()]);
         }
         let mut out = Vec::new();

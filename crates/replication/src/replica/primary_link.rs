@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_config::Param;
 use holdfast_engine::apply::Applier;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
@@ -209,7 +208,7 @@ fn perform_handshake(
 fn announced_cluster_address(replication: &Replication) -> Option<(Vec<u8>, u16)> {
     let view = replication.engine.routing.get()?.view();
     let at = &view.state.nodes.get(&view.me)?.endpoint;
-    let port = endpoint::port(at, replication.engine.config.flag(Param::TlsReplication));
+    let port = endpoint::port(at, replication.engine.config.tls_replication());
     (!at.ip.is_empty()).then(|| (at.ip.clone().into_bytes(), port))
 }
 
@@ -222,21 +221,21 @@ fn cluster_link(replication: &Replication, link: &PrimaryLink) -> Option<Cluster
 
 fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {
     let config = &replication.engine.config;
-    let text = |param| Some(config.text(param).to_vec()).filter(|text| !text.is_empty());
-    let port = match config.int(Param::ReplicaAnnouncePort) {
-        0 if config.flag(Param::TlsReplication) => config.int(Param::TlsPort),
-        0 => config.int(Param::Port),
+    let text = |text: Arc<[u8]>| Some(text.to_vec()).filter(|text| !text.is_empty());
+    let port = match config.replica_announce_port() {
+        0 if config.tls_replication() => config.tls_port(),
+        0 => config.port(),
         announced => announced,
     };
     let (ip, port) = match announced_cluster_address(replication) {
         Some((ip, port)) => (Some(ip), port),
-        None => (text(Param::ReplicaAnnounceIp), port as u16),
+        None => (text(config.replica_announce_ip()), port),
     };
     let end = replication.engine.log.end_offset();
     let has_none = end == 0 && !replication.follower.has_synced.load(Ordering::Relaxed);
     Greeting {
-        auth: text(Param::Masterauth).map(|password| Auth {
-            user: text(Param::Masteruser),
+        auth: text(config.masterauth()).map(|password| Auth {
+            user: text(config.masteruser()),
             password,
         }),
         port,
@@ -252,7 +251,7 @@ fn greeting(replication: &Replication, link: &PrimaryLink) -> Greeting {
         },
         fails_over: replication.failover.record_failover_request(),
         promotable: link.has_sentinel.load(Ordering::Relaxed)
-            && config.int(Param::ReplicaPriority) > 0
+            && config.replica_priority() > 0
             && !replication.engine.keyspace.is_empty(),
     }
 }

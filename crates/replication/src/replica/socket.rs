@@ -9,7 +9,6 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
 use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
-use holdfast_config::Param;
 use holdfast_engine::client::Client;
 use holdfast_persistence::loading::LoadError;
 use holdfast_replication_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
@@ -350,7 +349,7 @@ impl Drop for Socket<'_> {
 
 /// Returns the value of `repl-timeout`.
 fn timeout(replication: &Replication) -> Duration {
-    Duration::from_secs(replication.engine.config.int(Param::ReplTimeout).max(1) as u64)
+    replication.engine.config.repl_timeout()
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use holdfast_base_threads::budget::{MIN_SHARE_BYTES, MemoryBudget};
-use holdfast_config::Param;
 use holdfast_engine::Engine;
 use holdfast_engine::client::Client;
 use holdfast_engine::memory::{self, MemoryCharge};
@@ -83,11 +82,11 @@ impl SearchService {
 
 /// Returns the budget of all queries and cursors together, in bytes.
 pub(crate) fn total_limit(engine: &Engine) -> u64 {
-    match engine.config.int(Param::SearchTotalMemoryLimit) {
+    match engine.config.search_total_memory_limit() {
         0 => (engine.memory_limit() / 2)
             .min(memory::process_limit() / 4)
             .max(MIN_AUTOMATIC_TOTAL_BYTES),
-        bytes => bytes.unsigned_abs(),
+        bytes => bytes,
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Must not know: any single command.
 
-use holdfast_config::{Config, Param};
+use holdfast_config::Config;
 use serde::{Deserialize, Serialize};
 
 /// The values of the `search-*` directives at the start of a query.
@@ -34,22 +34,20 @@ pub struct QuerySettings {
 impl QuerySettings {
     /// Reads the directives.
     pub fn read(config: &Config) -> Self {
-        let number = |param| config.int(param).unsigned_abs();
-        let size = |param| usize::try_from(number(param)).unwrap_or(usize::MAX);
         Self {
-            timeout_ms: number(Param::SearchTimeout),
-            max_timeout_ms: match (number(Param::SearchTimeout), number(Param::SearchMaxTimeout)) {
+            timeout_ms: config.search_timeout_ms(),
+            max_timeout_ms: match (config.search_timeout_ms(), config.search_max_timeout_ms()) {
                 (0, _) | (_, 0) => 0,
                 (default_ms, max_ms) => default_ms.max(max_ms),
             },
             returns_on_timeout: config.search_on_timeout() == holdfast_config::SearchOnTimeout::Return,
-            dialect: number(Param::SearchDefaultDialect) as u8,
-            min_prefix_bytes: size(Param::SearchMinPrefix),
-            max_expansions: size(Param::SearchMaxPrefixExpansions),
-            max_search_results: size(Param::SearchMaxSearchResults),
-            max_aggregate_results: size(Param::SearchMaxAggregateResults),
-            cursor_max_idle_ms: number(Param::SearchCursorMaxIdle),
-            memory_bytes: match size(Param::SearchQueryMemoryLimit) {
+            dialect: config.search_default_dialect(),
+            min_prefix_bytes: config.search_min_prefix(),
+            max_expansions: config.search_max_prefix_expansions(),
+            max_search_results: config.search_max_search_results(),
+            max_aggregate_results: config.search_max_aggregate_results(),
+            cursor_max_idle_ms: config.search_cursor_max_idle_ms(),
+            memory_bytes: match config.search_query_memory_limit() {
                 0 => usize::MAX,
                 bytes => bytes,
             },

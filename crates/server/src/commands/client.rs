@@ -7,7 +7,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_engine::client::{capability, flag};
 use holdfast_engine::session::{Flow, Replies};
 
@@ -318,7 +317,7 @@ fn capa(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn import_source(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if !args.is(2, "OFF") && !call.server.engine.config.flag(Param::ImportMode) {
+    if !args.is(2, "OFF") && !call.server.engine.config.import_mode() {
         return Err(ServerError::new("ERR Server is not in import mode"));
     }
     switch(call, args, flag::IMPORT_SOURCE)

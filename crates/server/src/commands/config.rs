@@ -20,7 +20,7 @@ use crate::server::Server;
 use crate::startup;
 
 /// Minimum `repl-backlog-size` in bytes. Smaller values are raised to this, as in Redis.
-const MIN_BACKLOG_BYTES: i64 = 16 << 10;
+const MIN_BACKLOG_BYTES: usize = 16 << 10;
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[
@@ -208,13 +208,13 @@ pub(super) fn set_locally(
 
 /// Returns the current values of the directives in `pairs`, so that CONFIG SET can restore them if the AOF fails to
 /// start. Returns an empty list unless `pairs` includes `appendonly`.
-fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8], Arc<[u8]>)> {
+fn values_of<'n>(server: &Server, pairs: &[(&'n [u8], &[u8])]) -> Vec<(&'n [u8], Vec<u8>)> {
     let known = |(name, _): &(&'n [u8], &[u8])| Some((*name, Param::find(name)?));
     let params: Vec<_> = pairs.iter().filter_map(known).collect();
     if params.iter().all(|(_, param)| *param != Param::Appendonly) {
         return Vec::new();
     }
-    let value = |(name, param)| (name, server.engine.config.text(param));
+    let value = |(name, param)| (name, server.engine.config.print(param));
     params.into_iter().map(value).collect()
 }
 
@@ -274,7 +274,7 @@ fn apply_fallible(
 /// Changes the working directory, where new files are created. Fails while the AOF is enabled, because all AOF files
 /// must stay in one directory.
 fn change_dir(server: &Server) -> Result<(), String> {
-    if server.engine.config.flag(Param::Appendonly) {
+    if server.engine.config.appendonly() {
         return Err("the append only file is in the old directory: turn it off first".to_owned());
     }
     std::env::set_current_dir(server.engine.config.dir()).map_err(|e| e.to_string())?;
@@ -313,7 +313,7 @@ fn apply(server: &Server, param: Param) {
             server.engine.client_memory.note_all(&server.engine.clients);
         }
         Param::ReplBacklogSize => {
-            if server.engine.config.int(param) < MIN_BACKLOG_BYTES
+            if server.engine.config.repl_backlog_size() < MIN_BACKLOG_BYTES
                 && let Err(error) = server
                     .engine
                     .config
@@ -330,13 +330,13 @@ fn apply(server: &Server, param: Param) {
         Param::KeyLoadDelay => server
             .persistence
             .loading
-            .set_key_delay(server.engine.config.int(param)),
+            .set_key_delay(server.engine.config.key_load_delay()),
         // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
         Param::Requirepass if !agreed::users::is_default_cluster_wide(server) => {
             server.engine.acl.apply_requirepass(&server.engine.config)
         }
         Param::AcllogMaxLen => {
-            let most = usize::try_from(server.engine.config.int(param)).unwrap_or(0);
+            let most = server.engine.config.acllog_max_len();
             server.engine.acl.log.lock().trim(most);
         }
         _ => {} // the other directives are read each time they are used

@@ -7,7 +7,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_replication::failover::{self, FailoverOptions};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -46,7 +45,7 @@ const FAILOVER: ServerCommand = ServerCommand {
 
 fn failover(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
-    if server.engine.config.flag(Param::ClusterEnabled) {
+    if server.engine.config.cluster_enabled() {
         return Err(ServerError::new(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));

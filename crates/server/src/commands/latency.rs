@@ -7,7 +7,6 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_engine::observe::histogram::Distribution;
 use holdfast_engine::observe::latency::LatencyEvent;
 use holdfast_engine::registry::{CommandEntry, Registry};
@@ -232,13 +231,13 @@ fn draw(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    let text = if server.engine.config.int(Param::LatencyMonitorThreshold) == 0 {
+    let text = if server.engine.config.latency_monitor_threshold_ms() == 0 {
         "Latency monitoring is disabled: latency-monitor-threshold is 0. CONFIG SET \
          latency-monitor-threshold <milliseconds> enables it.\n"
             .to_owned()
     } else {
-        let slowlog = server.engine.config.int(Param::SlowlogLogSlowerThan);
-        advise(&server.engine.observe.latency.all(), slowlog)
+        let has_slowlog = server.engine.config.slowlog_log_slower_than_us().is_some();
+        advise(&server.engine.observe.latency.all(), has_slowlog)
     };
     call.w.reply.verbatim("txt", text.as_bytes());
     Ok(Flow::Continue)

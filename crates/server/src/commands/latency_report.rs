@@ -98,8 +98,8 @@ impl LatencySummary {
     }
 }
 
-/// Returns a report on all events, with advice. `slower_than` is the value of `slowlog-log-slower-than`.
-pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
+/// Returns a report on all events, with advice. `has_slowlog` is false if `slowlog-log-slower-than` is -1.
+pub fn advise(events: &[(LatencyEvent, Series)], has_slowlog: bool) -> String {
     if events.is_empty() {
         return "No event has reached latency-monitor-threshold.\n".to_owned();
     }
@@ -126,7 +126,7 @@ pub fn advise(events: &[(LatencyEvent, Series)], slower_than: i64) -> String {
         let _always = writeln!(text, "- {advice}");
     };
     if seen(&[LatencyEvent::Command, LatencyEvent::CommandUnblocking]) {
-        if slower_than < 0 {
+        if !has_slowlog {
             say("SLOWLOG is off. CONFIG SET slowlog-log-slower-than 1000 lets it name the commands.");
         } else {
             say(
@@ -201,10 +201,10 @@ mod tests {
 
     #[test]
     fn advice_fits_the_events() {
-        let one = |event| advise(&[(event, series(&[(0, 20)]))], -1);
+        let one = |event| advise(&[(event, series(&[(0, 20)]))], false);
         assert!(one(LatencyEvent::Command).contains("SLOWLOG is off"));
         assert!(!one(LatencyEvent::ExpireCycle).contains("SLOWLOG"));
         assert!(one(LatencyEvent::EvictionDel).contains("maxmemory"));
-        assert!(advise(&[], 0).starts_with("No event"));
+        assert!(advise(&[], true).starts_with("No event"));
     }
 }

@@ -23,7 +23,6 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
-use holdfast_config::Param;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY, execute};
@@ -212,7 +211,7 @@ fn shard_of(keyspace: &Keyspace, key: &[u8]) -> u16 {
 /// Returns the TLS configuration for the connection to the target, or `None` for plain TCP. As in Redis, `tls-cluster`
 /// decides whether TLS is used, even outside cluster mode.
 fn tls(server: &Server) -> Result<Option<Arc<ClientConfig>>, TargetError> {
-    if !server.engine.config.flag(Param::TlsCluster) {
+    if !server.engine.config.tls_cluster() {
         return Ok(None);
     }
     let config = server.engine.tls.current().client;

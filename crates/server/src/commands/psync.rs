@@ -10,7 +10,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
@@ -134,7 +133,7 @@ fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 /// A replica must not sync from such a node. The node may have restarted without its data, and the replica may be about
 /// to be promoted in its place.
 fn is_unconfirmed_primary(server: &Server) -> bool {
-    if !server.engine.config.flag(Param::ClusterEnabled) || server.engine.role.is_replica() {
+    if !server.engine.config.cluster_enabled() || server.engine.role.is_replica() {
         return false;
     }
     let serves = |cluster: &Arc<Cluster>| cluster.view().is_primary() && cluster.plane().is_lease_valid();

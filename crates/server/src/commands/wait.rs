@@ -7,7 +7,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_engine::acks::{AckCondition, NO_AOF};
 use holdfast_engine::blocking::{self, ForAcks};
 use holdfast_engine::session::{Flow, Replies, Wait};
@@ -87,7 +86,7 @@ fn waitaof(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if call.server.engine.role.is_replica() {
         return Err(ServerError::new(WAITAOF_ON_REPLICA_ERROR));
     }
-    if local > 0 && !call.server.engine.config.flag(Param::Appendonly) {
+    if local > 0 && !call.server.engine.config.appendonly() {
         return Err(ServerError::new(NO_AOF));
     }
     wait_for(call, args, replicas, Some(local), timeout_ms)
@@ -156,7 +155,7 @@ fn wait_for(
     // change that happened just before it blocked, so check both again.
     let gone = if engine.role.is_replica() {
         Some(WAIT_ON_REPLICA_ERROR)
-    } else if local.is_some_and(|n| n > 0) && !engine.config.flag(Param::Appendonly) {
+    } else if local.is_some_and(|n| n > 0) && !engine.config.appendonly() {
         Some(NO_AOF)
     } else {
         None

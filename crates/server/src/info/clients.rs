@@ -1,7 +1,5 @@
 //! The `# Clients` section of INFO.
 
-use holdfast_config::Param;
-
 use super::row::InfoUnit::{Bytes, Number};
 use super::row::{InfoLines, gauge};
 use super::snapshot::Snapshot;
@@ -10,12 +8,7 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     out.extend([
         gauge("connected_clients", Number, s.connections.count).help("Open client connections."),
         gauge("cluster_connections", Number, 0).help("Always 0: cluster bus connections are not counted."),
-        gauge(
-            "maxclients",
-            Number,
-            s.server.engine.config.int(Param::Maxclients),
-        )
-        .help("Limit on client connections."),
+        gauge("maxclients", Number, s.server.engine.config.maxclients()).help("Limit on client connections."),
         gauge("client_recent_max_input_buffer", Bytes, s.connections.max_input)
             .help("Largest input buffer of a client."),
         gauge("client_recent_max_output_buffer", Bytes, s.connections.max_output)

@@ -178,5 +178,5 @@ fn minus(a: u64, b: u64) -> i64 {
 }
 
 fn maxmemory(s: &Snapshot<'_>) -> u64 {
-    s.server.engine.config.int(Param::Maxmemory) as u64
+    s.server.engine.config.maxmemory()
 }

@@ -1,6 +1,5 @@
 //! The fields of `# Replication` that only a replica has.
 
-use holdfast_config::Param;
 use holdfast_replication::ConfiguredRole;
 use holdfast_replication::replica::LinkState;
 
@@ -72,11 +71,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
             .help("Time since the link to the primary went down, or -1.")]);
     }
     out.extend([
-        gauge("slave_priority", Number, config.int(Param::ReplicaPriority))
+        gauge("slave_priority", Number, config.replica_priority())
             .help("Priority of this replica in a Sentinel failover."),
-        gauge("slave_read_only", Flag, config.flag(Param::ReplicaReadOnly))
+        gauge("slave_read_only", Flag, config.replica_read_only())
             .help("Whether this replica refuses writes."),
-        gauge("replica_announced", Flag, config.flag(Param::ReplicaAnnounced))
+        gauge("replica_announced", Flag, config.replica_announced())
             .help("Whether Sentinel announces this replica."),
     ]);
 }

@@ -1,8 +1,6 @@
 //! The `# Replication` section of INFO: this server's role, replicas and replication history. A replica adds its own
 //! fields after the `role` field.
 
-use holdfast_config::Param;
-
 use super::row::InfoUnit::{Bytes, Flag, Number, Seconds};
 use super::row::{InfoLines, gauge, text};
 use super::snapshot::Snapshot;
@@ -44,7 +42,7 @@ fn history(s: &Snapshot<'_>, out: &mut InfoLines) {
         gauge(
             "repl_backlog_size",
             Bytes,
-            s.server.engine.config.int(Param::ReplBacklogSize),
+            s.server.engine.config.repl_backlog_size(),
         )
         .help("Configured size of the backlog."),
         gauge("repl_backlog_first_byte_offset", Bytes, {
@@ -68,7 +66,7 @@ fn if_active(s: &Snapshot<'_>, value: u64) -> u64 {
 /// Writes one line per replica, plus the number of good replicas if `min-replicas-to-write` is active.
 fn replicas(s: &Snapshot<'_>, out: &mut InfoLines) {
     let (primary, config) = (&s.server.replication.primary, &s.server.engine.config);
-    if config.int(Param::MinReplicasToWrite) > 0 && config.int(Param::MinReplicasMaxLag) > 0 {
+    if config.min_replicas_to_write() > 0 && config.min_replicas_max_lag_s() > 0 {
         out.extend([gauge("min_slaves_good_slaves", Number, primary.good())
             .help("Replicas within min-replicas-max-lag.")]);
     }

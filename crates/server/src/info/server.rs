@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast_config::{BUILD_ID, GIT_SHA, Param};
+use holdfast_config::{BUILD_ID, GIT_SHA};
 use holdfast_engine::VERSION;
 
 use super::row::InfoUnit::{Days, Flag, Microseconds, Milliseconds, Number, PerSecond, Seconds};
@@ -12,7 +12,7 @@ use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
     out.extend([
-        text("redis_version", setting(s, Param::ReportedRedisVersion))
+        text("redis_version", s.server.engine.config.reported_redis_version())
             .help("Redis version that this server is compatible with."),
         text("holdfast_version", VERSION).help("Holdfast version."),
         text("redis_git_sha1", GIT_SHA).help("Commit of this build, or zeros if it is unknown."),
@@ -68,8 +68,11 @@ pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
         .help("Path of the configuration file."),
         gauge("io_threads_active", Flag, s.server.engine.rows.io_threads > 1)
             .help("Whether there is more than one worker thread."),
-        text("availability_zone", setting(s, Param::AvailabilityZone))
-            .help("Value of the availability-zone directive."),
+        text(
+            "availability_zone",
+            String::from_utf8_lossy(&s.server.engine.config.availability_zone()).into_owned(),
+        )
+        .help("Value of the availability-zone directive."),
         gauge("threads", Number, s.server.engine.rows.io_threads).help("Worker threads."),
         counter(
             "thread_takeovers",
@@ -92,16 +95,12 @@ fn pending_shutdown(s: &Snapshot<'_>, out: &mut InfoLines) {
     }
 }
 
-fn setting(s: &Snapshot<'_>, param: Param) -> String {
-    String::from_utf8_lossy(&s.server.engine.config.text(param)).into_owned()
-}
-
 fn uptime(s: &Snapshot<'_>) -> u64 {
     s.server.engine.clock.uptime().as_secs()
 }
 
-fn hz(s: &Snapshot<'_>) -> i64 {
-    s.server.engine.config.int(Param::Hz)
+fn hz(s: &Snapshot<'_>) -> u32 {
+    s.server.engine.config.hz()
 }
 
 /// Returns the OS name, release and machine type, as `uname` prints them.

@@ -19,7 +19,6 @@ use std::task::{Context, Poll, ready};
 
 use holdfast_base_net::certificate;
 use holdfast_base_net::stream::ClientStream;
-use holdfast_config::Param;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
@@ -350,7 +349,7 @@ impl Connection {
         for _ in 0..MAX_READS_PER_POLL {
             let limit = match self.session.needs_auth() {
                 true => MAX_UNAUTHENTICATED_INPUT_BYTES,
-                false => self.session.engine.config.int(Param::ClientQueryBufferLimit) as usize,
+                false => self.session.engine.config.client_query_buffer_limit(),
             };
             if self.backlog.len() - self.taken > limit {
                 self.count(Counters {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use holdfast_acl::Account;
 use holdfast_admin::HttpPeer;
 use holdfast_base_net::stream::ClientStream;
-use holdfast_config::Param;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
 use socket2::{SockRef, TcpKeepalive};
@@ -94,7 +93,7 @@ fn open(server: &Arc<Server>, accepted: Accepted) -> io::Result<Connection> {
             Ok(enter(server, stream, peer.to_string(), laddr, fd, false))
         }
         Accepted::Unix(s) => {
-            let path = String::from_utf8_lossy(&server.engine.config.text(Param::Unixsocket)).into_owned();
+            let path = server.engine.config.unixsocket();
             let fd = s.as_raw_fd();
             let addr = format!("{path}:0");
             let stream = ClientStream::Unix(tokio::net::UnixStream::from_std(s)?);
@@ -133,11 +132,7 @@ fn enter(
         unix,
     ));
     client.set_flag(flag::TLS, matches!(stream, ClientStream::Tls(_)));
-    if server
-        .engine
-        .config
-        .flag(Param::ClusterAnnounceClientExternalOnly)
-    {
+    if server.engine.config.cluster_announce_client_external_only() {
         let is_local = unix || client.addr.parse().is_ok_and(holdfast_base_net::subnet::is_local);
         client.set_flag(flag::LOCAL_SUBNET, is_local);
     }
@@ -213,7 +208,7 @@ const MAX_CLIENTS_ERROR: &str = "-ERR max number of clients reached\r\n";
 const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to connect from external computers, either set a password with 'requirepass' (CONFIG SET requirepass <password>, also in the configuration file), or disable protected mode with CONFIG SET protected-mode no after making sure that the server cannot be reached from the internet.\r\n";
 
 fn max_clients(server: &Server) -> usize {
-    server.engine.config.int(Param::Maxclients) as usize
+    server.engine.config.maxclients()
 }
 
 fn admit_tcp(
@@ -230,7 +225,7 @@ fn admit_tcp(
         );
         return Ok(());
     }
-    if server.engine.config.flag(Param::ProtectedMode)
+    if server.engine.config.protected_mode()
         && server.engine.acl.users.default_is_open()
         && !is_loopback(&peer)
     {
@@ -238,9 +233,8 @@ fn admit_tcp(
         return Ok(());
     }
     stream.set_nodelay(true)?;
-    let seconds = server.engine.config.int(Param::TcpKeepalive);
-    if seconds > 0 {
-        let idle = Duration::from_secs(seconds as u64);
+    let idle = server.engine.config.tcp_keepalive();
+    if !idle.is_zero() {
         let probe = TcpKeepalive::new()
             .with_time(idle)
             .with_interval((idle / 3).max(Duration::from_secs(1)))

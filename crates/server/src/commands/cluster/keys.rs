@@ -4,7 +4,6 @@ use holdfast_cluster::{slots, stray_keys};
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
-use holdfast_config::Param;
 use holdfast_engine::READONLY;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
@@ -112,7 +111,7 @@ type Figures = (u16, [u64; 4]);
 /// Handles `CLUSTER SLOT-STATS SLOTSRANGE first last` and `CLUSTER SLOT-STATS ORDERBY metric [LIMIT n] [ASC|DESC]`, as
 /// documented by Valkey 8 and Redis 8.2.
 pub fn slot_stats(ask: &mut ClusterCall<'_, '_>) -> Outcome {
-    let counted = ask.server.engine.config.flag(Param::ClusterSlotStatsEnabled);
+    let counted = ask.server.engine.config.cluster_slot_stats_enabled();
     let mut rest = ask.args.cursor(2);
     let chosen = if rest.left() == 3 && rest.accept("SLOTSRANGE") {
         let invalid = || ServerError::new("ERR Invalid or out of range slot");

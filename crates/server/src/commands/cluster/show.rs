@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use holdfast_cluster_state::state::{Node, NodeGroup};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SlotSet};
-use holdfast_config::{EndpointType, Param};
+use holdfast_config::EndpointType;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PeerStatus;
 
@@ -110,7 +110,7 @@ fn node_line(ask: &ClusterCall<'_, '_>, node: &Node, slots: &BTreeMap<NodeGroupI
     if at.ip.is_empty() && !is_me {
         flags.push("noaddr");
     }
-    if is_me && ask.server.engine.config.flag(Param::ClusterReplicaNoFailover) {
+    if is_me && ask.server.engine.config.cluster_replica_no_failover() {
         flags.push("nofailover");
     }
     let _always = write!(

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_config::Param;
 use holdfast_engine::execute;
 use holdfast_engine::session::Flow;
 use holdfast_rdb::payload::{open, seal};
@@ -71,7 +70,7 @@ const RESTORE: ServerCommand = ServerCommand {
 
 fn dump(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let server = call.server;
-    let mut out = RdbWriter::new(Vec::new(), server.engine.config.flag(Param::Rdbcompression));
+    let mut out = RdbWriter::new(Vec::new(), server.engine.config.rdbcompression());
     for library in server.engine.scripts.libraries.get().iter() {
         out.byte(OPCODE_FUNCTION)
             .and_then(|()| out.string(&library.code))
