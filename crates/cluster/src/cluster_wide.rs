@@ -1,6 +1,6 @@
 //! Cluster-wide state other than slots and roles: users, function libraries and some directives.
 //!
-//! When a client changes this state, `commands::agreed` in the `server` crate first commits the change through Raft.
+//! When a client changes this state, `commands::cluster_wide` in the `server` crate first commits the change through Raft.
 //! This module then applies the committed state to this node. It also applies changes that were made through other
 //! nodes or while this node was offline. See docs/internals/adr/0021-cluster-wide-settings.md for the rationale.
 //!

@@ -2,7 +2,6 @@
 //! commands crate.
 
 mod acl;
-mod agreed;
 mod auth;
 mod backup;
 mod call;
@@ -13,6 +12,7 @@ mod client_list;
 mod client_pause;
 mod client_tracking;
 mod cluster;
+mod cluster_wide;
 mod clusterscan;
 mod command;
 mod commandlog;

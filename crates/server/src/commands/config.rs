@@ -14,7 +14,7 @@ use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
 use holdfast_persistence::encryption;
 
-use super::{Call, ServerCommand, ServerError, ServerResult, agreed, help};
+use super::{Call, ServerCommand, ServerError, ServerResult, cluster_wide, help};
 use crate::commands::Action;
 use crate::server::Server;
 use crate::startup;
@@ -161,10 +161,10 @@ fn set(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let local = call.session.client.is_local();
     if pairs
         .iter()
-        .any(|(name, _)| agreed::settings::may_be_cluster_wide(name))
-        && agreed::applies(call)?
+        .any(|(name, _)| cluster_wide::settings::may_be_cluster_wide(name))
+        && cluster_wide::applies(call)?
     {
-        return agreed::settings::set(call, &pairs);
+        return cluster_wide::settings::set(call, &pairs);
     }
     // A snapshot cannot start inside EXEC, because it needs the shard locks that EXEC holds.
     let may_snapshot = call.locked.is_none();
@@ -332,7 +332,7 @@ fn apply(server: &Server, param: Param) {
             .loading
             .set_key_delay(server.engine.config.key_load_delay()),
         // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
-        Param::Requirepass if !agreed::users::is_default_cluster_wide(server) => {
+        Param::Requirepass if !cluster_wide::users::is_default_cluster_wide(server) => {
             server.engine.acl.apply_requirepass(&server.engine.config)
         }
         Param::AcllogMaxLen => {

@@ -9,7 +9,7 @@ use holdfast_engine::acl;
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::commands::{Action, agreed};
+use crate::commands::{Action, cluster_wide};
 
 pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -41,8 +41,8 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
 };
 
 fn load(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
-    if agreed::applies(call)? {
-        return agreed::users::load(call);
+    if cluster_wide::applies(call)? {
+        return cluster_wide::users::load(call);
     }
     let server = Arc::clone(call.server);
     let me = call.session.client.id;

@@ -10,7 +10,7 @@ use holdfast_engine::acl::{self, defaults};
 use holdfast_engine::session::Flow;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
-use crate::commands::{Action, agreed};
+use crate::commands::{Action, cluster_wide};
 
 pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -88,9 +88,9 @@ pub(super) const ACL_USERS: ServerCommand = ServerCommand {
 };
 
 fn set_user(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if agreed::applies(call)? {
+    if cluster_wide::applies(call)? {
         let rules = args.from(3).map(<[u8]>::to_vec).collect();
-        return agreed::users::set(call, args.get(2), rules);
+        return cluster_wide::users::set(call, args.get(2), rules);
     }
     let server = Arc::clone(call.server);
     let account = server
@@ -111,9 +111,9 @@ fn delete_users(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     if args.from(2).any(|name| name == b"default") {
         return Err(ServerError::new("ERR The 'default' user cannot be removed"));
     }
-    if agreed::applies(call)? {
+    if cluster_wide::applies(call)? {
         let names = args.from(2).map(<[u8]>::to_vec).collect();
-        return agreed::users::delete(call, names);
+        return cluster_wide::users::delete(call, names);
     }
     let (mut count, mut ends_me) = (0, false);
     let me = call.session.client.id;

@@ -20,7 +20,7 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::super::{Call, ServerError, ServerResult};
 use super::{admin, keys, migration, setslot, show};
-use crate::commands::agreed::follow;
+use crate::commands::cluster_wide::follow;
 use crate::server::Server;
 
 /// The context passed to a subcommand handler.

@@ -17,7 +17,7 @@ use holdfast_storage::glob;
 
 use super::script::kill_kind;
 use crate::commands::{
-    Action, Call, ServerCommand, ServerError, ServerResult, agreed, help, wrong_subcommand,
+    Action, Call, ServerCommand, ServerError, ServerResult, cluster_wide, help, wrong_subcommand,
 };
 use crate::server::Server;
 
@@ -163,11 +163,11 @@ const STATS: ServerCommand = ServerCommand {
 };
 
 fn delete(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if agreed::arrived_by_replication(call) {
+    if cluster_wide::arrived_by_replication(call) {
         return call.ok();
     }
-    if agreed::applies(call)? {
-        return agreed::functions::delete(call, args.get(2));
+    if cluster_wide::applies(call)? {
+        return cluster_wide::functions::delete(call, args.get(2));
     }
     let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
@@ -190,11 +190,11 @@ fn flush(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR FUNCTION FLUSH only supports SYNC|ASYNC option",
         ));
     }
-    if agreed::arrived_by_replication(call) {
+    if cluster_wide::arrived_by_replication(call) {
         return call.ok();
     }
-    if agreed::applies(call)? {
-        return agreed::functions::flush(call);
+    if cluster_wide::applies(call)? {
+        return cluster_wide::functions::flush(call);
     }
     let server = Arc::clone(call.server);
     let mut change = begin_change(call, &server)?;
@@ -295,13 +295,13 @@ fn load(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         }
         replace = true;
     }
-    if agreed::arrived_by_replication(call) {
+    if cluster_wide::arrived_by_replication(call) {
         return call.ok();
     }
     let code = args.get(last);
-    if agreed::applies(call)? {
+    if cluster_wide::applies(call)? {
         let library = read_library(call, code)?;
-        return agreed::functions::load(call, library, replace, |error| format!("ERR {error}"));
+        return cluster_wide::functions::load(call, library, replace, |error| format!("ERR {error}"));
     }
     let name = library_header(code)
         .map_err(|e| ServerError(format!("ERR {e}")))?

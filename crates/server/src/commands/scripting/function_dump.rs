@@ -12,7 +12,9 @@ use holdfast_rdb::read;
 use holdfast_rdb::write::RdbWriter;
 
 use super::function::{begin_change, read_library};
-use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult, agreed, wrong_subcommand};
+use crate::commands::{
+    Action, Call, ServerCommand, ServerError, ServerResult, cluster_wide, wrong_subcommand,
+};
 
 /// The commands declared in this module.
 pub const COMMANDS: &[&ServerCommand] = &[&DUMP, &RESTORE];
@@ -104,7 +106,7 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             ));
         }
     };
-    if agreed::arrived_by_replication(call) {
+    if cluster_wide::arrived_by_replication(call) {
         return call.ok();
     }
     let (mut body, _) = open(args.get(2), call.w.settings.limits.skip_checksum)
@@ -122,12 +124,12 @@ fn restore(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         let code = read::string(&mut body).map_err(|_| ServerError::new("ERR Failed loading library"))?;
         libraries.push(read_library(call, &code)?);
     }
-    if agreed::applies(call)? {
+    if cluster_wide::applies(call)? {
         let words = |error| restore_error(error).0;
         return match policy {
-            Policy::Flush => agreed::functions::restore_alone(call, libraries, words),
-            Policy::Append => agreed::functions::restore(call, libraries, false, words),
-            Policy::Replace => agreed::functions::restore(call, libraries, true, words),
+            Policy::Flush => cluster_wide::functions::restore_alone(call, libraries, words),
+            Policy::Append => cluster_wide::functions::restore(call, libraries, false, words),
+            Policy::Replace => cluster_wide::functions::restore(call, libraries, true, words),
         };
     }
     let server = Arc::clone(call.server);
