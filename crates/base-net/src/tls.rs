@@ -73,8 +73,8 @@ pub struct TlsConfigs {
 #[derive(Debug, Default)]
 pub struct Tls {
     made: Mutex<TlsConfigs>,
-    /// The state of the certificate files. A thread holds this mutex while it loads the files. Otherwise an automatic
-    /// reload could overwrite the result of a concurrent CONFIG SET.
+    /// The state of the certificate files. An automatic reload holds this mutex while it loads the files. Otherwise
+    /// it could overwrite the result of a concurrent CONFIG SET.
     files: Mutex<reload::TlsFiles>,
 }
 
@@ -84,20 +84,25 @@ impl Tls {
         self.made.lock().clone()
     }
 
-    /// Reads the `tls-*` directives and loads the certificate and key files. Existing connections keep their
-    /// configuration.
+    /// Loads and commits the configurations in one step.
     ///
     /// # Errors
     /// See [`TlsError`]. The previous configuration stays in effect.
     pub fn configure(&self, config: &Config) -> Result<(), TlsError> {
-        self.files.lock().load(config, || self.load(config))
+        self.commit(PreparedTls::load(config)?);
+        Ok(())
+    }
+
+    /// Makes new connections use these configurations. Existing connections keep theirs.
+    pub fn commit(&self, prepared: PreparedTls) {
+        self.install(&mut self.files.lock(), prepared);
     }
 
     /// Reloads the certificate and key files if they have changed. Checks at most once per `tls-auto-reload-interval`.
     pub fn reload_if_changed(&self, config: &Config) {
         let mut files = self.files.lock();
         if files.need_reload(config) {
-            match files.load(config, || self.load(config)) {
+            match PreparedTls::load(config).map(|prepared| self.install(&mut files, prepared)) {
                 Ok(()) => tracing::info!("Reloaded the TLS certificates"),
                 Err(error) => {
                     tracing::warn!(%error, "Failed to reload the TLS certificates; keeping the old ones")
@@ -106,19 +111,58 @@ impl Tls {
         }
     }
 
-    fn load(&self, config: &Config) -> Result<(), TlsError> {
+    fn install(&self, files: &mut reload::TlsFiles, PreparedTls { made, fingerprint }: PreparedTls) {
+        files.fingerprint = fingerprint;
+        let mut current = self.made.lock();
+        // If CONFIG SET has disabled `tls-cluster`, keep the old configuration of the cluster bus. A bus that started
+        // with TLS continues to use it.
+        let bus = made.bus.or(current.bus.take());
+        *current = TlsConfigs { bus, ..made };
+    }
+}
+
+/// Configurations that are loaded, but not in use yet.
+#[derive(Debug)]
+pub struct PreparedTls {
+    made: TlsConfigs,
+    fingerprint: u64,
+}
+
+impl PreparedTls {
+    /// The directives that [`PreparedTls::load`] reads and CONFIG SET can change.
+    pub const DIRECTIVES: &[Param] = &[
+        Param::TlsPort,
+        Param::TlsReplication,
+        Param::TlsCluster,
+        Param::TlsAuthClients,
+        Param::TlsCaCertDir,
+        Param::TlsCaCertFile,
+        Param::TlsCertFile,
+        Param::TlsKeyFile,
+        Param::TlsKeyFilePass,
+        Param::TlsClientCertFile,
+        Param::TlsClientKeyFile,
+        Param::TlsClientKeyFilePass,
+        Param::TlsProtocols,
+        Param::TlsSessionCacheSize,
+        Param::TlsSessionCaching,
+    ];
+
+    /// Reads the `tls-*` directives and loads the certificate and key files.
+    ///
+    /// # Errors
+    /// See [`TlsError`].
+    pub fn load(config: &Config) -> Result<Self, TlsError> {
+        // Hash the files before loading them. If a file changes during the load, the next check then detects the
+        // change.
+        let fingerprint = reload::fingerprint(config);
         let outgoing = config.tls_replication() || config.tls_cluster();
         let made = if config.tls_port() == 0 && !config.admin_tls() && !outgoing {
             TlsConfigs::default()
         } else {
             make(config, outgoing)?
         };
-        let mut current = self.made.lock();
-        // If CONFIG SET has disabled `tls-cluster`, keep the old configuration of the cluster bus. A bus that started
-        // with TLS continues to use it.
-        let bus = made.bus.or(current.bus.take());
-        *current = TlsConfigs { bus, ..made };
-        Ok(())
+        Ok(Self { made, fingerprint })
     }
 }
 
@@ -129,28 +173,6 @@ impl Tls {
 )]
 pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-/// Returns `true` for the directives that [`Tls::configure`] reads.
-pub fn is_tls_param(param: Param) -> bool {
-    matches!(
-        param,
-        Param::TlsPort
-            | Param::TlsReplication
-            | Param::TlsCluster
-            | Param::TlsAuthClients
-            | Param::TlsCaCertDir
-            | Param::TlsCaCertFile
-            | Param::TlsCertFile
-            | Param::TlsKeyFile
-            | Param::TlsKeyFilePass
-            | Param::TlsClientCertFile
-            | Param::TlsClientKeyFile
-            | Param::TlsClientKeyFilePass
-            | Param::TlsProtocols
-            | Param::TlsSessionCacheSize
-            | Param::TlsSessionCaching
-    )
 }
 
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {

@@ -11,7 +11,7 @@
 //! Must not know: how nodes agree, client replies.
 
 pub mod functions;
-pub mod settings;
+pub(crate) mod settings;
 mod sync;
 mod users;
 

@@ -435,20 +435,11 @@ fn end(cluster: &Cluster, epoch: u64) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Weak;
 
     use holdfast_replication::Replication;
 
     use super::*;
-    use crate::{ApplySetting, attach, testing};
-
-    enum NoSettings {}
-
-    impl ApplySetting for NoSettings {
-        fn apply(self: Arc<Self>, _: &[u8], _: &[u8]) -> Result<(), String> {
-            match *self {}
-        }
-    }
+    use crate::{attach, testing};
 
     fn single_node() -> Arc<Cluster> {
         let fs = Arc::new(holdfast_persistence_files::fs::MemoryFs::new());
@@ -458,7 +449,6 @@ mod tests {
         ));
         attach(
             &replication,
-            Weak::<NoSettings>::new(),
             Box::new(testing::InMemoryControlPlane::alone()),
             Arc::default(),
         )

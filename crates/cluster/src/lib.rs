@@ -59,7 +59,6 @@ use parking_lot::Mutex;
 
 use failover::ManualFailover;
 
-pub use cluster_wide::settings::ApplySetting;
 pub use search::{KeyMove, KeyMoves};
 pub use start::{attach, start};
 
@@ -73,7 +72,6 @@ pub struct Cluster {
     pub replication: Arc<Replication>,
     /// The state used to route commands by slot.
     pub routing: Arc<SlotRouting>,
-    settings: Weak<dyn ApplySetting>,
     /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
@@ -140,7 +138,6 @@ impl Cluster {
     fn new(
         this: &Weak<Self>,
         replication: &Arc<Replication>,
-        settings: Weak<dyn ApplySetting>,
         plane: Box<dyn ControlPlane>,
         manual_failover: Arc<ManualFailover>,
     ) -> Self {
@@ -149,7 +146,6 @@ impl Cluster {
             persistence: Arc::clone(&replication.persistence),
             replication: Arc::clone(replication),
             routing: Arc::new(SlotRouting::new(plane, this.clone())),
-            settings,
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
             seen: Mutex::new(None),

@@ -1,6 +1,6 @@
 //! Starts cluster mode, and registers the cluster with the layers below it.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster_consensus::engine::ConsensusEvent;
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
-use super::{ApplySetting, Cluster, convert, form, group, history, in_sync, react};
+use super::{Cluster, convert, form, group, history, in_sync, react};
 
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,11 +27,7 @@ const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// Returns a message for the operator.
-pub fn start(
-    replication: &Arc<Replication>,
-    search: &Arc<SearchService>,
-    settings: Weak<dyn ApplySetting>,
-) -> Result<Arc<Cluster>, String> {
+pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Result<Arc<Cluster>, String> {
     let engine = &replication.engine;
     if engine.config.cluster_bus_port().is_none() {
         return Err(format!(
@@ -73,7 +69,7 @@ pub fn start(
                 }
             })?;
     let calls = plane.calls();
-    let cluster = attach(replication, settings, Box::new(plane), manual_failover);
+    let cluster = attach(replication, Box::new(plane), manual_failover);
     // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.
     security.set_access(BusRules::new(&cluster));
     cluster
@@ -92,11 +88,10 @@ pub fn start(
 /// Panics if the server is already a cluster node.
 pub fn attach(
     replication: &Arc<Replication>,
-    settings: Weak<dyn ApplySetting>,
     plane: Box<dyn ControlPlane>,
     manual_failover: Arc<ManualFailover>,
 ) -> Arc<Cluster> {
-    let cluster = Arc::new_cyclic(|this| Cluster::new(this, replication, settings, plane, manual_failover));
+    let cluster = Arc::new_cyclic(|this| Cluster::new(this, replication, plane, manual_failover));
     let is_first = cluster.engine.routing.set(Arc::clone(&cluster.routing)).is_ok()
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");

@@ -8,9 +8,8 @@
 //! ```
 //!
 //! All threads share `Config`. Numbers, booleans and choices are atomics, so commands read their limits without
-//! locking. Text values use a lock that is held only long enough to clone an `Arc`. This crate does not apply the
-//! effects of a change (listening on another port, closing clients): CONFIG SET returns the changed directives, and the
-//! server acts on them.
+//! locking. Text values use a lock that is held only long enough to clone an `Arc`. This crate does not know the
+//! effects of a change (listening on another port, closing clients): the layers above add them to an [`Update`].
 
 #![forbid(unsafe_code)]
 
@@ -58,9 +57,9 @@ pub use file::{ConfigError, Settings, UserCheck};
 pub use params::{PARAMS, Param};
 pub use rewrite::replace_file;
 pub use rewrite::{RewriteError, UserLine};
-pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Status};
+pub use row::{Choice, Directive, DirectiveKind, Mutability, Rule, Scope, Status};
 pub use sample::sample_conf;
-pub use set::SetError;
+pub use set::{SetError, Update};
 pub use value::{ConfigValue, ValueError, memory as parse_memory};
 pub use version::{BUILD_ID, GIT_SHA, REDIS_VERSION, version_line};
 
@@ -87,8 +86,10 @@ pub struct Config {
     /// Absolute path of the file the server was started with.
     file: Option<PathBuf>,
     version: AtomicU64,
-    /// Held while changing values, so that a change to several directives is atomic.
+    /// Held while values are stored, so that CONFIG REWRITE sees all of a change or none of it.
     writer: Mutex<()>,
+    /// Held for a whole [`Update`], so that effects are applied in the same order as their values.
+    updating: Mutex<()>,
 }
 
 impl std::fmt::Debug for Config {
@@ -124,6 +125,7 @@ impl Config {
             file: settings.file,
             version: AtomicU64::new(0),
             writer: Mutex::new(()),
+            updating: Mutex::new(()),
         };
         for (&param, value) in Param::ALL.iter().zip(&settings.values) {
             config.put(param, value);
@@ -245,6 +247,13 @@ impl Config {
         self.put(param, &value);
         self.version.fetch_add(1, Ordering::Release);
         Ok(())
+    }
+
+    /// Returns a copy that no other thread reads.
+    fn copy(&self) -> Config {
+        let mut settings = Settings::starting_with(self.defaults.clone());
+        settings.values = Param::ALL.iter().map(|&param| self.value(param)).collect();
+        Config::from_settings(settings)
     }
 
     /// Returns a copy of the stored value.

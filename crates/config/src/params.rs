@@ -114,7 +114,7 @@ impl Param {
 table! {
     AclPubsubDefault, acl_pubsub_default: AclPubsubDefault =>
         Directive::new("acl-pubsub-default", choice(), "resetchannels",
-        "Default Pub/Sub permissions of a new ACL user: all channels or none.");
+        "Default Pub/Sub permissions of a new ACL user: all channels or none.").cluster_wide();
     Aclfile, aclfile: Option<PathBuf> => Directive::new("aclfile", PATH, "",
         "File that defines ACL users, one per line. If empty, users are defined in the configuration file.").fixed();
     AcllogMaxLen, acllog_max_len: usize =>
@@ -179,7 +179,7 @@ table! {
         "When to fsync the append-only file: `always` before acknowledging a write, `everysec` once per \
          second, `no` leaves it to the OS. With every policy, acknowledged writes survive a process crash.");
     Appendonly, appendonly: bool =>
-        Directive::new("appendonly", BOOL, "no", "Log every write to the append-only file.");
+        Directive::new("appendonly", BOOL, "no", "Log every write to the append-only file.").fallible();
     ArraySliceSize => Directive::new("array-slice-size", int(256, 65536), "4096",
         "Number of indexes per array slice.").ignored(NO_SLICES);
     ArraySparseKmax => Directive::new("array-sparse-kmax", int(0, 256), "10",
@@ -218,7 +218,8 @@ table! {
         "CPUs for the process that writes a snapshot.").fixed().ignored(NO_CHILD)
         .alias("bgsave-cpulist");
     Bind, bind: Vec<(String, bool)> => Directive::new("bind", ADDRESSES, "* -::*",
-        "Addresses to listen on; `*` means all. An address prefixed with `-` is skipped if it is unavailable.");
+        "Addresses to listen on; `*` means all. An address prefixed with `-` is skipped if it is unavailable.")
+        .fallible();
     BindSourceAddr, bind_source_addr: String =>
         Directive::new("bind-source-addr", TEXT, "", "Local address of outgoing connections.");
     BioCpulist => Directive::new("bio_cpulist", TEXT, "",
@@ -226,7 +227,7 @@ table! {
         .alias("bio-cpulist");
     BusyReplyThreshold, busy_reply_threshold: Duration =>
         Directive::new("busy-reply-threshold", millis(0, LONG_MAX), "5000",
-        "Milliseconds a script may run before other clients get BUSY.").alias("lua-time-limit");
+        "Milliseconds a script may run before other clients get BUSY.").alias("lua-time-limit").cluster_wide();
     ClientOutputBufferLimit => Directive::new("client-output-buffer-limit", custom(DirectiveKind::OutputLimits),
         "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
         "Output buffer limits: client class, hard limit, soft limit, seconds. A client is disconnected at the \
@@ -321,7 +322,7 @@ table! {
         "Cluster bus port; 0 means the client port plus 10000.").fixed();
     ClusterPreferredEndpointType, cluster_preferred_endpoint_type: EndpointType =>
         Directive::new("cluster-preferred-endpoint-type", choice(), "ip",
-        "Type of node endpoint to advertise to clients.");
+        "Type of node endpoint to advertise to clients.").cluster_wide();
     ClusterPrimaryWaitTime => Directive::new("cluster-primary-wait-time", TEXT, "auto",
         "Milliseconds that a failover waits for a missing node that may have the only copy of acknowledged writes, \
          or `forever`; `auto` means `cluster-node-timeout`.").check(wait_time);
@@ -337,7 +338,7 @@ table! {
         "Replicas per primary for automatic cluster formation.").fixed();
     ClusterRequireFullCoverage, cluster_require_full_coverage: bool =>
         Directive::new("cluster-require-full-coverage", BOOL, "yes",
-        "Refuse queries while any slot has no owner.");
+        "Refuse queries while any slot has no owner.").cluster_wide();
     ClusterSeeds, cluster_seeds: String => Directive::new("cluster-seeds", TEXT, "",
         "Comma-separated host:port list of nodes to contact until this node has joined a cluster.").fixed();
     ClusterSlotMigrationHandoffMaxLagBytes, cluster_slot_migration_handoff_max_lag_bytes: u64 =>
@@ -393,7 +394,7 @@ table! {
     DebugContext => Directive::new("debug-context", TEXT, "",
         "For tests: a label for crash reports.").hidden().ignored("crash reports have no label");
     Dir, dir: PathBuf => Directive::new("dir", DIRECTORY, ".",
-        "Working directory: snapshots and append-only files live here.").protected();
+        "Working directory: snapshots and append-only files live here.").protected().fallible();
     DisableThp => Directive::new("disable-thp", BOOL, "yes",
         "Turn transparent huge pages off for this process.").fixed().ignored("without fork, huge pages cost no copying");
     DualChannelReplicationEnabled => Directive::new("dual-channel-replication-enabled", BOOL, "no",
@@ -412,7 +413,7 @@ table! {
     EncryptionKeyFile, encryption_key_file: Option<PathBuf> => Directive::new("encryption-key-file", PATH, "",
         "Key file for encrypting snapshots and the append-only file; empty disables encryption. Each line has \
          an ID and 64 hexadecimal digits. The first key encrypts, and any key can decrypt. CONFIG SET reloads \
-         the file.").reread();
+         the file.").reread().fallible();
     ExtendedRedisCompatibility => Directive::new("extended-redis-compatibility", BOOL, "no",
         "Identify as Redis to clients.").ignored("the server always identifies as Redis");
     HashMaxListpackEntries, hash_max_listpack_entries: usize =>
@@ -521,7 +522,7 @@ table! {
     MaxNewTlsConnectionsPerCycle => Directive::new("max-new-tls-connections-per-cycle", int(1, 1000), "1",
         "TLS connections to accept at a time.").ignored(ACCEPT_THREAD);
     Maxclients, maxclients: usize =>
-        Directive::new("maxclients", count(1, u32::MAX as i64), "10000", "Maximum connected clients.");
+        Directive::new("maxclients", count(1, u32::MAX as i64), "10000", "Maximum connected clients.").fallible();
     Maxmemory, maxmemory: u64 => Directive::new("maxmemory", MEMORY_U64, "0",
         "Memory limit in bytes, above which keys are evicted or writes rejected; 0 means no limit.");
     MaxmemoryClients, maxmemory_clients: i64 => Directive::new("maxmemory-clients", MEMORY_OR_PERCENT, "0",
@@ -533,7 +534,7 @@ table! {
     MaxmemoryPolicy, maxmemory_policy: MaxmemoryPolicy => Directive::new("maxmemory-policy", choice(), "noeviction",
         "Eviction policy at maxmemory. The allkeys policies consider all keys, and the volatile policies only \
          keys with a TTL. They evict the least recently used key, the least frequently used, a random one, or \
-         the next to expire. The lrm policies evict the least recently modified key.");
+         the next to expire. The lrm policies evict the least recently modified key.").cluster_wide();
     MaxmemorySamples, maxmemory_samples: usize => Directive::new("maxmemory-samples", count(1, INT_MAX), "5",
         "Number of keys sampled per eviction.");
     MinInSyncReplicas, min_in_sync_replicas: usize => Directive::new("min-in-sync-replicas", count(0, INT_MAX), "0",
@@ -542,10 +543,10 @@ table! {
         "Minimum I/O threads for zero-copy replies.").hidden().ignored(FIXED_REPLY_COPY);
     MinReplicasMaxLag, min_replicas_max_lag_s: i64 => Directive::new("min-replicas-max-lag", int(0, INT_MAX), "10",
         "Maximum seconds since a replica's last acknowledgement for it to count toward \
-         min-replicas-to-write.").alias("min-slaves-max-lag");
+         min-replicas-to-write.").alias("min-slaves-max-lag").cluster_wide();
     MinReplicasToWrite, min_replicas_to_write: usize => Directive::new("min-replicas-to-write", count(0, INT_MAX), "0",
         "Reject writes unless this many replicas are connected and within min-replicas-max-lag; 0 disables \
-         the check.").alias("min-slaves-to-write");
+         the check.").alias("min-slaves-to-write").cluster_wide();
     MinStringSizeAvoidCopyReply => Directive::new("min-string-size-avoid-copy-reply", int(0, INT_MAX), "16384",
         "Minimum bytes for a zero-copy reply.").hidden().ignored(FIXED_REPLY_COPY);
     MinStringSizeAvoidCopyReplyThreaded => Directive::new("min-string-size-avoid-copy-reply-threaded", int(0, INT_MAX), "65536",
@@ -556,14 +557,15 @@ table! {
         "Do not fsync the append-only file during a snapshot or rewrite.");
     NotifyKeyspaceEvents, notify_keyspace_events: i64 => Directive::new("notify-keyspace-events", EVENTS, "",
         "Keyspace notifications to publish. K and E select the channels, the other letters select event \
-         classes, and A stands for most classes. S, T, I and V select the channels that name hash fields.");
+         classes, and A stands for most classes. S, T, I and V select the channels that name hash fields.")
+        .cluster_wide();
     OomScoreAdj, oom_score_adj: OomScoreAdj => Directive::new("oom-score-adj", OOM_SCORE_MODE, "no",
-        "Let the server adjust its score for the kernel's OOM killer.");
+        "Let the server adjust its score for the kernel's OOM killer.").fallible();
     OomScoreAdjValues => Directive::new("oom-score-adj-values", custom(DirectiveKind::OomScores), "0 200 800",
-        "OOM scores for a primary, a replica and a child process. Holdfast has no child processes.");
+        "OOM scores for a primary, a replica and a child process. Holdfast has no child processes.").fallible();
     Pidfile, pidfile: String => Directive::new("pidfile", TEXT, "",
         "Process ID file. If empty, daemonize uses a default path.").fixed();
-    Port, port: u16 => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.");
+    Port, port: u16 => Directive::new("port", PORT, "6379", "TCP port; 0 disables it.").fallible();
     PrefetchBatchMaxSize => Directive::new("prefetch-batch-max-size", int(0, 128), "16",
         "Keys to prefetch at a time.").ignored(FIXED_PREFETCH);
     ProcTitleTemplate, proc_title_template: String =>
@@ -782,7 +784,7 @@ table! {
     Timeout, idle_timeout_s: i64 => Directive::new("timeout", int(0, INT_MAX), "0",
         "Seconds after which an idle client is disconnected; 0 disables the timeout.");
     TlsAuthClients, tls_auth_clients: TlsAuthClients => Directive::new("tls-auth-clients", choice(), "yes",
-        "Whether TLS clients must present a certificate.");
+        "Whether TLS clients must present a certificate.").fallible();
     TlsAuthClientsUser, tls_user_field: TlsUserField => Directive::new("tls-auth-clients-user", choice(), "off",
         "Log a TLS client in as the ACL user that this field of its certificate names. If no enabled user \
          matches, the client starts as the default user.");
@@ -790,40 +792,42 @@ table! {
         Directive::new("tls-auto-reload-interval", seconds(0, INT_MAX), "0",
         "Seconds between checks for changed certificate and key files; 0 disables the checks.");
     TlsCaCertDir, tls_ca_cert_dir: String => Directive::new("tls-ca-cert-dir", TEXT, "",
-        "Directory of trusted CA certificates.").reread();
+        "Directory of trusted CA certificates.").reread().fallible();
     TlsCaCertFile, tls_ca_cert_file: String =>
-        Directive::new("tls-ca-cert-file", TEXT, "", "File of trusted CA certificates.").reread();
+        Directive::new("tls-ca-cert-file", TEXT, "", "File of trusted CA certificates.").reread().fallible();
     TlsCertFile, tls_cert_file: String =>
-        Directive::new("tls-cert-file", TEXT, "", "Certificate of the server.").reread();
+        Directive::new("tls-cert-file", TEXT, "", "Certificate of the server.").reread().fallible();
     TlsCiphers => Directive::new("tls-ciphers", TEXT, "", "Ciphers of TLS 1.2.").ignored(BY_RUSTLS);
     TlsCiphersuites => Directive::new("tls-ciphersuites", TEXT, "", "Cipher suites of TLS 1.3.").ignored(BY_RUSTLS);
     TlsClientCertFile, tls_client_cert_file: String => Directive::new("tls-client-cert-file", TEXT, "",
-        "Certificate for outgoing connections; empty uses the server certificate.").reread();
+        "Certificate for outgoing connections; empty uses the server certificate.").reread().fallible();
     TlsClientKeyFile, tls_client_key_file: String =>
-        Directive::new("tls-client-key-file", TEXT, "", "Private key of outgoing connections.").reread();
+        Directive::new("tls-client-key-file", TEXT, "", "Private key of outgoing connections.").reread().fallible();
     TlsClientKeyFilePass, tls_client_key_file_pass: Arc<[u8]> =>
-        Directive::new("tls-client-key-file-pass", SECRET, "", "Password for `tls-key-file`.");
+        Directive::new("tls-client-key-file-pass", SECRET, "", "Password for `tls-key-file`.").fallible();
     TlsCluster, tls_cluster: bool =>
-        Directive::new("tls-cluster", BOOL, "no", "Use TLS between the nodes of a cluster, and to the target of MIGRATE.");
+        Directive::new("tls-cluster", BOOL, "no", "Use TLS between the nodes of a cluster, and to the target of MIGRATE.")
+        .fallible();
     TlsDhParamsFile => Directive::new("tls-dh-params-file", TEXT, "",
         "Diffie-Hellman parameters.").ignored(BY_RUSTLS);
-    TlsKeyFile, tls_key_file: String => Directive::new("tls-key-file", TEXT, "", "Private key of the server.").reread();
+    TlsKeyFile, tls_key_file: String => Directive::new("tls-key-file", TEXT, "", "Private key of the server.").reread()
+        .fallible();
     TlsKeyFilePass, tls_key_file_pass: Arc<[u8]> =>
-        Directive::new("tls-key-file-pass", SECRET, "", "Password for `tls-key-file`.").reread();
-    TlsPort, tls_port: u16 => Directive::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.");
+        Directive::new("tls-key-file-pass", SECRET, "", "Password for `tls-key-file`.").reread().fallible();
+    TlsPort, tls_port: u16 => Directive::new("tls-port", PORT, "0", "TCP port for TLS; 0 disables it.").fallible();
     TlsPreferServerCiphers => Directive::new("tls-prefer-server-ciphers", BOOL, "no",
         "Choose ciphers in the server's order.").ignored(BY_RUSTLS);
     TlsProtocols, tls_protocols: String => Directive::new("tls-protocols", TEXT, "",
-        "Accepted TLS versions; empty accepts all secure versions.");
+        "Accepted TLS versions; empty accepts all secure versions.").fallible();
     TlsReplication, tls_replication: bool =>
-        Directive::new("tls-replication", BOOL, "no", "Connect to the primary over TLS.");
+        Directive::new("tls-replication", BOOL, "no", "Connect to the primary over TLS.").fallible();
     TlsSessionCacheSize, tls_session_cache_size: usize =>
         Directive::new("tls-session-cache-size", count(0, INT_MAX), "20480",
-        "Maximum TLS sessions cached for resumption; 0 means one million.");
+        "Maximum TLS sessions cached for resumption; 0 means one million.").fallible();
     TlsSessionCacheTimeout => Directive::new("tls-session-cache-timeout", int(0, INT_MAX), "300",
         "Seconds that a TLS session is kept.").ignored(BY_RUSTLS);
     TlsSessionCaching, tls_session_caching: bool =>
-        Directive::new("tls-session-caching", BOOL, "yes", "Let clients resume TLS sessions.");
+        Directive::new("tls-session-caching", BOOL, "yes", "Let clients resume TLS sessions.").fallible();
     TrackingTableMaxKeys, tracking_table_max_keys: usize =>
         Directive::new("tracking-table-max-keys", count(0, LONG_MAX), "1000000",
         "Maximum keys tracked for client-side caching; 0 means no limit.");

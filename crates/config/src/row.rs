@@ -22,6 +22,10 @@ pub struct Directive {
     pub computed: Option<fn() -> String>,
     /// Whether the directive can be changed at runtime.
     pub mutability: Mutability,
+    /// The nodes on which CONFIG SET changes the directive.
+    pub scope: Scope,
+    /// True if a valid value can fail to take effect, as a port does that is in use.
+    pub fallible: bool,
     /// True if a pattern such as `CONFIG GET *` omits this directive. CONFIG GET still returns it when given its exact
     /// name. Redis hides its test-only directives in this way.
     pub hidden: bool,
@@ -47,6 +51,16 @@ pub enum Mutability {
     Immutable,
     /// CONFIG SET may change the directive only if `enable-protected-configs` allows that.
     Protected,
+}
+
+/// The nodes on which CONFIG SET changes a directive. See docs/internals/adr/0021-cluster-wide-settings.md.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Only the node that receives the command. This is the scope of machine resources, passwords and diagnostics. It
+    /// is also the scope of what a node does while the cluster is down, because that cluster cannot commit a change.
+    Node,
+    /// All nodes, because clients should see the same value everywhere, or because a failover must not change it.
+    Cluster,
 }
 
 /// Whether a directive has any effect in Holdfast.
@@ -188,7 +202,7 @@ impl DirectiveKind {
 }
 
 impl Directive {
-    /// Creates a directive with the default properties: mutable, visible, not ignored, and without an alias.
+    /// Creates a directive with the default properties: mutable, per node, visible, not ignored, and without an alias.
     pub const fn new(
         name: &'static str,
         kind: DirectiveKind,
@@ -202,6 +216,8 @@ impl Directive {
             default,
             computed: None,
             mutability: Mutability::Mutable,
+            scope: Scope::Node,
+            fallible: false,
             hidden: false,
             write_only: false,
             status: Status::Used,
@@ -226,6 +242,18 @@ impl Directive {
     /// Allows changes only if `enable-protected-configs` permits them.
     pub const fn protected(mut self) -> Self {
         self.mutability = Mutability::Protected;
+        self
+    }
+
+    /// Makes CONFIG SET change the directive on all nodes of a cluster.
+    pub const fn cluster_wide(mut self) -> Self {
+        self.scope = Scope::Cluster;
+        self
+    }
+
+    /// Marks a directive that is passed to [`Update::prepare`](crate::Update::prepare).
+    pub const fn fallible(mut self) -> Self {
+        self.fallible = true;
         self
     }
 

@@ -1,10 +1,17 @@
-//! CONFIG SET: changes several directives atomically.
+//! CONFIG SET: changes several directives, with their effects, atomically.
+//!
+//! ```text
+//! parse the values into a copy -> each layer prepares (may fail) -> publish the values -> each layer commits
+//! ```
+//!
+//! No other thread sees a value of an update that fails. See docs/internals/adr/0058-typed-directives.md.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::params::Param;
 use super::row::Mutability;
-use super::value::{self, ConfigValue};
+use super::value;
 use super::{Config, Guard};
 
 /// The reason CONFIG SET failed. The text is the complete error reply, as in Redis 7.0.15.
@@ -23,8 +30,61 @@ pub enum SetError {
     },
 }
 
-/// A list of directives and their values.
-type Values = Vec<(Param, ConfigValue)>;
+/// A change of directives that is being prepared. Each layer of the server adds the effects that the change has on it.
+pub struct Update<'a> {
+    next: Arc<Config>,
+    /// The directives that change, each with its name as the client wrote it.
+    changed: Vec<(Param, Vec<u8>)>,
+    commits: Vec<Box<dyn FnOnce() + 'a>>,
+    aborts: Vec<Box<dyn FnOnce() + 'a>>,
+}
+
+impl<'a> Update<'a> {
+    /// Returns the configuration as it will be after the update.
+    pub fn next(&self) -> &Arc<Config> {
+        &self.next
+    }
+
+    /// Returns the first of `params` that the update changes. A directive marked `reread` changes whenever it is set.
+    pub fn changed(&self, params: &[Param]) -> Option<Param> {
+        self.find(params).map(|(param, _)| *param)
+    }
+
+    /// Runs `prepare` with the next configuration if one of `params` changes, and returns its result. The step must not
+    /// change the running server, unless [`Update::on_abort`] undoes that.
+    ///
+    /// # Errors
+    /// Returns the error reply for the reason that `prepare` returns.
+    pub fn prepare<T>(
+        &self,
+        params: &[Param],
+        prepare: impl FnOnce(&Arc<Config>) -> Result<T, String>,
+    ) -> Result<Option<T>, SetError> {
+        debug_assert!(params.iter().all(|param| param.row().fallible), "{params:?}");
+        let run = |(_, name): &(Param, Vec<u8>)| {
+            prepare(&self.next).map_err(|reason| SetError::failed(name, reason))
+        };
+        self.find(params).map(run).transpose()
+    }
+
+    /// Runs `commit` after the new values are published, if one of `params` changes.
+    pub fn on_commit(&mut self, params: &[Param], commit: impl FnOnce() + 'a) {
+        if self.find(params).is_some() {
+            self.commits.push(Box::new(commit));
+        }
+    }
+
+    /// Runs `undo` if one of `params` was to change and a later step fails.
+    pub fn on_abort(&mut self, params: &[Param], undo: impl FnOnce() + 'a) {
+        if self.find(params).is_some() {
+            self.aborts.push(Box::new(undo));
+        }
+    }
+
+    fn find(&self, params: &[Param]) -> Option<&(Param, Vec<u8>)> {
+        self.changed.iter().find(|(param, _)| params.contains(param))
+    }
+}
 
 impl SetError {
     /// Creates the error for a directive that could not be set.
@@ -42,88 +102,70 @@ fn printable(name: &[u8]) -> String {
 }
 
 impl Config {
-    /// Sets all pairs atomically and returns the directives whose value changed, in the order given.
+    /// Sets all pairs or none, and returns the directives whose value changed, in the order given.
     ///
     /// `local_client` is true if the client is on this machine. It matters for `enable-protected-configs local`.
+    /// `prepare` adds the effects of the change. Neither it nor the effects may wait for a shard lock, because a
+    /// transaction that holds one can be waiting to start its own update.
     ///
     /// # Errors
     /// Returns the error reply. Errors have the same precedence as in Redis 7.0.15: unknown names, then unchangeable or
-    /// repeated directives, then invalid values.
-    pub fn set(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Vec<Param>, SetError> {
-        self.set_and_apply(pairs, local_client, |_| Ok(()))
-    }
-
-    /// Sets the pairs like [`Config::set`], then calls `apply` with the changed directives so that the server can act
-    /// on them. A directive marked `reread` always counts as changed, so that its file is reloaded.
-    ///
-    /// If `apply` fails, all old values are restored and `apply` is called again with the same list. The error says
-    /// which directive failed.
-    ///
-    /// `apply` must not change the configuration, because the writer lock is held.
-    ///
-    /// # Errors
-    /// Returns the errors of [`Config::set`], or the error from `apply`.
-    pub fn set_and_apply<F>(
+    /// repeated directives, then invalid values, then the error from `prepare`.
+    pub fn update<'a>(
         &self,
         pairs: &[(&[u8], &[u8])],
         local_client: bool,
-        mut apply: F,
-    ) -> Result<Vec<Param>, SetError>
-    where
-        F: FnMut(&[Param]) -> Result<(), (Param, String)>,
-    {
-        let params = self.check_names(pairs, local_client)?;
-        let _writing = self.writer.lock();
-        let (before, after) = self.parsed(&params, pairs)?;
-        self.put_all(&after);
-        let mut changed: Vec<Param> = Vec::new();
-        for (param, old) in &before {
-            let differs = param.row().reread || self.value(*param) != *old;
-            if differs && !changed.contains(param) {
-                changed.push(*param);
-            }
+        prepare: impl FnOnce(&mut Update<'a>) -> Result<(), SetError>,
+    ) -> Result<Vec<Param>, SetError> {
+        let _updating = self.updating.lock();
+        let mut update = self.parse(pairs, local_client)?;
+        if let Err(error) = prepare(&mut update) {
+            update.aborts.into_iter().rev().for_each(|undo| undo());
+            return Err(error);
         }
-        if let Err((culprit, reason)) = apply(&changed) {
-            self.put_all(&before);
-            // Ignore the result: the old values worked before, and there is no way to report a second failure.
-            let _ = apply(&changed);
-            let asked = params.iter().position(|&param| param == culprit);
-            let name = asked.map_or(culprit.name().as_bytes(), |index| pairs[index].0);
-            return Err(SetError::failed(name, reason));
-        }
+        let changed: Vec<Param> = update.changed.iter().map(|(param, _)| *param).collect();
+        self.publish(&update.next, &changed);
+        update.commits.into_iter().for_each(|commit| commit());
         Ok(changed)
     }
 
-    /// Validates these pairs as [`Config::set`] does, without applying them.
+    /// Validates the names and values as [`Config::update`] does, without changing anything.
     ///
     /// # Errors
-    /// Returns the same errors as [`Config::set`].
+    /// Returns the error reply.
     pub fn check(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<(), SetError> {
+        self.parse(pairs, local_client).map(drop)
+    }
+
+    fn parse<'a>(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Update<'a>, SetError> {
         let params = self.check_names(pairs, local_client)?;
-        self.parsed(&params, pairs).map(drop)
-    }
-
-    /// Returns the current and the new values of the directives.
-    fn parsed(&self, params: &[Param], pairs: &[(&[u8], &[u8])]) -> Result<(Values, Values), SetError> {
-        let mut before: Values = Vec::with_capacity(pairs.len());
-        let mut after: Values = Vec::with_capacity(pairs.len());
+        let next = self.copy();
         for (&param, (name, text)) in params.iter().zip(pairs) {
-            // One command can set a directive twice, by its name and by its alias. The second assignment then starts
-            // from the result of the first.
-            let earlier = after.iter().rev().find(|(known, _)| *known == param);
-            let current = earlier.map_or_else(|| self.value(param), |(_, value)| value.clone());
             let row = param.row();
-            let args: Vec<&[u8]> = split_argument(row.kind.takes_multiple_args(), text);
-            let new = value::parse(row, &args, &current).map_err(|reason| SetError::failed(name, reason))?;
-            before.push((param, self.value(param)));
-            after.push((param, new));
+            let args = split_argument(row.kind.takes_multiple_args(), text);
+            let new = value::parse(row, &args, &next.value(param));
+            next.put(param, &new.map_err(|reason| SetError::failed(name, reason))?);
         }
-        Ok((before, after))
+        let mut changed: Vec<(Param, Vec<u8>)> = Vec::new();
+        for (&param, (name, _)) in params.iter().zip(pairs) {
+            let differs = param.row().reread || next.value(param) != self.value(param);
+            // One command can set a directive twice, by its name and by its alias.
+            if differs && changed.iter().all(|(known, _)| *known != param) {
+                changed.push((param, name.to_vec()));
+            }
+        }
+        Ok(Update {
+            next: Arc::new(next),
+            changed,
+            commits: Vec::new(),
+            aborts: Vec::new(),
+        })
     }
 
-    fn put_all(&self, values: &[(Param, ConfigValue)]) {
-        for (param, value) in values {
-            self.put(*param, value);
+    fn publish(&self, next: &Config, changed: &[Param]) {
+        let _writing = self.writer.lock();
+        for &param in changed {
+            self.put(param, &next.value(param));
         }
         self.version.fetch_add(1, Ordering::Release);
     }

@@ -1,6 +1,15 @@
 //! Tests for the directive table and CONFIG GET and SET. File and rewrite tests are in sibling modules.
 
+use std::cell::RefCell;
+
 use super::*;
+
+impl Config {
+    /// Sets directives that have no effects.
+    pub(crate) fn set(&self, pairs: &[(&[u8], &[u8])], local_client: bool) -> Result<Vec<Param>, SetError> {
+        self.update(pairs, local_client, |_| Ok(()))
+    }
+}
 
 fn get(config: &Config, name: &str) -> String {
     let pairs = config.get(&[name.as_bytes()]);
@@ -142,21 +151,42 @@ fn set_refuses_names_as_redis_does() {
 }
 
 #[test]
-fn a_change_that_cannot_be_applied_is_undone() {
+fn an_update_is_published_between_prepare_and_commit_or_not_at_all() {
     let config = Config::default();
-    let mut seen = Vec::new();
-    let result = config.set_and_apply(&[(b"Port", b"1"), (b"hz", b"50")], false, |changed| {
-        seen.push((changed.to_vec(), config.port(), config.int(Param::Hz)));
-        if config.port() == 1 {
-            Err((Param::Port, "busy".to_owned()))
-        } else {
+    let steps = RefCell::new(Vec::new());
+    let note = |step| steps.borrow_mut().push((step, config.port(), config.hz()));
+    let set_port = |port: &[u8]| {
+        config.update(&[(b"Port", port), (b"hz", b"50")], false, |update| {
+            update.on_abort(&[Param::Hz], || note("abort"));
+            update.on_commit(&[Param::Hz], || note("commit"));
+            update.on_commit(&[Param::Bind], || note("unchanged"));
+            update.prepare(&[Param::Port], |next| {
+                note("prepare");
+                (next.port() != 1).then_some(()).ok_or("busy".to_owned())
+            })?;
             Ok(())
-        }
-    });
-    let error = "ERR CONFIG SET failed (possibly related to argument 'Port') - busy";
-    assert_eq!(result.map_err(|error| error.to_string()), Err(error.to_owned()));
-    let changed = vec![Param::Port, Param::Hz];
-    assert_eq!(seen, [(changed.clone(), 1, 50), (changed, 6379, 10)]);
+        })
+    };
+    assert_eq!(
+        set_port(b"1").map_err(|error| error.to_string()),
+        failed("Port", "busy")
+    );
+    assert_eq!(steps.take(), [("prepare", 6379, 10), ("abort", 6379, 10)]);
+    assert_eq!(config.version(), 0);
+    assert_eq!(set_port(b"2"), Ok(vec![Param::Port, Param::Hz]));
+    assert_eq!(steps.take(), [("prepare", 6379, 10), ("commit", 2, 50)]);
+}
+
+/// A node cannot refuse a value that the cluster has committed.
+#[test]
+fn cluster_wide_directives_can_always_be_set() {
+    for row in PARAMS.iter().filter(|row| row.scope == Scope::Cluster) {
+        assert!(
+            row.mutability == Mutability::Mutable && !row.fallible,
+            "{}",
+            row.name
+        );
+    }
 }
 
 #[test]

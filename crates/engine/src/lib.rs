@@ -33,6 +33,7 @@ pub mod memory;
 pub mod observe;
 pub mod pubsub;
 pub mod reclaim;
+pub mod reconfigure;
 pub mod registry;
 pub mod role;
 pub mod routing;

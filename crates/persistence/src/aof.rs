@@ -255,8 +255,8 @@ impl Aof {
         self.note_synced(persistence, 0);
         // A client may have run `CONFIG SET appendonly no` while the writer thread was starting. That command found no
         // writer to stop, so apply the setting again.
-        self.apply_appendonly(persistence, false)
-            .map_err(std::io::Error::other)
+        self.apply_appendonly(persistence, false);
+        Ok(())
     }
 
     /// Records that the base file is complete. From now on, a restart can recover all synced data.
@@ -394,10 +394,7 @@ impl Aof {
     }
 
     /// Turns the AOF on or off to match `appendonly`. Steps that cannot run immediately are scheduled for later.
-    ///
-    /// # Errors
-    /// Returns an error message for the client.
-    pub fn apply_appendonly(&self, persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
+    pub(crate) fn apply_appendonly(&self, persistence: &Arc<Persistence>, may_cut: bool) {
         if !persistence.engine.config.appendonly() {
             self.rewriting.scheduled.store(false, Ordering::Relaxed);
             persistence.snapshots.cancel_rewrite();
@@ -408,12 +405,9 @@ impl Aof {
                 self.report_error(persistence, None);
             }
             self.release();
-            return Ok(());
+        } else if self.state() == AofState::Off && !persistence.engine.is_loading() {
+            rewrite::turn_on(persistence, may_cut);
         }
-        if self.state() != AofState::Off || persistence.engine.is_loading() {
-            return Ok(());
-        }
-        rewrite::turn_on(persistence, may_cut)
     }
 
     /// Flushes pending writes so that the data can be reloaded from the file. The caller holds all shards, so no new

@@ -6,20 +6,33 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use holdfast_config::Config;
 use holdfast_persistence_files::encryption::{KeyFileError, KeyRing};
 
 use crate::Persistence;
 
-/// Reads `encryption-key-file`, at startup and whenever the directive is set. New files are then encrypted with the
-/// first key in the key file. If no key file is configured, new files are not encrypted.
+/// Reads `encryption-key-file`, at startup and whenever the directive is set. Returns `None` if no key file is
+/// configured.
 ///
 /// # Errors
-/// Returns an error if the key file is invalid or assigns a different key to an id that this process has used. The previous keys stay in
-/// effect.
-pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
+/// Returns an error if the key file is invalid or assigns a different key to an id that this process has used.
+pub fn read_keys(persistence: &Persistence, config: &Config) -> Result<Option<KeyRing>, KeyFileError> {
+    let Some(path) = config.encryption_key_file() else {
+        return Ok(None);
+    };
+    let keys = match persistence.saving.encryption.known_keys() {
+        Some(known) => known.reload(&path)?,
+        None => KeyRing::load(&path)?,
+    };
+    warn_of_permissions(&path);
+    Ok(Some(keys))
+}
+
+/// Encrypts new files with the first of `keys`. Without keys, new files are not encrypted.
+pub fn use_keys(persistence: &Persistence, keys: Option<KeyRing>) {
     let encryption = &persistence.saving.encryption;
     let old = encryption.keys();
-    let Some(path) = persistence.engine.config.encryption_key_file() else {
+    let Some(new) = keys else {
         if old.is_some() {
             tracing::warn!(
                 "Encryption at rest is now off. Existing files stay encrypted until they are rewritten, \
@@ -27,14 +40,10 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
             );
             encryption.set_keys(None);
         }
-        return Ok(());
+        return;
     };
     let known = encryption.known_keys();
-    let new = match &known {
-        Some(known) => known.reload(&path)?,
-        None => KeyRing::load(&path)?,
-    };
-    warn_of_permissions(&path);
+
     let gone: Vec<&str> = old
         .as_deref()
         .or(known.as_ref())
@@ -55,7 +64,6 @@ pub fn read_keys(persistence: &Persistence) -> Result<(), KeyFileError> {
         "Files are encrypted at rest"
     );
     encryption.set_keys(Some(new));
-    Ok(())
 }
 
 fn warn_of_permissions(path: &Path) {

@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod images;
 pub mod leftovers;
 pub mod loading;
+pub mod reconfigure;
 pub mod saving;
 pub mod snapshots;
 #[cfg(any(test, feature = "testing"))]

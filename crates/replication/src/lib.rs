@@ -8,6 +8,7 @@
 
 pub mod failover;
 pub mod primary;
+pub mod reconfigure;
 pub mod replica;
 
 use std::sync::atomic::Ordering;

@@ -6,6 +6,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
+use holdfast_engine::reconfigure;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_resp::Proto;
 use holdfast_storage::glob;
@@ -105,10 +106,10 @@ fn set(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, args: 
         (_, value) => value,
     };
     let is_local = request.session.client.is_local();
-    service
-        .engine
+    let (engine, pair) = (&service.engine, (param.name().as_bytes(), value));
+    engine
         .config
-        .set(&[(param.name().as_bytes(), value)], is_local)
+        .update(&[pair], is_local, |update| reconfigure::prepare(engine, update))
         .map_err(ServerError::new)?;
     request.ok()
 }

@@ -12,7 +12,7 @@ mod client_list;
 mod client_pause;
 mod client_tracking;
 mod cluster;
-mod cluster_wide;
+pub(crate) mod cluster_wide;
 mod clusterscan;
 mod command;
 mod commandlog;

@@ -50,7 +50,7 @@ const JOBS: &[(&str, u32, Job)] = &[
         w.engine.tls.reload_if_changed(&w.engine.config)
     }),
     ("oom-score", 0, |cron, _| {
-        cron.server.update_oom_score();
+        cron.server.update_oom_score(&cron.server.engine.config);
     }),
     ("tracking", 1, tracking),
     ("search", 1, |cron, w| cron.server.search.cron(w)),

@@ -12,6 +12,7 @@ mod extensions;
 pub mod info;
 mod net;
 mod panic_report;
+mod reconfigure;
 mod server;
 mod shutdown;
 mod startup;

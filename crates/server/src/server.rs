@@ -25,8 +25,8 @@ use crate::cron::Rates;
 use crate::net::workers::Workers;
 use crate::shutdown::Shutdown;
 
-/// The channel on which the listener thread reports the result of a rebind.
-pub type RebindReply = std::sync::mpsc::Sender<Result<(), String>>;
+/// A request to the listener thread: the configuration with the new addresses, and the channel for the result.
+pub type Rebind = (Arc<Config>, std::sync::mpsc::Sender<Result<(), String>>);
 
 /// A running server.
 pub struct Server {
@@ -59,7 +59,7 @@ pub struct Server {
     /// The rates that INFO shows.
     pub(crate) rates: Mutex<Rates>,
     /// The channel for asking the listening thread to bind its sockets again.
-    pub(crate) rebinds: OnceLock<tokio::sync::mpsc::UnboundedSender<RebindReply>>,
+    pub(crate) rebinds: OnceLock<tokio::sync::mpsc::UnboundedSender<Rebind>>,
 }
 
 impl std::fmt::Debug for Server {
@@ -109,9 +109,9 @@ impl Server {
     }
 
     /// Applies `oom-score-adj` for the current role. Logs the error and returns `false` if the system refuses.
-    pub(crate) fn update_oom_score(&self) -> bool {
+    pub(crate) fn update_oom_score(&self, config: &Config) -> bool {
         self.oom_score
-            .update(&self.engine.config, self.engine.role.is_replica())
+            .update(config, self.engine.role.is_replica())
             .inspect_err(|error| tracing::warn!(%error, "Failed to set oom_score_adj"))
             .is_ok()
     }
@@ -138,17 +138,17 @@ impl Server {
         *self.rates.lock() = Rates::default();
     }
 
-    /// Rebinds the listeners to the currently configured addresses and port. On failure, the old listeners stay active.
+    /// Rebinds the listeners to the addresses and ports in `config`. On failure, the old listeners stay active.
     ///
     /// # Errors
     /// Returns an error naming the address that could not be bound.
-    pub fn rebind(&self) -> Result<(), String> {
+    pub fn rebind(&self, config: Arc<Config>) -> Result<(), String> {
         let Some(control) = self.rebinds.get() else {
             return Ok(());
         };
         let (done, result) = std::sync::mpsc::channel();
         let gone = || "the listening thread does not answer".to_owned();
-        control.send(done).map_err(|_| gone())?;
+        control.send((config, done)).map_err(|_| gone())?;
         result
             .recv_timeout(std::time::Duration::from_secs(10))
             .map_err(|_| gone())?

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::SendError;
 
 use anyhow::{Context, bail};
 use holdfast_base_net::bind::{self, Listening};
@@ -22,7 +23,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::net::{listener, workers};
-use crate::server::{RebindReply, Server};
+use crate::server::{Rebind, Server};
 use crate::shutdown::{self, ShutdownOptions};
 use crate::{cron, panic_report, watchdog};
 
@@ -86,7 +87,8 @@ fn serve(config: Config) -> anyhow::Result<()> {
     server.engine.set_loading(true);
     server.persistence.saving.neighbours.enter(&server.engine.config);
     leftovers::remove(&server.persistence);
-    encryption::read_keys(&server.persistence).context("FATAL: encryption-key-file")?;
+    let keys = encryption::read_keys(&server.persistence, &server.engine.config);
+    encryption::use_keys(&server.persistence, keys.context("FATAL: encryption-key-file")?);
     acl::load_at_start(&server.engine).map_err(anyhow::Error::msg)?;
 
     server
@@ -101,15 +103,11 @@ fn serve(config: Config) -> anyhow::Result<()> {
         bail!("Configured to not listen anywhere");
     }
     let admin = bind::bind_admin(&server.engine.config).context("Failed listening on the admin port")?;
-    note_port(&server);
+    note_port(&server, &server.engine.config);
     // Start the cluster last, because it may convert Redis's files to Holdfast's format. A configuration error should
     // leave those files untouched.
     if server.engine.config.cluster_enabled() {
-        let cluster = holdfast_cluster::start(
-            &server.replication,
-            &server.search,
-            Arc::<Server>::downgrade(&server),
-        );
+        let cluster = holdfast_cluster::start(&server.replication, &server.search);
         let _first = server.cluster.set(cluster.map_err(anyhow::Error::msg)?);
     }
     if let Some(path) = &pidfile
@@ -146,7 +144,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let watched = Arc::clone(&server);
     let _ends_with_the_process = holdfast_base_threads::spawn("watchdog", move || watchdog::run(&watched))?;
     let runtime = holdfast_base_threads::runtime().enable_all().build()?;
-    let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<RebindReply>();
+    let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<Rebind>();
     let _first = server.rebinds.set(rebind);
     runtime.block_on(async {
         let mut accepting = spawn_acceptors(&server, tcp)?;
@@ -159,7 +157,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
             );
         }
         let mut loading = Some(load(&server)?);
-server.update_oom_score();
+server.update_oom_score(&server.engine.config);
         let mut ends = Signals::new()?;
         loop {
             tokio::select! {
@@ -183,12 +181,15 @@ server.update_oom_score();
                     log_ready(&server.engine.config);
                     server.supervisor.ready();
                 }
-                Some(reply) = rebinds.recv() => {
-                    let result = rebind_now(&server, &mut accepting).await;
-                    if result.is_ok() {
-                        holdfast_base_os::health_file::write(&server.engine.config, loading.is_none());
+                Some((next, reply)) = rebinds.recv() => {
+                    let result = rebind_now(&server, &next, &mut accepting, loading.is_none()).await;
+                    if let Err(SendError(Ok(()))) = reply.send(result.map_err(|e| e.to_string())) {
+                        // CONFIG SET has timed out, so the old addresses are still the configured ones.
+                        let config = &server.engine.config;
+                        if let Err(error) = rebind_now(&server, config, &mut accepting, loading.is_none()).await {
+                            tracing::warn!("{error}");
+                        }
                     }
-                    let _asker_left = reply.send(result.map_err(|e| e.to_string()));
                 }
             }
         }
@@ -246,10 +247,15 @@ fn spawn_acceptors(server: &Arc<Server>, sockets: Vec<Listening>) -> io::Result<
 /// Replaces the listening sockets with sockets on the configured addresses. Normally the new sockets are bound before
 /// the old ones are closed. This can fail with "address in use" if the port stays the same. The function then closes
 /// the old sockets and tries again. If that fails too, it reopens the old sockets.
-async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Result<()> {
-    let new = match bind::bind_tcp(&server.engine.config) {
+async fn rebind_now(
+    server: &Arc<Server>,
+    config: &Config,
+    accepting: &mut Accepting,
+    is_ready: bool,
+) -> io::Result<()> {
+    let new = match bind::bind_tcp(config) {
         Ok(new) => new,
-        Err(e) if e.kind() == io::ErrorKind::AddrInUse && same_port(server, accepting) => {
+        Err(e) if e.kind() == io::ErrorKind::AddrInUse && same_port(config, accepting) => {
             let addresses: Vec<_> = accepting
                 .sockets
                 .iter()
@@ -257,13 +263,13 @@ async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Resu
                 .collect();
             accepting.tasks.shutdown().await;
             accepting.sockets.clear();
-            match bind::bind_tcp(&server.engine.config) {
+            match bind::bind_tcp(config) {
                 Ok(new) => new,
                 Err(e) => {
                     let old = addresses
                         .into_iter()
                         .filter_map(|(address, tls)| {
-                            let socket = bind::bind_address(address, &server.engine.config).ok()?;
+                            let socket = bind::bind_address(address, config).ok()?;
                             Some(Listening { socket, tls })
                         })
                         .collect();
@@ -275,19 +281,20 @@ async fn rebind_now(server: &Arc<Server>, accepting: &mut Accepting) -> io::Resu
         Err(e) => return Err(e),
     };
     *accepting = spawn_acceptors(server, new)?;
-    note_port(server);
+    note_port(server, config);
+    holdfast_base_os::health_file::write(config, is_ready);
     Ok(())
 }
 
 /// Updates INFO's `tcp_port`. Uses the TLS port if there is no plain one.
-fn note_port(server: &Server) {
-    let (plain, tls) = (server.engine.config.port(), server.engine.config.tls_port());
+fn note_port(server: &Server, config: &Config) {
+    let (plain, tls) = (config.port(), config.tls_port());
     let port = if plain == 0 { tls } else { plain };
     server.tcp_port.store(port.into(), Ordering::Relaxed);
 }
 
-fn same_port(server: &Server, accepting: &Accepting) -> bool {
-    let ports = [server.engine.config.port(), server.engine.config.tls_port()];
+fn same_port(config: &Config, accepting: &Accepting) -> bool {
+    let ports = [config.port(), config.tls_port()];
     accepting
         .sockets
         .iter()

@@ -7,30 +7,16 @@ use std::time::Instant;
 
 use holdfast_config::Config;
 
-use super::{TlsError, ca_files};
+use super::ca_files;
 
 /// The state of the files at the last successful load.
 #[derive(Debug, Default)]
 pub(super) struct TlsFiles {
-    fingerprint: u64,
+    pub fingerprint: u64,
     checked_at: Option<Instant>,
 }
 
 impl TlsFiles {
-    /// Runs `load`, and records the state of the files if it succeeds.
-    pub fn load(
-        &mut self,
-        config: &Config,
-        load: impl FnOnce() -> Result<(), TlsError>,
-    ) -> Result<(), TlsError> {
-        // Hash the files before loading them. If a file changes during the load, the next check then detects the
-        // change.
-        let fingerprint = fingerprint(config);
-        load()?;
-        self.fingerprint = fingerprint;
-        Ok(())
-    }
-
     /// Returns `true` if the TLS files have changed. Reads the files at most once per `tls-auto-reload-interval`, and
     /// returns `false` in between.
     pub fn need_reload(&mut self, config: &Config) -> bool {
@@ -44,7 +30,7 @@ impl TlsFiles {
 }
 
 /// Hashes the contents of all TLS files. Modification times are unreliable, because `cp -p` preserves them.
-fn fingerprint(config: &Config) -> u64 {
+pub(super) fn fingerprint(config: &Config) -> u64 {
     let own = [
         config.tls_cert_file(),
         config.tls_key_file(),

@@ -15,7 +15,7 @@ use crate::Cluster;
 pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(
-            &cluster.settings,
+            &cluster.replication,
             before.map(|view| &view.state.settings),
             &now.state.settings,
         );

@@ -48,7 +48,7 @@ pub struct Rewriting {
     /// Size of the file after the last rewrite or at startup, in bytes.
     base_size: AtomicU64,
     /// Lets `CONFIG SET appendonly yes` wait until the snapshot for its AOF rewrite has started.
-    begun: Mutex<Option<Begun>>,
+    begun: Mutex<Option<Result<Begun, String>>>,
 }
 
 impl Default for Rewriting {
@@ -130,18 +130,14 @@ impl Rewriting {
 const NOT_ON: &str = "Unable to turn on AOF. Check server logs.";
 
 /// Turns the AOF on, with the current data as its base. [`Aof::wait_until_started`] reports whether the AOF started.
-///
-/// # Errors
-/// Returns an error message for the client. Details are in the server log.
-pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) -> Result<(), String> {
+pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) {
     let claim = may_cut
         .then(|| persistence.snapshots.claim(Purpose::Rewrite))
         .flatten();
     match claim {
         Some(claim) => {
-            let begun = spawn(persistence, claim).map_err(|_| NOT_ON.to_owned())?;
+            let begun = spawn(persistence, claim);
             *persistence.aof.rewriting.begun.lock() = Some(begun);
-            Ok(())
         }
         None => {
             tracing::info!(
@@ -149,7 +145,6 @@ pub(super) fn turn_on(persistence: &Arc<Persistence>, may_cut: bool) -> Result<(
                  start when needed."
             );
             persistence.aof.rewriting.scheduled.store(true, Ordering::Relaxed);
-            Ok(())
         }
     }
 }
@@ -184,7 +179,7 @@ impl Aof {
     /// Returns an error message for the client if the AOF did not start.
     pub fn wait_until_started(&self) -> Result<(), String> {
         let begun = self.rewriting.begun.lock().take();
-        match begun.map(Begun::wait) {
+        match begun.map(|begun| begun?.wait()) {
             None | Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(NOT_ON.to_owned()),
         }

@@ -12,7 +12,7 @@
 
 pub(super) mod functions;
 pub(super) mod settings;
-pub(super) mod users;
+pub(crate) mod users;
 
 use std::future::Future;
 use std::pin::Pin;

@@ -388,6 +388,19 @@ fn disabling_an_aof_without_a_base_allows_writes() {
     assert_eq!(run.run("CONFIG SET appendonly no\nSET a 1"), "+OK +OK ");
 }
 
+/// Checks that CONFIG SET changes nothing if the AOF cannot start.
+#[test]
+fn config_set_is_undone_if_the_aof_cannot_start() {
+    let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
+    let mut run = Run::start(Arc::new(failing.clone()), &[]).expect("it starts");
+    failing.fail_from_now_on();
+    let refused = run.run("CONFIG SET hz 11 appendonly yes");
+    assert!(refused.contains("Unable to turn on AOF"), "{refused}");
+    let config = &run.fixture.server.engine.config;
+    assert_eq!((config.hz(), config.appendonly()), (10, false));
+    assert_eq!(run.run("SET a 1"), "+OK ");
+}
+
 /// Checks that enabling the AOF releases the configuration lock before waiting for the shards. A role change locks the
 /// shards first and then the configuration, so the opposite order could deadlock.
 #[test]
@@ -400,9 +413,8 @@ fn enabling_aof_does_not_lock_config_while_waiting_for_shards() {
         let server = Arc::clone(&server);
         move || {
             let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
-            let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-                let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
-                applied.map_err(|error| (Param::Appendonly, error))
+            let changed = server.engine.config.update(pairs, true, |update| {
+                holdfast_persistence::reconfigure::prepare(&server.persistence, true, update)
             });
             done.send(changed.is_ok()).expect("somebody waits");
             server.persistence.aof.wait_until_started()
@@ -431,9 +443,8 @@ fn unrelated_config_set_does_not_wait_for_aof_start() {
     let server = Arc::clone(&run.fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", b"yes")];
-    let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-        let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
-        applied.map_err(|error| (Param::Appendonly, error))
+    let changed = server.engine.config.update(pairs, true, |update| {
+        holdfast_persistence::reconfigure::prepare(&server.persistence, true, update)
     });
     assert!(changed.is_ok());
     assert_eq!(run.run("CONFIG SET hz 11"), "+OK ");

@@ -61,8 +61,7 @@ impl Node {
             );
             let plane = InMemoryControlPlane::new(name(1), state.expect("a first node"), Arc::clone(&lease));
             behind = Arc::clone(&plane.behind);
-            let settings = Arc::<Server>::downgrade(server);
-            let cluster = cluster::attach(&server.replication, settings, Box::new(plane), Arc::default());
+            let cluster = cluster::attach(&server.replication, Box::new(plane), Arc::default());
             server.cluster.set(cluster).expect("the first one");
         });
         let mut node = Self {

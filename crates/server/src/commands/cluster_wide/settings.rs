@@ -7,18 +7,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::cluster_wide::settings;
+
 use holdfast_cluster_state::state::ClusterEntry;
-use holdfast_config::{Param, SetError};
+use holdfast_config::{Param, Scope, SetError};
 use holdfast_engine::routing::plane::PlaneError;
 
 use super::{Answer, Outcome, follow, later, users};
-use crate::commands::{Call, ServerError, ServerResult, config};
+use crate::commands::{Call, ServerError, ServerResult};
+use crate::reconfigure;
 use crate::server::Server;
 
 /// Returns `true` if setting this directive can change other nodes.
 pub(in super::super) fn may_be_cluster_wide(name: &[u8]) -> bool {
-    settings::find(name).is_some() || Param::find(name) == Some(Param::Requirepass)
+    Param::find(name).is_some_and(|param| param.row().scope == Scope::Cluster || param == Param::Requirepass)
 }
 
 /// Sets all directives or none of them.
@@ -32,7 +33,7 @@ pub(in super::super) fn set(call: &mut Call<'_, '_>, pairs: &[(&[u8], &[u8])]) -
     let (mut values, mut local) = (BTreeMap::new(), Vec::new());
     for (name, value) in pairs {
         let value = Bytes::copy_from_slice(value);
-        match settings::find(name) {
+        match Param::find(name).filter(|param| param.row().scope == Scope::Cluster) {
             Some(param) => drop(values.insert(param.name().to_owned(), value)),
             None => local.push((name.to_vec(), value)),
         }
@@ -63,14 +64,14 @@ async fn commit_and_set(
         // A committed entry cannot be taken back, so nothing after the commit may fail.
         if let Some((name, _)) = local
             .iter()
-            .find(|(name, _)| Param::find(name).is_some_and(config::can_fail))
+            .find(|(name, _)| Param::find(name).is_some_and(|param| param.row().fallible))
         {
             let reason = "set it in a separate command, because it can fail after cluster-wide directives have changed";
             return Err(SetError::failed(name, reason).to_string());
         }
         commit(server, ClusterEntry::Settings { values, default_user }).await?;
     }
-    config::set_locally(server, local, is_local_client, true).map_err(|error| error.0)?;
+    reconfigure::set(server, local, is_local_client, true).map_err(|error| error.to_string())?;
     Ok(Answer::Ok)
 }
 

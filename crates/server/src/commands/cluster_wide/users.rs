@@ -77,7 +77,7 @@ async fn load_file(server: &Arc<Server>) -> Outcome {
 
 /// Returns `true` if the `default` user is stored in the cluster state. `requirepass` then changes that user on all
 /// nodes. Otherwise the password is local to this node.
-pub(in super::super) fn is_default_cluster_wide(server: &Server) -> bool {
+pub(crate) fn is_default_cluster_wide(server: &Server) -> bool {
     let cluster = server.cluster.get();
     cluster.is_some_and(|cluster| cluster.view().state.acl.contains_key(&b"default"[..]))
 }

@@ -123,9 +123,8 @@ fn a_file_that_is_turned_off_before_it_has_begun_stays_off_and_leaves_nothing() 
     let all = server.engine.keyspace.lock(&ShardSet::All);
     let set = |value: &[u8]| {
         let pairs: &[(&[u8], &[u8])] = &[(b"appendonly", value)];
-        let changed = server.engine.config.set_and_apply(pairs, true, |_| {
-            let applied = server.persistence.aof.apply_appendonly(&server.persistence, true);
-            applied.map_err(|error| (Param::Appendonly, error))
+        let changed = server.engine.config.update(pairs, true, |update| {
+            holdfast_persistence::reconfigure::prepare(&server.persistence, true, update)
         });
         assert!(changed.is_ok());
     };

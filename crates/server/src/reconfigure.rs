@@ -1,0 +1,107 @@
+//! Applies a change of directives to this node. This module adds the effects on the process: its working directory,
+//! its limits and its listening sockets. Each lower layer has a module `reconfigure` for its own effects.
+
+use std::sync::Arc;
+
+use holdfast_config::{Config, Param, SetError, Update};
+
+use crate::commands::cluster_wide::users;
+use crate::server::Server;
+use crate::startup;
+
+/// Sets all directives on this node, or none. `may_snapshot` is false inside EXEC, because a snapshot needs the shard
+/// locks that EXEC holds.
+///
+/// # Errors
+/// Returns the error reply.
+pub fn set(
+    server: &Server,
+    pairs: &[(&[u8], &[u8])],
+    is_local_client: bool,
+    may_snapshot: bool,
+) -> Result<(), SetError> {
+    let config = &server.engine.config;
+    let update = |pairs: &[(&[u8], &[u8])]| {
+        config.update(pairs, is_local_client, |update| {
+            prepare(server, may_snapshot, update)
+        })
+    };
+    let current = |&(name, _): &(_, _)| Some((name, config.print(Param::find(name)?)));
+    let before: Vec<_> = pairs.iter().filter_map(current).collect();
+    let changed = update(pairs)?;
+    // The start of the AOF is the one effect that fails after the commit. Its first snapshot needs the shard locks, so
+    // an update cannot wait for it. A second update restores the old values.
+    if may_snapshot
+        && changed.contains(&Param::Appendonly)
+        && config.appendonly()
+        && let Err(reason) = server.persistence.aof.wait_until_started()
+    {
+        let before: Vec<_> = before.iter().map(|(name, value)| (*name, &value[..])).collect();
+        if let Err(error) = update(&before) {
+            tracing::warn!(%error, "Failed to restore the configuration");
+        }
+        return Err(SetError::failed(Param::Appendonly.name().as_bytes(), reason));
+    }
+    for param in changed {
+        if let Some(reason) = config.why_ignored(param) {
+            tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());
+        }
+    }
+    Ok(())
+}
+
+/// Adds the effects of all layers to `update`. The system offers no way to test most changes to the process, so they
+/// are made here and undone if a later step fails.
+fn prepare<'a>(server: &'a Server, may_snapshot: bool, update: &mut Update<'a>) -> Result<(), SetError> {
+    let config = &server.engine.config;
+    // The directory changes first, because the paths of certificates and keys can be relative to it.
+    update.prepare(&[Param::Dir], |next| change_dir(next))?;
+    update.on_abort(&[Param::Dir], || {
+        if let Err(error) = std::env::set_current_dir(config.dir()) {
+            tracing::warn!(%error, "Failed to return to the previous working directory");
+        }
+    });
+    holdfast_replication::reconfigure::prepare(&server.replication, may_snapshot, update)?;
+    // A file limit that is higher than necessary does no harm, so it is not lowered again.
+    update.prepare(&[Param::Maxclients], |next| startup::allow_clients(next))?;
+    let oom_score = [Param::OomScoreAdj, Param::OomScoreAdjValues];
+    update.on_abort(&oom_score, || {
+        server.update_oom_score(config);
+    });
+    update.prepare(&oom_score, |next| match server.update_oom_score(next) {
+        true => Ok(()),
+        false => Err("Failed to set current oom_score_adj. Check server logs.".to_owned()),
+    })?;
+    // The periodic job can have set the score from the old values again.
+    update.on_commit(&oom_score, || {
+        server.update_oom_score(config);
+    });
+    update.on_commit(&[Param::Requirepass], || {
+        // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
+        if !users::is_default_cluster_wide(server) {
+            server.engine.acl.apply_requirepass(config);
+        }
+    });
+    // This step must be the last one that can fail, because it closes the old sockets.
+    let addresses = [Param::Bind, Param::Port, Param::TlsPort];
+    let is_bind = update.changed(&addresses) == Some(Param::Bind);
+    update.prepare(&addresses, |next| {
+        server.rebind(Arc::clone(next)).map_err(|error| {
+            tracing::warn!("{error}");
+            match is_bind {
+                true => "Failed to bind to specified addresses.".to_owned(),
+                false => "Unable to listen on this port. Check server logs.".to_owned(),
+            }
+        })
+    })?;
+    Ok(())
+}
+
+/// Changes the working directory, where new files are created. Fails while the AOF is enabled, because all AOF files
+/// must stay in one directory.
+fn change_dir(next: &Config) -> Result<(), String> {
+    if next.appendonly() {
+        return Err("the append only file is in the old directory: turn it off first".to_owned());
+    }
+    std::env::set_current_dir(next.dir()).map_err(|error| error.to_string())
+}
