@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("commands", &["resp", "rdb"]),
     ("acl", &["commands"]),
     ("type-array", &["commands"]),
-    ("cli", &["persistence-files", "cluster-consensus"]),
+    ("cli", &["persistence-files", "cluster-consensus", "base-net"]),
     ("config", &["resp", "rdb"]),
     ("base-hnsw", &[]),
     ("type-vector-set", &["commands", "base-hnsw"]),

@@ -1,17 +1,16 @@
 //! `POST /api/commands`: runs a batch of commands on an ordinary client connection.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_acl::Account;
+use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_engine::registry::{CommandEntry, Registry};
 use holdfast_resp::{OwnedFrame, encode_command};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use serde::Deserialize;
-use tokio::io::{AsyncBufRead, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -167,22 +166,22 @@ impl EncodedBatch {
         Ok(batch)
     }
 
-    async fn run(&self, mut stream: UnixStream) -> HttpResult<Vec<u8>> {
+    async fn run(&self, stream: UnixStream) -> HttpResult<Vec<u8>> {
+        let limits = ClientLimits {
+            timeout: Duration::MAX, // `RUN_TIMEOUT` limits the whole batch
+            max_reply_bytes: MAX_JSON_BYTES,
+        };
+        let mut client = RespClient::over_unix(stream, limits);
         if self.db != 0 {
             // Wait for this reply, because the commands must not run on database 0 if SELECT fails.
-            let reply = select(&mut stream, self.db).await.map_err(connection_error)?;
-            if let Some(message) = reply["error"].as_str() {
-                return Err(HttpError::bad_request(message));
-            }
+            client.queue(&[b"SELECT", self.db.to_string().as_bytes()]);
+            client.status().await.map_err(client_error)?;
         }
-        let (reader, mut writer) = stream.split();
-        let replies = self.read_replies(BufReader::new(reader));
-        let ((), json) =
-            tokio::try_join!(writer.write_all(&self.input), replies).map_err(connection_error)?;
-        Ok(json)
+        client.queue_encoded(&self.input);
+        self.read_replies(&mut client).await.map_err(client_error)
     }
 
-    async fn read_replies(&self, mut reader: impl AsyncBufRead + Unpin) -> io::Result<Vec<u8>> {
+    async fn read_replies(&self, client: &mut RespClient) -> Result<Vec<u8>, ClientError> {
         let mut json = br#"{"replies":["#.to_vec();
         for (index, refusal) in self.refusals.iter().enumerate() {
             if index > 0 {
@@ -190,7 +189,7 @@ impl EncodedBatch {
             }
             match refusal {
                 Some(message) => reply_json::write_object(&mut json, "error", message)?,
-                None => reply_json::convert(&mut reader, &mut json).await?,
+                None => reply_json::convert(client, &mut json).await?,
             }
         }
         json.extend_from_slice(b"]}");
@@ -210,20 +209,20 @@ fn to_frame(command: Vec<JsonArgument>) -> HttpResult<OwnedFrame> {
     Ok(frame)
 }
 
-async fn select(stream: &mut UnixStream, db: u32) -> io::Result<serde_json::Value> {
-    stream.write_all(format!("SELECT {db}\r\n").as_bytes()).await?;
-    let mut json = Vec::new();
-    reply_json::convert(&mut BufReader::new(stream), &mut json).await?;
-    Ok(serde_json::from_slice(&json)?)
-}
-
-fn connection_error(error: io::Error) -> HttpError {
-    let problem = match error.kind() {
-        io::ErrorKind::FileTooLarge => format!(
+fn client_error(error: ClientError) -> HttpError {
+    let problem = match error {
+        ClientError::Refused(message) => return HttpError::bad_request(message),
+        ClientError::TooLarge => format!(
             "The replies are larger than {} MiB. Ask for less data, or use redis-cli.",
             MAX_JSON_BYTES >> 20
         ),
-        _ => format!("The client connection ended early ({error})."),
+        ClientError::Resolve(_)
+        | ClientError::Connect(_)
+        | ClientError::Tls(_)
+        | ClientError::Io(_)
+        | ClientError::Closed
+        | ClientError::Timeout
+        | ClientError::Invalid(_) => format!("The client connection ended early ({error})."),
     };
     HttpError::new(
         StatusCode::BAD_GATEWAY,

@@ -1,24 +1,24 @@
 //! Converts RESP2 replies to JSON while they arrive.
 //!
-//! `holdfast_resp::decode_value` is not used, because it would parse a large reply again after every read. That would
+//! `RespClient::value` is not used, because it would parse a large reply again after every read. That would
 //! delay the health probes, which share this thread.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 
-use holdfast_resp::parse_i64;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
+use holdfast_base_net::client::{ClientError, RespClient};
+use holdfast_resp::{RespValueError, parse_i64};
 
 /// Maximum size of the replies to one request.
 pub const MAX_JSON_BYTES: usize = 8 << 20;
 /// The largest integer that JavaScript represents exactly.
 const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
-/// Reads one reply and appends it to `json`. Fails with [`ErrorKind::FileTooLarge`] if `json` exceeds its limit.
-pub async fn convert(reader: &mut (impl AsyncBufRead + Unpin), json: &mut Vec<u8>) -> io::Result<()> {
+/// Reads one reply and appends it to `json`. Fails with [`ClientError::TooLarge`] if `json` exceeds its limit.
+pub async fn convert(client: &mut RespClient, json: &mut Vec<u8>) -> Result<(), ClientError> {
     // A stack with one counter per unfinished array: how many of its elements remain to be read.
     let mut open_arrays = Vec::new();
     loop {
-        let elements = convert_element(reader, json).await?;
+        let elements = convert_element(client, json).await?;
         check_size(json.len())?;
         tokio::task::consume_budget().await;
         if elements > 0 {
@@ -37,45 +37,33 @@ pub async fn convert(reader: &mut (impl AsyncBufRead + Unpin), json: &mut Vec<u8
 }
 
 /// Converts a simple value or the start of an array. Returns the number of array elements that follow.
-async fn convert_element(reader: &mut (impl AsyncBufRead + Unpin), json: &mut Vec<u8>) -> io::Result<i64> {
-    let mut line = Vec::new();
-    check_size(
-        (&mut *reader)
-            .take(MAX_JSON_BYTES as u64 + 1)
-            .read_until(b'\n', &mut line)
-            .await?,
-    )?;
-    let [kind, text @ .., b'\r', b'\n'] = line.as_slice() else {
-        return Err(ErrorKind::UnexpectedEof.into());
-    };
+async fn convert_element(client: &mut RespClient, json: &mut Vec<u8>) -> Result<i64, ClientError> {
+    let line = client.line().await?;
+    let (kind, text) = line.split_first().ok_or(RespValueError::UnknownType(b'\r'))?;
     match (kind, parse_i64(text)) {
         (b'+', _) => write_object(json, "status", &String::from_utf8_lossy(text))?,
         (b'-', _) => write_object(json, "error", &String::from_utf8_lossy(text))?,
         (b':', Some(number)) if number.unsigned_abs() <= MAX_SAFE_INTEGER => write!(json, "{number}")?,
         (b':', _) => write_object(json, "integer", &String::from_utf8_lossy(text))?,
         (b'$' | b'*', Some(-1)) => json.extend_from_slice(b"null"),
-        (b'$', Some(length @ 0..)) => convert_string(reader, length as usize, json).await?,
+        (b'$', Some(length @ 0..)) => {
+            check_size(json.len().saturating_add(length as usize))?;
+            write_string(json, &client.string(length as usize).await?)?;
+        }
         (b'*', Some(0)) => json.extend_from_slice(b"[]"),
         (b'*', Some(elements @ 1..)) => {
             json.push(b'[');
             return Ok(elements);
         }
-        _ => return Err(ErrorKind::InvalidData.into()),
+        _ => return Err(RespValueError::UnknownType(*kind).into()),
     }
     Ok(0)
 }
 
-async fn convert_string(
-    reader: &mut (impl AsyncBufRead + Unpin),
-    length: usize,
-    json: &mut Vec<u8>,
-) -> io::Result<()> {
-    check_size(json.len().saturating_add(length))?;
-    let mut bytes = vec![0; length + b"\r\n".len()];
-    reader.read_exact(&mut bytes).await?;
-    match str::from_utf8(&bytes[..length]) {
+fn write_string(json: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
+    match str::from_utf8(bytes) {
         Ok(text) => Ok(serde_json::to_writer(json, text)?),
-        Err(_) => write_object(json, "hex", &hex::encode(&bytes[..length])),
+        Err(_) => write_object(json, "hex", &hex::encode(bytes)),
     }
 }
 
@@ -84,9 +72,9 @@ pub fn write_object(json: &mut Vec<u8>, field: &str, text: &str) -> io::Result<(
     Ok(serde_json::to_writer(json, &serde_json::json!({ field: text }))?)
 }
 
-fn check_size(bytes: usize) -> io::Result<()> {
+fn check_size(bytes: usize) -> Result<(), ClientError> {
     if bytes > MAX_JSON_BYTES {
-        return Err(ErrorKind::FileTooLarge.into());
+        return Err(ClientError::TooLarge);
     }
     Ok(())
 }

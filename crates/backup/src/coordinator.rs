@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
+use holdfast_base_net::client::{ClientLimits, RespClient};
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::Endpoint;
 use holdfast_engine::Engine;
@@ -136,16 +136,14 @@ fn participants(engine: &Engine) -> Result<Vec<BackupParticipant>> {
 fn connect(engine: &Engine, node: &Endpoint) -> Result<ServerLink> {
     let config = &engine.config;
     let port = endpoint::port(node, config.tls_replication());
-    let address = format!("{}:{port}", node.ip);
-    let timeouts = PeerTimeouts {
-        handshake: NODE_TIMEOUT,
-        poll: NODE_TIMEOUT,
-        write: NODE_TIMEOUT,
+    let limits = ClientLimits {
+        timeout: NODE_TIMEOUT,
+        max_reply_bytes: link::MAX_REPLY_BYTES,
     };
-    let stream = outbound::try_addresses(&node.ip, port, |address| {
-        let tcp = outbound::connect(config, address, NODE_TIMEOUT)?;
-        PeerStream::open(config, &engine.tls, &node.ip, tcp, timeouts)
-    })
-    .map_err(|error| transient(error).about(&address))?;
-    ServerLink::open(address, stream, &config.masteruser(), &config.masterauth())
+    ServerLink::open(
+        format!("{}:{port}", node.ip),
+        RespClient::connect_to_node(config, &engine.tls, (&node.ip, port), NODE_TIMEOUT, limits),
+        &config.masteruser(),
+        &config.masterauth(),
+    )
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use holdfast_base_net::client::ClientError;
 use serde::{Deserialize, Serialize};
 
 /// Why a backup, a verification or a restore failed. The text is for the operator and contains no secrets.
@@ -36,6 +37,20 @@ impl From<std::io::Error> for BackupError {
         // `Read` and `Write` wrap a `BackupError` in an `io::Error`. Unwrap it, because its variant determines whether
         // the operation is retried.
         error.downcast::<Self>().unwrap_or_else(failed)
+    }
+}
+
+impl From<ClientError> for BackupError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Resolve(_)
+            | ClientError::Connect(_)
+            | ClientError::Tls(_)
+            | ClientError::Io(_)
+            | ClientError::Closed
+            | ClientError::Timeout => transient(error),
+            ClientError::TooLarge | ClientError::Invalid(_) | ClientError::Refused(_) => failed(error),
+        }
     }
 }
 

@@ -1,17 +1,18 @@
-//! A blocking RESP2 connection to a server, with pipelining.
+//! Sends pipelines of commands to a server, and blocks until their replies arrive.
 //!
 //! A pipeline is sent again after CLUSTERDOWN or an expired lease, because a busy node can lose its lease for a moment.
 //! Each pipeline must therefore be safe to repeat.
 
 use std::time::{Duration, Instant};
 
-use holdfast_base_net::outbound::PeerStream;
+use holdfast_base_net::client::{ClientError, RespClient};
+use holdfast_base_threads::control::block_on;
 use holdfast_engine::admission::slots::LATE as LEASE_EXPIRED;
-use holdfast_resp::{RespValue, decode_value, encode_command};
+use holdfast_resp::{RespValue, encode_command};
 
-use crate::error::{Result, failed, transient};
+use crate::error::{BackupError, Result, failed};
 
-const MAX_REPLY_BYTES: usize = 64 << 20;
+pub const MAX_REPLY_BYTES: usize = 64 << 20;
 const PIPELINE_COMMANDS: usize = 1000;
 const PIPELINE_BYTES: usize = 256 << 10;
 const CLUSTER_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,8 +21,8 @@ const CLUSTER_DOWN_PAUSE: Duration = Duration::from_millis(200);
 pub struct ServerLink {
     /// The server's address, for error messages.
     pub address: String,
-    stream: PeerStream,
-    input: Vec<u8>,
+    client: RespClient,
+    /// The pipeline. It is kept until it is answered, because it may have to be sent again.
     output: Vec<u8>,
     /// Number of commands in `output`.
     queued: usize,
@@ -30,21 +31,26 @@ pub struct ServerLink {
 }
 
 impl ServerLink {
-    /// Logs in, unless `password` is empty. The stream's read timeout limits the wait for each reply.
-    pub fn open(address: String, stream: PeerStream, user: &[u8], password: &[u8]) -> Result<Self> {
-        let mut link = Self {
+    /// Waits for `connect`, and then logs in, unless `password` is empty.
+    pub fn open(
+        address: String,
+        connect: impl Future<Output = std::result::Result<RespClient, ClientError>>,
+        user: &[u8],
+        password: &[u8],
+    ) -> Result<Self> {
+        let user = if user.is_empty() { b"default" } else { user };
+        let client = block_on(async {
+            let mut client = connect.await?;
+            client.log_in(user, password).await?;
+            Ok(client)
+        });
+        Ok(Self {
+            client: client.map_err(|error: BackupError| error.about(&address))?,
             address,
-            stream,
-            input: Vec::new(),
             output: Vec::new(),
             queued: 0,
             db: None,
-        };
-        if !password.is_empty() {
-            let user = if user.is_empty() { b"default" } else { user };
-            link.call(&[b"AUTH", user, password])?;
-        }
-        Ok(link)
+        })
     }
 
     /// Sends the queued commands and this one. Returns the last reply.
@@ -79,9 +85,8 @@ impl ServerLink {
         self.db = None;
         let start = Instant::now();
         loop {
-            let reply = self
-                .exchange(&output, queued)
-                .map_err(|error| error.about(&self.address))?;
+            let reply =
+                block_on(self.exchange(&output, queued)).map_err(|error| error.about(&self.address))?;
             let RespValue::Error(text) = reply else {
                 return Ok(reply);
             };
@@ -94,32 +99,17 @@ impl ServerLink {
     }
 
     /// Sends a pipeline and reads all replies. Returns the first error reply, or else the last reply.
-    fn exchange(&mut self, output: &[u8], commands: usize) -> Result<RespValue> {
-        self.stream.send(output).map_err(transient)?;
+    async fn exchange(&mut self, output: &[u8], commands: usize) -> Result<RespValue> {
+        self.client.queue_encoded(output);
+        self.client.flush().await?;
         let mut result = RespValue::Null;
         for _ in 0..commands {
-            let reply = self.receive()?;
+            let reply = self.client.value().await?;
             if !matches!(result, RespValue::Error(_)) {
                 result = reply;
             }
         }
         Ok(result)
-    }
-
-    fn receive(&mut self) -> Result<RespValue> {
-        while self.input.len() <= MAX_REPLY_BYTES {
-            if let Some((reply, bytes)) = decode_value(&self.input).map_err(failed)? {
-                self.input.drain(..bytes);
-                return Ok(reply);
-            }
-            let mut buffer = [0; 16 << 10];
-            match self.stream.read(&mut buffer).map_err(transient)? {
-                None => return Err(transient("the server did not reply in time")),
-                Some(0) => return Err(transient("the server closed the connection")),
-                Some(bytes) => self.input.extend_from_slice(&buffer[..bytes]),
-            }
-        }
-        Err(failed("the server's reply is too large"))
     }
 }
 
@@ -144,17 +134,31 @@ pub fn elements(reply: &RespValue) -> &[RespValue] {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::net::{TcpListener, TcpStream};
+    use std::net::TcpListener;
+
+    use holdfast_base_net::client::{ClientLimits, ConnectOptions};
 
     use super::*;
 
     #[test]
     fn pipeline_is_repeated_after_an_expired_lease() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = PeerStream::Plain(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let timeout = Duration::from_secs(600);
+        let options = ConnectOptions {
+            host: "127.0.0.1",
+            port: listener.local_addr().unwrap().port(),
+            tls: None,
+            source: None,
+            timeout,
+        };
+        let limits = ClientLimits {
+            timeout,
+            max_reply_bytes: MAX_REPLY_BYTES,
+        };
+        let mut link =
+            ServerLink::open(String::new(), RespClient::connect(options, limits), b"", b"").unwrap();
         let (mut server, _) = listener.accept().unwrap();
         write!(server, "-{LEASE_EXPIRED}\r\n:1\r\n").unwrap();
-        let mut link = ServerLink::open(String::new(), stream, b"", b"").unwrap();
         assert!(matches!(link.call(&[b"DEL", b"k"]), Ok(RespValue::Int(1))));
     }
 }

@@ -73,6 +73,7 @@ pub fn run(args: &[OsString]) -> Option<ExitCode> {
 impl RestoreTool {
     /// Returns the summary to print.
     fn run(&self) -> Result<String> {
+        holdfast_base_threads::control::start().map_err(failed)?;
         let store = &*store::open(&self.destination, &self.s3, None)?;
         let manifest = match &self.name {
             Some(name) => catalog::named(store, name)?,

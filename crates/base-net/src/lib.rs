@@ -1,4 +1,4 @@
-//! Sockets and TLS: listening, accepted streams, and connections to other servers.
+//! Sockets and TLS: listening, accepted streams, and the RESP client for connections to other servers.
 //!
 //! Must not know: commands, sessions, the data.
 
@@ -6,7 +6,7 @@
 
 pub mod bind;
 pub mod certificate;
-pub mod outbound;
+pub mod client;
 pub mod stream;
 pub mod subnet;
 pub mod tls;

@@ -99,7 +99,7 @@ pub struct RecoverCluster {
 }
 
 /// The arguments of the `healthcheck` subcommand.
-#[derive(Clone, Debug, Parser)]
+#[derive(Debug, Parser)]
 pub struct Healthcheck {
     /// The server's host. Defaults to 127.0.0.1.
     #[arg(long)]

@@ -7,17 +7,21 @@
 
 mod tls;
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
-use std::os::unix::net::UnixStream;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Parser;
+use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
+use holdfast_base_threads::control;
+use tokio::net::UnixStream;
 
 use crate::cli::Healthcheck;
 
-/// Maximum number of reply bytes to read.
-const MAX_REPLY_BYTES: u64 = 4096;
+/// The client's limits. It needs no timeout of its own, because `--timeout-ms` limits the whole check.
+const LIMITS: ClientLimits = ClientLimits {
+    timeout: Duration::MAX,
+    max_reply_bytes: 4096,
+};
 
 /// Runs the check. Returns `false` if the server is loading its data, or if the reply is not RESP.
 ///
@@ -26,12 +30,12 @@ const MAX_REPLY_BYTES: u64 = 4096;
 pub fn run(options: &Healthcheck, out: &mut dyn Write) -> Result<bool, String> {
     let timeout = Duration::from_millis(options.timeout_ms);
     let line = match read_health_file(options) {
-        None => ask_within(options.clone(), timeout)?,
+        None => ask_within(options, timeout)?,
         Some(text) if text.is_empty() => "-LOADING The server is starting".to_owned(),
         Some(text) => {
             let target = Healthcheck::try_parse_from(["healthcheck"].into_iter().chain(text.lines()));
             ask_within(
-                target.map_err(|error| format!("HOLDFAST_HEALTH_FILE: {error}"))?,
+                &target.map_err(|error| format!("HOLDFAST_HEALTH_FILE: {error}"))?,
                 timeout,
             )?
         }
@@ -49,20 +53,27 @@ fn read_health_file(options: &Healthcheck) -> Option<String> {
     std::fs::read_to_string(std::env::var_os("HOLDFAST_HEALTH_FILE")?).ok()
 }
 
-/// Sends PING and waits at most `timeout` for the reply. The work runs on a separate thread, so that the timeout also
-/// covers the DNS lookup and the handshake.
-fn ask_within(target: Healthcheck, timeout: Duration) -> Result<String, String> {
-    let (host, port) = tcp_address(&target);
+/// Sends PING and waits for the reply. `timeout` also covers the DNS lookup and the handshake.
+fn ask_within(target: &Healthcheck, timeout: Duration) -> Result<String, String> {
+    let (host, port) = tcp_address(target);
     let name = match &target.socket {
         Some(path) => path.display().to_string(),
         None => format!("{host}:{port}"),
     };
-    let (sender, receiver) = std::sync::mpsc::channel();
-    std::thread::spawn(move || sender.send(ask(&target)));
-    let reply = receiver
-        .recv_timeout(timeout)
-        .map_err(|_| format!("no answer from {name} in time"))?;
-    reply.map_err(|error| format!("{name}: {error}"))
+    control::start().map_err(ToString::to_string)?;
+    let reply = control::block_on(async {
+        let reply = tokio::time::timeout(timeout, ping(target)).await;
+        reply.map_err(|_| ClientError::Timeout)?
+    });
+    match reply {
+        Ok(line) => Ok(String::from_utf8_lossy(&line).trim_end().to_owned()),
+        Err(ClientError::Closed | ClientError::TooLarge) => Ok(String::new()),
+        Err(ClientError::Tls(error) | ClientError::Io(error)) if tls::is_alert(&error) => {
+            Ok(format!("-NOAUTH {error}"))
+        }
+        Err(ClientError::Timeout) => Err(format!("no answer from {name} in time")),
+        Err(error) => Err(format!("{name}: {error}")),
+    }
 }
 
 fn tcp_address(target: &Healthcheck) -> (&str, u16) {
@@ -72,35 +83,31 @@ fn tcp_address(target: &Healthcheck) -> (&str, u16) {
     )
 }
 
-fn ask(target: &Healthcheck) -> io::Result<String> {
-    if let Some(path) = &target.socket {
-        return ping(UnixStream::connect(path)?);
-    }
-    let socket = TcpStream::connect(tcp_address(target))?;
-    if !target.tls {
-        return ping(socket);
-    }
-    match ping(tls::wrap(socket, target).map_err(io::Error::other)?) {
-        Err(error) if tls::is_alert(&error) => Ok(format!("-NOAUTH {error}")),
-        reply => reply,
-    }
-}
-
-fn ping(mut stream: impl Read + Write) -> io::Result<String> {
-    // Ignore a broken pipe. A server with too many clients sends an error reply and closes the connection. The write
-    // may then fail, but the reply can still be read.
-    if let Err(error) = stream.write_all(b"*1\r\n$4\r\nPING\r\n")
-        && error.kind() != io::ErrorKind::BrokenPipe
-    {
-        return Err(error);
-    }
-    let mut line = Vec::new();
-    BufReader::new(stream.take(MAX_REPLY_BYTES)).read_until(b'\n', &mut line)?;
-    Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
+async fn ping(target: &Healthcheck) -> Result<Vec<u8>, ClientError> {
+    let mut client = match &target.socket {
+        Some(path) => RespClient::over_unix(UnixStream::connect(path).await?, LIMITS),
+        None => {
+            let (host, port) = tcp_address(target);
+            let tls = target.tls.then(|| tls::config(target)).transpose();
+            let options = ConnectOptions {
+                host,
+                port,
+                tls: tls
+                    .map_err(io::Error::other)?
+                    .map(|config| (config, tls::NO_SERVER_NAME)),
+                source: None,
+                timeout: LIMITS.timeout,
+            };
+            RespClient::connect(options, LIMITS).await?
+        }
+    };
+    client.queue(&[b"PING"]);
+    client.line().await
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::net::TcpListener;
 
     use super::*;

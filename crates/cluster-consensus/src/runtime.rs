@@ -55,7 +55,7 @@ use holdfast_cluster_state::state::ViewCell;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-pub use anonymous::AnonymousTls;
+pub use anonymous::{AnonymousTls, UnverifiedServer};
 pub use answer::Answerer;
 pub use auth::{BusAccess, BusTls, Security};
 pub use calls::{BusCallError, BusCalls};

@@ -15,5 +15,5 @@ pub use backoff::{AttemptFailure, ReconnectBackoff};
 pub use handshake::{
     Auth, ClusterLink, Greeting, HandshakeRefusal, HandshakeStep, ReplicaHandshake, ResumePoint,
 };
-pub use lines::{LineBuffer, TooLong};
+pub use lines::{LineBuffer, MAX_LINE_BYTES, TooLong};
 pub use payload::{BadPayload, MARK, PayloadHeader};

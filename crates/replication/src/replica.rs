@@ -22,7 +22,6 @@ mod transfer;
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::thread::Thread;
 use std::time::Duration;
 
 use holdfast_cluster_state::NodeId;
@@ -33,6 +32,7 @@ use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::Notify;
 
 use super::ConfiguredRole;
 use crate::Replication;
@@ -85,9 +85,10 @@ pub struct PrimaryLink {
     /// True once the link must stop. The flag is set while all shards are locked.
     stop: Arc<AtomicBool>,
     state: AtomicU8,
+    /// Interrupts the connect and the handshake when the link stops.
+    stopping: Notify,
+    /// The connection after the handshake. It is shut down when the link stops.
     socket: Mutex<Option<TcpStream>>,
-    /// The thread that is waiting for the connection to the primary to open.
-    connecting: Mutex<Option<Thread>>,
     /// When data was last received, in monotonic ms, or 0 if never.
     last_io_ms: AtomicI64,
     /// The time when the replication stream was interrupted, in ms on the monotonic clock. A link to a new primary
@@ -116,7 +117,7 @@ impl PrimaryLink {
             stop: Arc::default(),
             state: AtomicU8::new(LinkState::Connect as u8),
             socket: Mutex::new(None),
-            connecting: Mutex::new(None),
+            stopping: Notify::new(),
             last_io_ms: AtomicI64::new(0),
             down_since_ms: AtomicI64::new(down_since_ms),
             sync_total: AtomicU64::new(0),
@@ -201,9 +202,7 @@ impl PrimaryLink {
     /// Stops the link, so that no more commands from this primary are applied. Every shard must be locked.
     fn stop(&self) {
         self.stop.store(true, Ordering::Release);
-        if let Some(thread) = &*self.connecting.lock() {
-            thread.unpark();
-        }
+        self.stopping.notify_one();
         if let Some(socket) = &*self.socket.lock() {
             // Wake the reading thread. The socket may already be closed.
             let _ = socket.shutdown(Shutdown::Both);

@@ -1,20 +1,19 @@
 //! Connects to the nodes of the target, with TLS and a login if requested.
 
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_base_net::outbound::{self, PeerStream};
+use holdfast_base_net::client::{ClientLimits, ConnectOptions, RespClient};
 use holdfast_base_net::tls::Tls;
 use holdfast_config::{Config, Param};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::{Result, failed};
-use crate::link::ServerLink;
+use crate::link::{MAX_REPLY_BYTES, ServerLink};
 use crate::trust;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,29 +67,29 @@ impl RestoreConnection {
         if password.is_empty() && self.user != "default" {
             return Err(failed("--user needs --password-file or REDISCLI_AUTH"));
         }
-        let address = format!("{host}:{port}");
-        let stream = self.stream(host, port).map_err(|error| error.about(&address))?;
-        ServerLink::open(address, stream, self.user.as_bytes(), password.as_bytes())
-    }
-
-    fn stream(&self, host: &str, port: u16) -> Result<PeerStream> {
-        let tcp = outbound::try_addresses(host, port, |address| {
-            TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
-        })?;
-        let timeout = Some(Duration::from_secs(self.timeout.into()));
-        tcp.set_nodelay(true)?;
-        tcp.set_read_timeout(timeout)?;
-        tcp.set_write_timeout(timeout)?;
-        if !self.tls {
-            return Ok(PeerStream::Plain(tcp));
-        }
-        let name = ServerName::try_from(self.sni.as_deref().unwrap_or(host).to_owned()).map_err(failed)?;
-        let config = match self.any_server_name {
-            true => self.replica_tls_config()?,
-            false => Arc::new(self.tls_config()?),
+        let tls = match (self.tls, self.any_server_name) {
+            (false, _) => None,
+            (true, true) => Some(self.replica_tls_config()?),
+            (true, false) => Some(Arc::new(self.tls_config()?)),
         };
-        let session = ClientConnection::new(config, name).map_err(failed)?;
-        Ok(PeerStream::Tls(Box::new(StreamOwned::new(session, tcp))))
+        let options = ConnectOptions {
+            host,
+            port,
+            tls: tls.map(|config| (config, self.sni.as_deref().unwrap_or(host))),
+            source: None,
+            timeout: CONNECT_TIMEOUT,
+        };
+        let limits = ClientLimits {
+            timeout: Duration::from_secs(self.timeout.into()),
+            max_reply_bytes: MAX_REPLY_BYTES,
+        };
+        let connect = RespClient::connect(options, limits);
+        ServerLink::open(
+            format!("{host}:{port}"),
+            connect,
+            self.user.as_bytes(),
+            password.as_bytes(),
+        )
     }
 
     fn tls_config(&self) -> Result<ClientConfig> {

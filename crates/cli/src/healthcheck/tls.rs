@@ -1,29 +1,27 @@
 //! TLS for the health check. The server's certificate is not verified, because the check sends no secret.
 
-#![expect(deprecated, reason = "the server uses ring too")]
-
 use std::io;
-use std::net::TcpStream;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use holdfast_base_net::tls::crypto_provider;
+use holdfast_cluster_consensus::runtime::UnverifiedServer;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned};
+use rustls::{ClientConfig, Error};
 
 use crate::cli::Healthcheck;
 
-/// Wraps `socket` in TLS. The handshake happens on the first write.
-pub fn wrap(
-    socket: TcpStream,
-    options: &Healthcheck,
-) -> Result<StreamOwned<ClientConnection, TcpStream>, Box<dyn std::error::Error + Send + Sync>> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+/// The server name for the handshake. It is an IP address, so that no name is sent.
+pub const NO_SERVER_NAME: &str = "0.0.0.0";
+
+/// Returns the TLS configuration, with the client certificate from `options` if there is one.
+pub fn config(options: &Healthcheck) -> Result<Arc<ClientConfig>, Box<dyn std::error::Error + Send + Sync>> {
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(UnverifiedServer));
+        .with_custom_certificate_verifier(Arc::new(UnverifiedServer(crypto_provider())));
     let config = match options.cert.as_ref().zip(options.key.as_ref()) {
         Some((cert, key)) => {
             let chain = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
@@ -32,53 +30,11 @@ pub fn wrap(
         }
         None => builder.with_no_client_auth(),
     };
-    let connection = ClientConnection::new(Arc::new(config), ServerName::from(socket.peer_addr()?.ip()))?;
-    Ok(StreamOwned::new(connection, socket))
+    Ok(Arc::new(config))
 }
 
 /// Returns `true` if the server answered with a TLS alert, for example because it requires a client certificate.
 pub fn is_alert(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     matches!(cause, Some(Error::AlertReceived(_)))
-}
-
-/// Accepts every server certificate.
-#[derive(Debug)]
-struct UnverifiedServer;
-
-impl ServerCertVerifier for UnverifiedServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider()
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::TLS13;
@@ -43,10 +43,10 @@ impl AnonymousTls {
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(identity));
         server.send_tls13_tickets = 0;
-        let mut client = ClientConfig::builder_with_provider(provider)
+        let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyServer))
+            .with_custom_certificate_verifier(Arc::new(UnverifiedServer(provider)))
             .with_no_client_auth();
         client.resumption = Resumption::disabled();
         Ok(Self {
@@ -66,11 +66,11 @@ impl BusTls for AnonymousTls {
     }
 }
 
-/// A verifier that accepts every server.
+/// A verifier that accepts every server. Use it only if the peer is identified in another way, or is sent no secret.
 #[derive(Debug)]
-struct AnyServer;
+pub struct UnverifiedServer(pub Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for UnverifiedServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -88,7 +88,7 @@ impl ServerCertVerifier for AnyServer {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("the bus requires TLS 1.3".to_owned()))
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
@@ -101,6 +101,6 @@ impl ServerCertVerifier for AnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ED25519]
+        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

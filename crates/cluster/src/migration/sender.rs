@@ -7,17 +7,17 @@
 //! Must not know: what the commands contain.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
-use std::time::{Duration, Instant};
+use std::io;
+use std::time::Duration;
 
-use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
+use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_engine::Engine;
-use holdfast_resp::{encode_command, parse_i64};
+use holdfast_resp::parse_i64;
 
 /// Timeout for connecting to the target.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between checks for cancellation while waiting to read from the socket.
-const READ_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between checks for cancellation while waiting for the target.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The sender asks the migration target for an acknowledgement each time it has sent this many bytes.
 const MARK_INTERVAL_BYTES: usize = 256 << 10;
 /// Maximum number of acknowledgement requests that the target has not answered yet.
@@ -50,12 +50,11 @@ pub enum SendError {
 
 /// A flow-controlled connection to the target of a migration.
 pub struct SlotSender<'a> {
-    stream: PeerStream,
+    client: RespClient,
     /// Polled periodically; returns `true` to cancel the transfer.
     stopped: &'a dyn Fn() -> bool,
     /// Timeout for an unresponsive target.
     time_limit: Duration,
-    inbox: Vec<u8>,
     marks: VecDeque<u64>,
     last_mark: u64,
     since_mark: usize,
@@ -84,43 +83,27 @@ impl<'a> SlotSender<'a> {
         time_limit: Duration,
         stopped: &'a dyn Fn() -> bool,
     ) -> Result<Self, SendError> {
-        let timeouts = PeerTimeouts {
-            handshake: CONNECT_TIMEOUT,
-            poll: READ_POLL_INTERVAL,
-            write: time_limit,
+        let limits = ClientLimits {
+            timeout: time_limit,
+            max_reply_bytes: MAX_LINE_BYTES,
         };
-        let stream = outbound::try_addresses(host, port, |address| {
-            if stopped() {
-                return Ok(None);
-            }
-            let tcp = outbound::connect(&engine.config, address, CONNECT_TIMEOUT)?;
-            PeerStream::open(&engine.config, &engine.tls, host, tcp, timeouts).map(Some)
+        let (config, tls) = (&engine.config, &engine.tls);
+        let client = wait(stopped, time_limit, async {
+            let mut client =
+                RespClient::connect_to_node(config, tls, (host, port), CONNECT_TIMEOUT, limits).await?;
+            let (user, password) = (config.masteruser(), config.masterauth());
+            client.log_in(&user, &password).await?;
+            Ok(client)
         })?;
-        let mut sender = Self {
-            stream: stream.ok_or(SendError::Stopped)?,
+        Ok(Self {
+            client,
             stopped,
             time_limit,
-            inbox: Vec::new(),
             marks: VecDeque::new(),
             last_mark: 0,
             since_mark: 0,
             sent: 0,
-        };
-        sender.log_in(engine)?;
-        Ok(sender)
-    }
-
-    fn log_in(&mut self, engine: &Engine) -> Result<(), SendError> {
-        let (user, password) = (engine.config.masteruser(), engine.config.masterauth());
-        if password.is_empty() {
-            return Ok(());
-        }
-        let mut words: Vec<&[u8]> = vec![b"AUTH"];
-        if !user.is_empty() {
-            words.push(&user);
-        }
-        words.push(&password);
-        self.request_ok(&words, self.time_limit)
+        })
     }
 
     /// Sends a command and waits for its OK.
@@ -146,10 +129,8 @@ impl<'a> SlotSender<'a> {
 
     fn ask(&mut self, words: &[&[u8]], time_limit: Duration) -> Result<Vec<u8>, SendError> {
         self.settle()?;
-        let mut bytes = Vec::new();
-        encode_command(&mut bytes, words);
-        self.write(&bytes)?;
-        self.line(time_limit)
+        self.client.queue(words);
+        self.status(time_limit)
     }
 
     /// Sends `bytes` to the target. Blocks while too much data is unacknowledged. Set `whole` if `bytes` ends with a
@@ -158,7 +139,11 @@ impl<'a> SlotSender<'a> {
     /// # Errors
     /// See [`SendError`].
     pub fn send(&mut self, bytes: &[u8], whole: bool) -> Result<(), SendError> {
-        self.write(bytes)?;
+        // Send in pieces, so that a large value is not copied as a whole.
+        for piece in bytes.chunks(MARK_INTERVAL_BYTES) {
+            self.client.queue_encoded(piece);
+            self.flush()?;
+        }
         self.sent += bytes.len() as u64;
         self.since_mark += bytes.len();
         if whole && self.since_mark >= MARK_INTERVAL_BYTES {
@@ -189,13 +174,13 @@ impl<'a> SlotSender<'a> {
         self.since_mark = 0;
         self.marks.push_back(self.last_mark);
         let number = self.last_mark.to_string();
-        let mut bytes = Vec::new();
-        encode_command(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", number.as_bytes()]);
-        self.write(&bytes)
+        self.client
+            .queue(&[b"CLUSTER", b"SYNCSLOTS", b"ACK", number.as_bytes()]);
+        self.flush()
     }
 
     fn take_mark(&mut self) -> Result<(), SendError> {
-        let line = self.line(self.time_limit)?;
+        let line = self.status(self.time_limit)?;
         let number = line.strip_prefix(b":").and_then(parse_i64);
         let wanted = self.marks.pop_front().and_then(|mark| i64::try_from(mark).ok());
         if number.is_none() || number != wanted {
@@ -204,48 +189,40 @@ impl<'a> SlotSender<'a> {
         Ok(())
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), SendError> {
-        // The socket's write timeout detects a target that has stopped reading.
-        for piece in bytes.chunks(MARK_INTERVAL_BYTES) {
-            self.check()?;
-            self.stream.send(piece).map_err(|error| match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => SendError::Silence(self.time_limit),
-                _ => SendError::Io(error),
-            })?;
-        }
-        Ok(())
+    fn flush(&mut self) -> Result<(), SendError> {
+        self.client.limits.timeout = self.time_limit;
+        wait(self.stopped, self.time_limit, self.client.flush())
     }
 
-    fn check(&self) -> Result<(), SendError> {
-        if (self.stopped)() {
-            return Err(SendError::Stopped);
-        }
-        Ok(())
+    fn status(&mut self, time_limit: Duration) -> Result<Vec<u8>, SendError> {
+        self.client.limits.timeout = time_limit;
+        wait(self.stopped, time_limit, self.client.status())
     }
+}
 
-    /// Reads the next line, without its terminator.
-    fn line(&mut self, time_limit: Duration) -> Result<Vec<u8>, SendError> {
-        let began = Instant::now();
-        loop {
-            if let Some(end) = self.inbox.windows(2).position(|two| two == b"\r\n") {
-                let line = self.inbox[..end].to_vec();
-                self.inbox.drain(..end + 2);
-                return match line.strip_prefix(b"-") {
-                    Some(error) => Err(SendError::Refused(String::from_utf8_lossy(error).into_owned())),
-                    None => Ok(line),
-                };
-            }
-            if self.inbox.len() > MAX_LINE_BYTES {
-                return Err(SendError::Confused);
-            }
-            self.check()?;
-            let mut read = [0; 4096];
-            match self.stream.read(&mut read)? {
-                Some(0) => return Err(SendError::Closed),
-                Some(n) => self.inbox.extend_from_slice(&read[..n]),
-                None if began.elapsed() > time_limit => return Err(SendError::Silence(time_limit)),
-                None => {}
+/// Blocks until `operation` completes or `stopped` returns `true`. `time_limit` is the client's timeout.
+fn wait<T>(
+    stopped: &dyn Fn() -> bool,
+    time_limit: Duration,
+    operation: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, SendError> {
+    let mut operation = std::pin::pin!(operation);
+    let outcome = holdfast_base_threads::control::block_on(async {
+        while !stopped() {
+            if let Ok(outcome) = tokio::time::timeout(STOP_CHECK_INTERVAL, &mut operation).await {
+                return Ok(outcome);
             }
         }
-    }
+        Err(SendError::Stopped)
+    })?;
+    outcome.map_err(|error| match error {
+        ClientError::Resolve(error)
+        | ClientError::Connect(error)
+        | ClientError::Tls(error)
+        | ClientError::Io(error) => SendError::Io(error),
+        ClientError::Closed => SendError::Closed,
+        ClientError::Timeout => SendError::Silence(time_limit),
+        ClientError::TooLarge | ClientError::Invalid(_) => SendError::Confused,
+        ClientError::Refused(reply) => SendError::Refused(reply),
+    })
 }

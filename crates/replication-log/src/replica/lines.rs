@@ -1,7 +1,7 @@
 //! Reads the lines that a primary sends before the snapshot and the command stream.
 
 /// Maximum length of a line from the primary, in bytes. Redis replicas also accept 1024.
-const MAX_LINE_BYTES: usize = 1024;
+pub const MAX_LINE_BYTES: usize = 1024;
 
 /// Error for an overlong line, which a real primary would never send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

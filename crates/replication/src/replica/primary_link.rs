@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_base_net::client::{ClientLimits, RespClient};
 use holdfast_engine::apply::Applier;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::rows::RowOwner;
 use holdfast_replication_log::replica::{
-    AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, ReconnectBackoff, ReplicaHandshake,
-    ResumePoint,
+    AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, MAX_LINE_BYTES, ReconnectBackoff,
+    ReplicaHandshake, ResumePoint,
 };
 use holdfast_replication_log::{ReplId, to_psync_offset};
 use rand::RngExt;
@@ -24,6 +25,8 @@ use crate::Replication;
 
 /// How often the replica thread checks for shutdown while it is idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for connecting to the primary.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The main loop of the replica thread. Replicates from the configured primary, if any, until shutdown.
 pub fn run(replication: &Arc<Replication>) {
@@ -75,12 +78,6 @@ pub(super) fn must_wait(replication: &Replication) -> bool {
 /// that text.
 fn log_disconnect(link: &PrimaryLink, reached: LinkState, broken: &LinkError) {
     let line = match (reached, broken) {
-        // Match on the message text, because the standard library has no error kind for a failed DNS lookup.
-        (LinkState::Connecting, LinkError::Io(error))
-            if error.to_string().starts_with("failed to lookup address") =>
-        {
-            format!("Unable to connect to MASTER: {error}")
-        }
         (LinkState::Connecting | LinkState::Handshake, LinkError::Io(error)) => {
             format!("Error condition on socket for SYNC: {error}")
         }
@@ -113,16 +110,21 @@ fn follow(
 ) -> Result<std::convert::Infallible, LinkError> {
     tracing::info!("Connecting to MASTER {}:{}", link.host, link.port);
     link.set_state(LinkState::Connecting, replication.engine.steady_ms());
-    let mut socket = Socket::connect(replication, link)?;
-    tracing::info!("MASTER <-> REPLICA sync started");
-    link.set_state(LinkState::Handshake, replication.engine.steady_ms());
-    let shaken = perform_handshake(replication, link, &mut socket);
+    let shaken = holdfast_base_threads::control::block_on(async {
+        tokio::select! {
+            biased;
+            () = link.stopping.notified() => Err(LinkError::Stopped),
+            () = replication.engine.shutdown.cancelled() => Err(LinkError::Stopped),
+            shaken = perform_handshake(replication, link) => shaken,
+        }
+    });
     match &shaken {
         Ok(_) => failover::answered(replication, Ok(())),
         Err(LinkError::Refused(refusal)) => failover::answered(replication, Err(&refusal.to_string())),
         Err(_) => {} // no reply; retry
     }
-    let (next, everything) = shaken?;
+    let (connection, next, everything) = shaken?;
+    let mut socket = Socket::new(replication, link, connection)?;
 
     let (addr, laddr) = socket.addresses();
     let client = Arc::new(Client::new(
@@ -166,19 +168,34 @@ fn follow(
     mirror::run(replication, link, socket, applier, pace)
 }
 
-/// Performs the handshake. Returns the PSYNC reply, and a flag that is `true` if this replica asked for a full sync.
-fn perform_handshake(
+/// Opens a connection to the primary.
+pub(super) async fn connect(replication: &Replication, link: &PrimaryLink) -> Result<RespClient, LinkError> {
+    let limits = ClientLimits {
+        timeout: replication.engine.config.repl_timeout(),
+        max_reply_bytes: MAX_LINE_BYTES,
+    };
+    let (engine, timeout) = (&replication.engine, CONNECT_TIMEOUT.min(limits.timeout));
+    let address = (link.host.as_str(), link.port);
+    Ok(RespClient::connect_to_node(&engine.config, &engine.tls, address, timeout, limits).await?)
+}
+
+/// Connects and performs the handshake. Returns the connection, the PSYNC reply, and a flag that is `true` if this
+/// replica asked for a full sync.
+async fn perform_handshake(
     replication: &Replication,
     link: &PrimaryLink,
-    socket: &mut Socket<'_>,
-) -> Result<(HandshakeStep, bool), LinkError> {
+) -> Result<(RespClient, HandshakeStep, bool), LinkError> {
+    let mut client = connect(replication, link).await?;
+    tracing::info!("MASTER <-> REPLICA sync started");
+    link.set_state(LinkState::Handshake, replication.engine.steady_ms());
     let greeting = greeting(replication, link);
     let wanted = greeting.wanted;
     let (mut handshake, first) = ReplicaHandshake::begin(greeting);
-    socket.send(&first);
+    client.queue_encoded(&first);
     let mut alive = false;
     loop {
-        match handshake.line(&socket.line()?)? {
+        client.limits.timeout = replication.engine.config.repl_timeout();
+        match handshake.line(&client.line().await?)? {
             HandshakeStep::Wait => {}
             HandshakeStep::Send(bytes) => {
                 if !std::mem::replace(&mut alive, true) {
@@ -191,13 +208,13 @@ fn perform_handshake(
                 } else {
                     tracing::info!("Partial resynchronization not possible (no cached master)");
                 }
-                socket.send(&bytes);
+                client.queue_encoded(&bytes);
             }
             answer @ (HandshakeStep::Full { .. } | HandshakeStep::Continue { .. }) => {
                 for refused in handshake.refused() {
                     tracing::info!("(Non critical) Master does not understand REPLCONF: {refused}");
                 }
-                return Ok((answer, wanted == ResumePoint::Everything));
+                return Ok((client, answer, wanted == ResumePoint::Everything));
             }
         }
     }

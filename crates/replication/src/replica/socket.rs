@@ -1,14 +1,13 @@
-//! The blocking connection to the primary, over plain TCP or TLS. While waiting for data, it regularly checks whether
-//! the link has been stopped.
+//! The blocking connection to the primary after the handshake. While waiting for data, it regularly checks whether the
+//! link has been stopped.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
-use holdfast_base_net::outbound::{self, PeerStream, PeerTimeouts};
+use holdfast_base_net::client::{BlockingStream, ClientError, RespClient};
 use holdfast_engine::client::Client;
 use holdfast_persistence::loading::LoadError;
 use holdfast_replication_log::replica::{BadPayload, HandshakeRefusal, LineBuffer, TooLong};
@@ -26,6 +25,9 @@ pub enum LinkError {
     /// Closed by CLIENT KILL.
     #[error("the connection to the primary was closed by CLIENT KILL")]
     Killed,
+    /// The primary's host name could not be resolved.
+    #[error("Unable to connect to MASTER: {0}")]
+    Resolve(io::Error),
     /// The connection could not be established or has failed.
     #[error("{0}")]
     Io(#[from] io::Error),
@@ -87,6 +89,19 @@ pub enum LinkError {
     Offsets,
 }
 
+impl From<ClientError> for LinkError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Resolve(error) => Self::Resolve(error),
+            ClientError::Connect(error) | ClientError::Tls(error) | ClientError::Io(error) => Self::Io(error),
+            ClientError::Closed => Self::Closed,
+            ClientError::Timeout => Self::Silence,
+            ClientError::TooLarge => Self::Line(TooLong),
+            ClientError::Invalid(_) | ClientError::Refused(_) => Self::Io(io::Error::other(error)),
+        }
+    }
+}
+
 impl LinkError {
     /// Returns `true` if this error means that the replica's data may have diverged from the primary's.
     pub fn invalidates_history(&self) -> bool {
@@ -104,8 +119,6 @@ impl LinkError {
 
 /// Interval between checks for a stop request while waiting to read from the socket.
 const READ_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Timeout for connecting to the primary.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of one read, in bytes.
 const READ_BUFFER_BYTES: usize = 256 << 10;
 /// Maximum capacity retained by an empty input buffer, in bytes.
@@ -115,7 +128,7 @@ const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 pub struct Socket<'l> {
     replication: &'l Replication,
     link: &'l PrimaryLink,
-    stream: PeerStream,
+    stream: BlockingStream,
     /// Bytes received but not yet consumed.
     pub inbox: Vec<u8>,
     read: Box<[u8]>,
@@ -129,63 +142,33 @@ pub struct Socket<'l> {
 }
 
 impl<'l> Socket<'l> {
-    /// Connects to the primary.
+    /// Takes over the connection of `client`, including the bytes that it has received but not read.
     ///
     /// # Errors
-    /// Returns an error if none of the primary's addresses accepts the connection.
-    pub fn connect(replication: &'l Arc<Replication>, link: &'l PrimaryLink) -> Result<Self, LinkError> {
-        let (sender, receiver) = mpsc::channel();
-        let waiting = std::thread::current();
-        *link.connecting.lock() = Some(waiting.clone());
-        let (host, port, on) = (link.host.clone(), link.port, Arc::clone(replication));
-        // Resolving the host and connecting both block and cannot be interrupted. Use a separate thread, which can be
-        // abandoned if the link is stopped.
-        holdfast_base_threads::spawn("replica-connect", move || {
-            let within = CONNECT_TIMEOUT.min(timeout(&on));
-            let connect = |address| outbound::connect(&on.engine.config, address, within);
-            let _stopped_meanwhile = sender.send(outbound::try_addresses(&host, port, connect));
-            waiting.unpark();
-        })?;
-        loop {
-            match receiver.try_recv() {
-                Ok(tcp) => return Self::over(replication, link, tcp?),
-                Err(TryRecvError::Empty)
-                    if link.is_stopped() || replication.engine.shutdown.is_cancelled() =>
-                {
-                    return Err(LinkError::Stopped);
-                }
-                Err(TryRecvError::Empty) => std::thread::park_timeout(READ_POLL_INTERVAL),
-                Err(TryRecvError::Disconnected) => {
-                    return Err(io::Error::other("the connecting thread has exited").into());
-                }
-            }
-        }
-    }
-
-    fn over(replication: &'l Replication, link: &'l PrimaryLink, tcp: TcpStream) -> Result<Self, LinkError> {
-        *link.socket.lock() = Some(tcp.try_clone()?);
-        if link.is_stopped() {
-            return Err(LinkError::Stopped);
-        }
-        let timeouts = PeerTimeouts {
-            handshake: CONNECT_TIMEOUT.min(timeout(replication)),
-            poll: READ_POLL_INTERVAL,
-            write: timeout(replication),
-        };
-        let engine = &replication.engine;
-        let stream = PeerStream::open(&engine.config, &engine.tls, &link.host, tcp, timeouts)?;
-        Ok(Self {
+    /// Returns an error if the link has stopped, or a socket option cannot be set.
+    pub fn new(
+        replication: &'l Replication,
+        link: &'l PrimaryLink,
+        client: RespClient,
+    ) -> Result<Self, LinkError> {
+        let (stream, inbox) = client.into_blocking()?;
+        stream.tcp().set_read_timeout(Some(READ_POLL_INTERVAL))?;
+        *link.socket.lock() = Some(stream.tcp().try_clone()?);
+        let mut socket = Self {
             replication,
             link,
             stream,
-            inbox: Vec::new(),
+            inbox,
             read: vec![0; READ_BUFFER_BYTES].into(),
             has_backlog: false,
             lines: LineBuffer::default(),
             last_received_at: Instant::now(),
             write_error: None,
             client: None,
-        })
+        };
+        socket.note_received(socket.inbox.len());
+        socket.check()?;
+        Ok(socket)
     }
 
     /// Returns the peer and local addresses.
@@ -245,7 +228,7 @@ impl<'l> Socket<'l> {
         self.has_backlog
     }
 
-    /// Reads the next line.
+    /// Reads the next line, such as the header of the snapshot.
     ///
     /// # Errors
     /// Returns an error if the link is down or the line is too long.
@@ -273,26 +256,32 @@ impl<'l> Socket<'l> {
         match self.stream.read(buf) {
             Ok(Some(0)) => Err(self.ended(LinkError::Closed)),
             Ok(Some(n)) => {
-                self.last_received_at = Instant::now();
-                let (now, n64) = (self.replication.engine.steady_ms(), n as u64);
-                self.link.last_io_ms.store(now, Ordering::Relaxed);
-                self.replication
-                    .follower
-                    .received
-                    .fetch_add(n64, Ordering::Relaxed);
-                if let Some(client) = &self.client {
-                    client.net_in.fetch_add(n64, Ordering::Relaxed);
-                    client.last_active_ms.store(now, Ordering::Relaxed);
-                }
+                self.note_received(n);
                 Ok(n)
             }
             Ok(None) => {
-                if self.write_error.is_some() || self.last_received_at.elapsed() > timeout(self.replication) {
+                if self.write_error.is_some()
+                    || self.last_received_at.elapsed() > self.replication.engine.config.repl_timeout()
+                {
                     return Err(self.ended(LinkError::Silence));
                 }
                 Ok(0)
             }
             Err(e) => Err(self.ended(LinkError::Io(e))),
+        }
+    }
+
+    fn note_received(&mut self, n: usize) {
+        self.last_received_at = Instant::now();
+        let (now, n64) = (self.replication.engine.steady_ms(), n as u64);
+        self.link.last_io_ms.store(now, Ordering::Relaxed);
+        self.replication
+            .follower
+            .received
+            .fetch_add(n64, Ordering::Relaxed);
+        if let Some(client) = &self.client {
+            client.net_in.fetch_add(n64, Ordering::Relaxed);
+            client.last_active_ms.store(now, Ordering::Relaxed);
         }
     }
 
@@ -347,16 +336,12 @@ impl Drop for Socket<'_> {
     }
 }
 
-/// Returns the value of `repl-timeout`.
-fn timeout(replication: &Replication) -> Duration {
-    replication.engine.config.repl_timeout()
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write;
     use std::net::{Ipv4Addr, TcpListener};
 
+    use super::super::primary_link::connect;
     use super::*;
 
     #[test]
@@ -366,7 +351,8 @@ mod tests {
         let fs = Arc::new(holdfast_persistence_files::fs::MemoryFs::new());
         let replication = Replication::new(&holdfast_persistence::testing::persistence(fs, &[]));
         let link = PrimaryLink::new("127.0.0.1".into(), port, None, 0);
-        let mut socket = Socket::connect(&replication, &link).unwrap();
+        let client = holdfast_base_threads::control::block_on(connect(&replication, &link)).unwrap();
+        let mut socket = Socket::new(&replication, &link, client).unwrap();
         let (mut primary, _) = listener.accept().unwrap();
         primary.write_all(b"data").unwrap();
         drop(primary);

@@ -2,17 +2,13 @@
 //!
 //! Must not know: the local keyspace.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use holdfast_base_net::outbound::{AsyncPeerStream, PeerConnectError};
+use holdfast_base_net::client::{ClientError, ClientLimits, ConnectOptions, RespClient};
 use holdfast_rdb::RdbFormat;
-use holdfast_resp::encode_command;
 use rustls::ClientConfig;
-use tokio::time::timeout;
 
 /// Maximum length of a reply line from the target, in bytes.
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -91,57 +87,55 @@ pub enum TargetError {
     Refused(String),
 }
 
-impl From<PeerConnectError> for TargetError {
-    fn from(error: PeerConnectError) -> Self {
-        match error {
-            PeerConnectError::Resolve(_) | PeerConnectError::Tls(_) => Self::Connect,
-            // Report a failure to connect as a write error, to match Redis. Redis uses a non-blocking connect, so it
-            // notices the failure only when it first writes.
-            PeerConnectError::Tcp(_) => Self::Write,
-        }
-    }
-}
-
 /// An open connection.
 #[derive(Debug)]
 pub struct MigrateTarget {
-    stream: AsyncPeerStream,
-    time_limit: Duration,
+    client: RespClient,
     asking: bool,
     /// True while replies are outstanding.
     busy: bool,
     /// True if an earlier command used this connection.
     is_old: bool,
-    /// The receive buffer. Unread data starts at `taken`.
-    input: Vec<u8>,
-    taken: usize,
 }
 
 impl MigrateTarget {
     /// Connects, authenticates and selects the database.
     pub async fn open(address: &Address) -> Result<Self, TargetError> {
-        let time_limit = address.time_limit;
-        let port: u16 = address.port.parse().map_err(|_| TargetError::Connect)?;
-        let stream = AsyncPeerStream::connect(&address.host, port, address.tls.clone(), time_limit).await?;
+        let options = ConnectOptions {
+            host: &address.host,
+            port: address.port.parse().map_err(|_| TargetError::Connect)?,
+            tls: address.tls.clone().map(|config| (config, &*address.host)),
+            source: None,
+            timeout: address.time_limit,
+        };
+        let limits = ClientLimits {
+            timeout: address.time_limit,
+            max_reply_bytes: MAX_LINE_BYTES,
+        };
+        let client = match RespClient::connect(options, limits).await {
+            Ok(client) => client,
+            // Report a failure to connect as a write error, to match Redis. Redis uses a non-blocking connect, so it
+            // notices the failure only when it first writes.
+            Err(ClientError::Connect(_)) => return Err(TargetError::Write),
+            Err(_) => return Err(TargetError::Connect),
+        };
         let mut target = Self {
-            stream,
-            time_limit,
+            client,
             asking: address.asking,
             busy: false,
             is_old: false,
-            input: Vec::new(),
-            taken: 0,
         };
-        let mut greeting = Vec::new();
         if !address.auth.is_empty() {
             let words: Vec<&[u8]> = [&b"AUTH"[..]]
                 .into_iter()
                 .chain(address.auth.iter().map(Vec::as_slice))
                 .collect();
-            encode_command(&mut greeting, &words);
+            target.client.queue(&words);
         }
-        encode_command(&mut greeting, &[b"SELECT", address.db.to_string().as_bytes()]);
-        target.write(&greeting).await?;
+        target
+            .client
+            .queue(&[b"SELECT", address.db.to_string().as_bytes()]);
+        target.flush().await?;
         // Wait for AUTH and SELECT to succeed before sending keys. Otherwise the keys might end up in the wrong
         // database.
         for _ in 0..1 + usize::from(!address.auth.is_empty()) {
@@ -153,14 +147,13 @@ impl MigrateTarget {
     /// Prepares the connection for reuse. Returns `None` if replies are still outstanding, or if the target has closed
     /// the connection or sent unexpected data.
     pub fn again(mut self, time_limit: Duration) -> Option<Self> {
-        let silent = self.stream.tcp().peek(&mut [0]).now_or_never().is_none();
-        (self.time_limit, self.is_old) = (time_limit, true);
-        (silent && !self.busy && self.taken == self.input.len()).then_some(self)
+        (self.client.limits.timeout, self.is_old) = (time_limit, true);
+        (!self.busy && self.client.is_idle()).then_some(self)
     }
 
     /// Returns the target's address if it is on this machine.
     pub fn local_target_address(&self) -> Option<SocketAddr> {
-        let stream = self.stream.tcp();
+        let stream = self.client.tcp()?;
         let (theirs, mine) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
         (theirs.ip() == mine.ip()).then_some(theirs)
     }
@@ -184,13 +177,12 @@ impl MigrateTarget {
         self.busy = true;
         let mut answered = 0;
         while answered < dumps.len() {
-            let mut bytes = Vec::new();
             let mut sent = answered;
-            while sent < dumps.len() && bytes.len() < BATCH_BYTES {
-                self.encode(&mut bytes, &dumps[sent], replace);
+            while sent < dumps.len() && self.client.queued_bytes() < BATCH_BYTES {
+                self.queue(&dumps[sent], replace);
                 sent += 1;
             }
-            self.write(&bytes).await?;
+            self.flush().await?;
             for (i, dump) in dumps.iter().enumerate().take(sent).skip(answered) {
                 if self.asking && dump.payload.is_none() {
                     // Skip the reply to ASKING. Only the reply to DEL matters.
@@ -204,12 +196,12 @@ impl MigrateTarget {
         Ok(())
     }
 
-    fn encode(&self, bytes: &mut Vec<u8>, dump: &DumpedKey, replace: bool) {
+    fn queue(&mut self, dump: &DumpedKey, replace: bool) {
         let Some(payload) = &dump.payload else {
             if self.asking {
-                encode_command(bytes, &[b"ASKING"]);
+                self.client.queue(&[b"ASKING"]);
             }
-            return encode_command(bytes, &[b"DEL", &dump.key]);
+            return self.client.queue(&[b"DEL", &dump.key]);
         };
         let ttl = dump.ttl_ms.to_string();
         let words: [&[u8]; 5] = [
@@ -223,43 +215,19 @@ impl MigrateTarget {
             payload,
             b"REPLACE",
         ];
-        encode_command(bytes, if replace { &words[..] } else { &words[..4] });
+        self.client.queue(if replace { &words[..] } else { &words[..4] });
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), TargetError> {
-        let sent = self.stream.send(bytes, self.time_limit).await;
-        sent.map_err(|_| TargetError::Write)
+    async fn flush(&mut self) -> Result<(), TargetError> {
+        self.client.flush().await.map_err(|_| TargetError::Write)
     }
 
     /// Reads the next single-line reply. Returns `Ok(Err(message))` if the target replied with an error.
     async fn reply(&mut self) -> Result<Result<(), String>, TargetError> {
-        let line = match timeout(self.time_limit, self.line()).await {
-            Ok(Ok(line)) => line,
-            Ok(Err(_)) | Err(_) => return Err(TargetError::Read),
-        };
-        Ok(match line.strip_prefix(b"-") {
-            Some(error) => Err(String::from_utf8_lossy(error).into_owned()),
-            None => Ok(()),
-        })
-    }
-
-    async fn line(&mut self) -> io::Result<Vec<u8>> {
-        loop {
-            let input = &self.input[self.taken..];
-            if let Some(end) = input.iter().position(|&b| b == b'\n') {
-                let line = &input[..end];
-                let line = line.strip_suffix(b"\r").unwrap_or(line).to_vec();
-                self.taken += end + 1;
-                return Ok(line);
-            }
-            if input.len() > MAX_LINE_BYTES {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
-            self.input.drain(..self.taken);
-            self.taken = 0;
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+        match self.client.status().await {
+            Ok(_) => Ok(Ok(())),
+            Err(ClientError::Refused(message)) => Ok(Err(message)),
+            Err(_) => Err(TargetError::Read),
         }
     }
 }
