@@ -2,17 +2,11 @@
 //!
 //! Must not know: replicas, links, sockets.
 
-mod deposed;
-mod empty_start;
-
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_replication_log::ReplId;
 use rand::RngExt;
-
-pub use deposed::Deposed;
-pub use empty_start::EmptyStart;
 
 /// Whether this server is a primary or a replica.
 #[derive(Debug, Default)]
@@ -21,10 +15,6 @@ pub struct Role {
     has_backlog: AtomicBool,
     /// Number of times that a full sync has replaced the data.
     pub replacements: AtomicU32,
-    /// Whether Sentinel has announced another primary.
-    pub deposed: Deposed,
-    /// Whether this primary has restarted without its data.
-    pub empty_start: EmptyStart,
     owner: OnceLock<Weak<dyn RoleOwner>>,
 }
 

@@ -10,6 +10,7 @@ pub mod failover;
 pub mod primary;
 pub mod reconfigure;
 pub mod replica;
+pub mod sentinel;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -30,6 +31,7 @@ use parking_lot::Mutex;
 use failover::Failover;
 use primary::Primary;
 use replica::divergence::Divergence;
+use sentinel::SentinelWatch;
 
 /// This server's replication role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +65,8 @@ pub struct Replication {
     divergence: Divergence,
     /// The state of FAILOVER.
     pub failover: Failover,
+    /// The signs that Sentinel is about to replace this primary.
+    pub sentinel: SentinelWatch,
 }
 
 impl std::fmt::Debug for Replication {
@@ -127,6 +131,7 @@ impl Replication {
             follower: replica::Follower::default(),
             divergence: Divergence::load(persistence),
             failover: Failover::default(),
+            sentinel: SentinelWatch::default(),
         });
         replication
             .engine
@@ -264,6 +269,7 @@ impl Replication {
             self.disconnect_replicas();
         }
         self.engine.note_role(true);
+        self.sentinel.reset(&self.engine);
         if self.engine.role.has_backlog() {
             // Allow a partial resync even at offset 0, because the new primary may be a former replica of this server
             // and share its history.
@@ -297,6 +303,7 @@ impl Replication {
         self.divergence.clear();
         self.persistence.loading.set_discarded(false);
         self.engine.note_role(false);
+        self.sentinel.reset(&self.engine);
         // Update the replica count for `min-replicas-to-write` now, so that the check is correct for the very first
         // write. No replica is connected yet.
         self.primary.refresh_good(self);

@@ -381,7 +381,7 @@ pub fn finish_applying(replication: &Replication) -> UnappliedPause<'_> {
 /// [`follow`].
 pub fn unfollow(replication: &Replication, all: &mut Locked<'_>, _functions: &Change<'_>) -> bool {
     replication.follower.replace(None);
-    replication.engine.clear_deposed();
+    replication.sentinel.reset(&replication.engine);
     if !replication.become_primary(all) {
         return false;
     }

@@ -175,7 +175,7 @@ server.update_oom_score(&server.engine.config);
                     if let Some(cluster) = server.cluster.get() {
                         holdfast_cluster::claim::loaded(cluster).await;
                     }
-                    server.engine.check_empty_start();
+                    server.replication.sentinel.check_empty_start(&server.engine);
                     server.engine.set_loading(false);
                     holdfast_base_os::health_file::write(&server.engine.config, true);
                     log_ready(&server.engine.config);

@@ -55,7 +55,7 @@ const RESTORING: &str = "LOADING A restore is incomplete. Wait for 'holdfast res
     interrupted. To abandon it, run FLUSHALL on each primary and then FUNCTION FLUSH.";
 /// The error reply of a primary that has lost its data. The reply must make Sentinel start a failover. LOADING and
 /// MASTERDOWN cannot be used, because Sentinel treats them as signs of a healthy server.
-const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
+pub const DATA_LOST: &str = "NODATA This primary restarted without its data and waits for Sentinel to promote a replica. \
     REPLICAOF NO ONE accepts the loss.";
 /// The error reply for write commands while there are fewer good replicas than `min-replicas-to-write`.
 const TOO_FEW_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
@@ -86,6 +86,10 @@ impl Engine {
     }
 
     fn set_refusal(&self, bit: u16, on: bool) {
+        // Do not write an unchanged value, because every command reads this cache line.
+        if (self.refusals.bits.load(Ordering::Relaxed) & bit != 0) == on {
+            return;
+        }
         if on {
             self.refusals.bits.fetch_or(bit, Ordering::Relaxed);
         } else {
@@ -134,10 +138,7 @@ impl Engine {
 
     /// Sets whether writes are refused because there are too few in-sync replicas.
     pub fn set_too_few_in_sync(&self, on: bool) {
-        let is_on = self.refusals.bits.load(Ordering::Relaxed) & refuse::TOO_FEW_IN_SYNC != 0;
-        if is_on != on {
-            self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
-        }
+        self.set_refusal(refuse::TOO_FEW_IN_SYNC, on);
     }
 
     /// Returns the error reply for writes if there are too few replicas.
@@ -155,69 +156,17 @@ impl Engine {
     /// Records whether this server is now a replica.
     pub fn note_role(&self, is_replica: bool) {
         holdfast_base_os::logging::set_log_role(is_replica);
-        self.clear_deposed();
         self.set_refusal(refuse::REPLICA, is_replica);
     }
 
-    /// Refuses writes for as long as sentinels report another server as the primary.
-    pub fn note_deposed(&self) {
-        self.refusals.bits.fetch_or(refuse::DEPOSED, Ordering::Relaxed);
+    /// Sets whether writes are refused because sentinels report another server as the primary.
+    pub fn set_deposed(&self, on: bool) {
+        self.set_refusal(refuse::DEPOSED, on);
     }
 
-    /// Called when this server's role is assigned or confirmed. Forgets earlier Sentinel messages about another
-    /// primary.
-    pub fn clear_deposed(&self) {
-        self.role.deposed.forget();
-        self.role.empty_start.reset();
-        self.refusals.bits.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
-    }
-
-    /// Checks for data loss at startup. A primary that has no keys after loading its files is marked as suspect. A
-    /// server without persistence is not marked, because it is expected to start empty.
-    pub fn check_empty_start(&self) {
-        let persists = self.config.appendonly() || !self.config.save_points().is_empty();
-        if persists && !self.role.is_replica() && self.keyspace.is_empty() {
-            self.role.empty_start.suspect(self.steady_ms());
-        }
-    }
-
-    /// Called when a replica connects and still has the data from before this server restarted. Only replicas that can
-    /// be promoted count.
-    ///
-    /// If this server has lost its data and is waiting for a failover, returns an error to send to the replica. A full
-    /// sync must be refused, because it would erase the replica's data too.
-    pub fn note_replica_with_older_history(&self) -> Option<&'static str> {
-        let (start, now_ms) = (&self.role.empty_start, self.steady_ms());
-        if start.confirm(now_ms) {
-            self.refusals.bits.fetch_or(refuse::DATA_LOST, Ordering::Relaxed);
-        }
-        start.awaits_failover(now_ms).then_some(DATA_LOST)
-    }
-
-    /// Returns `true` while this primary waits to be replaced because it has lost its data.
-    fn has_lost_data(&self) -> bool {
-        if self.refusals.bits.load(Ordering::Relaxed) & refuse::DATA_LOST == 0 {
-            return false;
-        }
-        let waits = self.role.empty_start.awaits_failover(self.steady_ms());
-        if !waits {
-            self.refusals
-                .bits
-                .fetch_and(!refuse::DATA_LOST, Ordering::Relaxed);
-        }
-        waits
-    }
-
-    /// Returns `true` if sentinels report another server as the primary.
-    fn is_deposed(&self) -> bool {
-        if self.refusals.bits.load(Ordering::Relaxed) & refuse::DEPOSED == 0 {
-            return false;
-        }
-        let refuses = self.role.deposed.refuses(self.steady_ms());
-        if !refuses {
-            self.refusals.bits.fetch_and(!refuse::DEPOSED, Ordering::Relaxed);
-        }
-        refuses
+    /// Sets whether commands are refused because this primary has lost its data and waits to be replaced.
+    pub fn set_data_lost(&self, on: bool) {
+        self.set_refusal(refuse::DATA_LOST, on);
     }
 
     /// Returns the error reply if the server's state forbids this command. Without a `session`, the answer applies to
@@ -244,7 +193,7 @@ impl Engine {
                 || (entry.is(Flags::RUNS_QUEUE)
                     && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| e.is(Flags::WRITE))))
         };
-        if self.has_lost_data() && (!entry.is(Flags::STALE) || writes()) {
+        if bits & refuse::DATA_LOST != 0 && (!entry.is(Flags::STALE) || writes()) {
             return Some(Cow::Borrowed(DATA_LOST));
         }
         if writes()
@@ -252,7 +201,7 @@ impl Engine {
         {
             return Some(text);
         }
-        if bits & refuse::DEPOSED != 0 && writes() && !entry.is(Flags::HEALTH_CHECK) && self.is_deposed() {
+        if bits & refuse::DEPOSED != 0 && writes() && !entry.is(Flags::HEALTH_CHECK) {
             return Some(Cow::Borrowed(READONLY));
         }
         if let Some(text) = self.too_few_replicas()
@@ -276,10 +225,10 @@ impl Engine {
     /// Returns the error reply if the server currently refuses writes from clients. This check is for commands that are
     /// not known in advance, such as the commands that a script calls.
     pub fn write_refusal(&self) -> Option<Cow<'static, str>> {
-        match self.is_deposed() {
-            true => Some(Cow::Borrowed(READONLY)),
-            false if self.has_lost_data() => Some(Cow::Borrowed(DATA_LOST)),
-            false => self.disk_refusal(),
+        match self.refusals.bits.load(Ordering::Relaxed) {
+            bits if bits & refuse::DEPOSED != 0 => Some(Cow::Borrowed(READONLY)),
+            bits if bits & refuse::DATA_LOST != 0 => Some(Cow::Borrowed(DATA_LOST)),
+            _ => self.disk_refusal(),
         }
     }
 

@@ -29,6 +29,7 @@ pub struct CronTimes {
 pub fn run(replication: &Arc<Replication>, steady_ms: i64) {
     sync::start_if_due(replication);
     limit_lag(replication, steady_ms);
+    replication.sentinel.expire(&replication.engine);
     let primary = &replication.primary;
     let mut clock = primary.clock.lock();
     if steady_ms - clock.second_ms < 1000 {

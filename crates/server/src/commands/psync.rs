@@ -179,7 +179,9 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     }
     if session.introduction.as_ref().is_some_and(|who| who.promotable)
         && matches!(ask, PsyncRequest::Rest { id, .. } if id != Some(replication.history().id()))
-        && let Some(refusal) = server.engine.note_replica_with_older_history()
+        && let Some(refusal) = replication
+            .sentinel
+            .note_replica_with_older_history(&server.engine)
     {
         return Err(ServerError::new(refusal));
     }

@@ -366,13 +366,10 @@ fn handle_sentinel_hello(call: &mut Call<'_, '_>, message: &[u8]) {
         link.note_sentinel();
         return;
     }
-    let deposed = &server.engine.role.deposed;
-    if let Some(primary) = deposed.handle_hello(own, message, call.w.steady_ms) {
-        tracing::warn!("A sentinel says that {primary} is the master now: writes are refused here");
-    }
-    if deposed.refuses(call.w.steady_ms) {
-        server.engine.note_deposed();
-    }
+    server
+        .replication
+        .sentinel
+        .handle_hello(&server.engine, own, message);
 }
 
 /// Forwards a published message to subscribers on other cluster nodes or on replicas.

@@ -16,10 +16,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use holdfast_resp::parse_i64;
-use parking_lot::Mutex;
 
 /// How long writes are refused after Sentinel announces another primary, in ms (five hello intervals). Each
 /// announcement restarts the timer. If the sentinels disappear, the timer expires and this server accepts writes again.
@@ -61,26 +59,26 @@ impl<'m> Hello<'m> {
 pub struct Deposed {
     /// The key is the name under which Sentinel monitors a primary, such as `mymaster`. The value is the latest
     /// configuration epoch in which a sentinel announced this server under that name.
-    primary_in: Mutex<BTreeMap<Box<[u8]>, i64>>,
+    primary_in: BTreeMap<Box<[u8]>, i64>,
     /// Writes are refused until the monotonic clock reaches this time, in ms.
-    until_ms: AtomicI64,
+    until_ms: i64,
 }
 
 impl Deposed {
     /// Processes a hello message that a sentinel sent to this primary. `own` is this server's address as the sentinel
     /// sees it. If the message shows that another server is now the primary, returns that server's address. Only the
     /// first such message returns an address.
-    pub fn handle_hello(&self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
+    pub fn handle_hello(&mut self, own: SocketAddr, message: &[u8], now_ms: i64) -> Option<SocketAddr> {
         let hello = Hello::parse(message)?;
         let own = SocketAddr::new(own.ip().to_canonical(), own.port());
-        let mut primary_in = self.primary_in.lock();
+        let primary_in = &mut self.primary_in;
         if hello.address == own {
             let is_known = primary_in.contains_key(hello.name);
             if is_known || primary_in.len() < MAX_NAMES {
                 let newest = primary_in.entry(hello.name.into()).or_insert(hello.epoch);
                 if hello.epoch > *newest {
                     *newest = hello.epoch;
-                    self.until_ms.store(0, Ordering::Relaxed);
+                    self.until_ms = 0;
                 }
             }
             return None;
@@ -91,19 +89,13 @@ impl Deposed {
         {
             return None;
         }
-        let until = self.until_ms.swap(now_ms + WRITE_REFUSAL_MS, Ordering::Relaxed);
+        let until = std::mem::replace(&mut self.until_ms, now_ms + WRITE_REFUSAL_MS);
         (until <= now_ms).then_some(hello.address)
     }
 
     /// Returns `true` if writes are currently refused.
     pub fn refuses(&self, now_ms: i64) -> bool {
-        now_ms < self.until_ms.load(Ordering::Relaxed)
-    }
-
-    /// Forgets all hello messages received so far. Called when an operator or a sentinel assigns a role to this server.
-    pub fn forget(&self) {
-        self.primary_in.lock().clear();
-        self.until_ms.store(0, Ordering::Relaxed);
+        now_ms < self.until_ms
     }
 }
 
@@ -114,7 +106,7 @@ mod tests {
     const OWN: &str = "127.0.0.1:7000";
 
     fn handle_hello(
-        deposed: &Deposed,
+        deposed: &mut Deposed,
         name: &str,
         primary: &str,
         epoch: u32,
@@ -127,37 +119,37 @@ mod tests {
 
     #[test]
     fn a_newer_epoch_with_another_primary_refuses_writes_for_a_while() {
-        let deposed = Deposed::default();
+        let mut deposed = Deposed::default();
         assert_eq!(
-            handle_hello(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            handle_hello(&mut deposed, "m", "127.0.0.1:7001", 5, 0),
             None,
             "never was the primary"
         );
-        handle_hello(&deposed, "m", OWN, 5, 0);
+        handle_hello(&mut deposed, "m", OWN, 5, 0);
         assert_eq!(
-            handle_hello(&deposed, "m", "127.0.0.1:7001", 5, 0),
+            handle_hello(&mut deposed, "m", "127.0.0.1:7001", 5, 0),
             None,
             "not a newer epoch"
         );
         assert_eq!(
-            handle_hello(&deposed, "n", "127.0.0.1:7001", 6, 0),
+            handle_hello(&mut deposed, "n", "127.0.0.1:7001", 6, 0),
             None,
             "another primary"
         );
         assert!(!deposed.refuses(0));
         let new = Some("127.0.0.1:7001".parse().unwrap());
-        assert_eq!(handle_hello(&deposed, "m", "127.0.0.1:7001", 6, 1000), new);
+        assert_eq!(handle_hello(&mut deposed, "m", "127.0.0.1:7001", 6, 1000), new);
         assert_eq!(
-            handle_hello(&deposed, "m", "127.0.0.1:7001", 6, 3000),
+            handle_hello(&mut deposed, "m", "127.0.0.1:7001", 6, 3000),
             None,
             "it is known"
         );
         assert!(deposed.refuses(12_999) && !deposed.refuses(13_000));
         // The hello with the outdated epoch 5 is ignored. The hello with epoch 7 makes this server the primary again,
         // so writes are accepted.
-        handle_hello(&deposed, "m", OWN, 5, 3000);
+        handle_hello(&mut deposed, "m", OWN, 5, 3000);
         assert!(deposed.refuses(3000));
-        handle_hello(&deposed, "m", OWN, 7, 3000);
+        handle_hello(&mut deposed, "m", OWN, 7, 3000);
         assert!(!deposed.refuses(3000));
     }
 

@@ -7,8 +7,6 @@
 //!
 //! Must not know: commands, how they are refused.
 
-use parking_lot::Mutex;
-
 /// How long a primary that started empty watches for data loss, in ms. A failover starts if a replica with data
 /// reconnects during this time. The time is short, because that failover discards all writes since startup.
 const DETECTION_MS: i64 = 15_000;
@@ -17,10 +15,7 @@ const FAILOVER_WAIT_MS: i64 = 90_000;
 
 /// Tracks whether this primary has lost its data. Times are milliseconds of the monotonic clock.
 #[derive(Debug, Default)]
-pub struct EmptyStart(Mutex<EmptyStartPhase>);
-
-#[derive(Clone, Copy, Debug, Default)]
-enum EmptyStartPhase {
+pub enum EmptyStart {
     #[default]
     Trusted,
     Suspect {
@@ -33,19 +28,18 @@ enum EmptyStartPhase {
 
 impl EmptyStart {
     /// Records that the server started with no keys even though persistence is enabled.
-    pub fn suspect(&self, now_ms: i64) {
-        *self.0.lock() = EmptyStartPhase::Suspect {
+    pub fn suspect(&mut self, now_ms: i64) {
+        *self = Self::Suspect {
             until_ms: now_ms + DETECTION_MS,
         };
     }
 
     /// Called when a reconnecting replica still has data that this primary lost by restarting. If the restart was
     /// recent, the primary starts waiting for a Sentinel failover, and this function returns `true`.
-    pub fn confirm(&self, now_ms: i64) -> bool {
-        let mut phase = self.0.lock();
-        let is_lost = matches!(*phase, EmptyStartPhase::Suspect { until_ms } if now_ms < until_ms);
+    pub fn confirm(&mut self, now_ms: i64) -> bool {
+        let is_lost = matches!(*self, Self::Suspect { until_ms } if now_ms < until_ms);
         if is_lost {
-            *phase = EmptyStartPhase::Lost {
+            *self = Self::Lost {
                 until_ms: now_ms + FAILOVER_WAIT_MS,
             };
             tracing::warn!(
@@ -59,12 +53,7 @@ impl EmptyStart {
 
     /// Returns `true` while the server waits for a failover.
     pub fn awaits_failover(&self, now_ms: i64) -> bool {
-        matches!(*self.0.lock(), EmptyStartPhase::Lost { until_ms } if now_ms < until_ms)
-    }
-
-    /// Stops waiting for a failover. Called when an operator or a sentinel assigns this server a role.
-    pub fn reset(&self) {
-        *self.0.lock() = EmptyStartPhase::Trusted;
+        matches!(*self, Self::Lost { until_ms } if now_ms < until_ms)
     }
 }
 
@@ -74,7 +63,7 @@ mod tests {
 
     #[test]
     fn only_a_replica_that_returns_soon_after_an_empty_start_counts() {
-        let start = EmptyStart::default();
+        let mut start = EmptyStart::default();
         assert!(!start.confirm(0));
         start.suspect(0);
         assert!(!start.confirm(DETECTION_MS));
@@ -82,14 +71,12 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_ends_with_a_timeout_or_a_role() {
-        let start = EmptyStart::default();
+    fn the_wait_ends_with_a_timeout() {
+        let mut start = EmptyStart::default();
         start.suspect(0);
         assert!(start.confirm(0));
         assert!(!start.confirm(1), "a second replica does not extend the wait");
         assert!(start.awaits_failover(FAILOVER_WAIT_MS - 1));
         assert!(!start.awaits_failover(FAILOVER_WAIT_MS));
-        start.reset();
-        assert!(!start.confirm(2) && !start.awaits_failover(2));
     }
 }
