@@ -78,6 +78,8 @@ pub mod flag {
     pub const NO_REPLICATION_ACKS: u32 = 1 << 19;
     /// The messages in the mailbox must not be delivered, because they depend on writes that may be lost.
     pub const MAILBOX_INVALID: u32 = 1 << 23;
+    /// The client has run BACKUP ACCESS, so it may use the keys while a restore is incomplete.
+    pub const RESTORE_ACCESS: u32 = 1 << 29;
     /// `r`: the client has sent READONLY, so it may read from a cluster replica.
     pub const READONLY: u32 = 1 << 18;
     /// `O`: in MONITOR mode.

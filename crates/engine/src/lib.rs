@@ -46,7 +46,7 @@ pub mod tracking;
 pub mod worker;
 
 pub use engine::{
-    DATA_LOST, DebugSwitches, Engine, PauseMode, READONLY, RESTORE_CLIENT_NAME, RESTORE_MARKER, STALE,
-    UNREAD_LOG_BYTES, VERSION, WritePause,
+    DATA_LOST, DebugSwitches, Engine, PauseMode, READONLY, RESTORE_MARKER, STALE, UNREAD_LOG_BYTES, VERSION,
+    WritePause,
 };
 pub use holdfast_config::REDIS_VERSION;

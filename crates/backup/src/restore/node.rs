@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_engine::RESTORE_CLIENT_NAME;
 use holdfast_persistence_files::aof::Commands;
 use holdfast_rdb::file::RdbRecord;
 use holdfast_rdb::{Dialect, payload};
@@ -36,14 +35,17 @@ pub struct RestoreNode {
 }
 
 impl RestoreNode {
-    pub fn new(mut link: ServerLink) -> Result<Self> {
-        link.call(&[b"CLIENT", b"SETNAME", RESTORE_CLIENT_NAME.as_bytes()])?;
+    pub fn new(link: ServerLink) -> Result<Self> {
         let mut node = Self {
             link,
             max_command_bytes: usize::MAX,
             evicted_keys: None,
             previous_history: None,
         };
+        // Redis and Valkey neither report nor enforce the marker, and do not know this command.
+        if node.info("persistence", "restore_incomplete:")?.is_some() {
+            node.link.call(&[b"BACKUP", b"ACCESS"])?;
+        }
         node.previous_history = node.info("replication", "master_replid2:")?;
         node.evicted_keys = node.info("stats", "evicted_keys:")?;
         for limit in ["proto-max-bulk-len", "client-query-buffer-limit"] {

@@ -11,7 +11,7 @@ use holdfast_config::Guard;
 use parking_lot::Mutex;
 
 use super::Engine;
-use crate::client::Client;
+use crate::client::{Client, flag};
 use crate::observe;
 use crate::registry::CommandEntry;
 use crate::session::{Multi, Session};
@@ -48,8 +48,6 @@ mod refuse {
 
 /// The name of the function library that marks a restore as incomplete.
 pub const RESTORE_MARKER: &str = "holdfast_restore_incomplete";
-/// A connection with this name may use the keys while a restore is incomplete.
-pub const RESTORE_CLIENT_NAME: &str = "holdfast-restore";
 /// The error reply for commands that use keys while a restore is incomplete.
 const RESTORING: &str = "LOADING A restore is incomplete. Wait for 'holdfast restore', or run it again if it was \
     interrupted. To abandon it, run FLUSHALL on each primary and then FUNCTION FLUSH.";
@@ -128,7 +126,7 @@ impl Engine {
     /// Returns the error reply if `client` may not use the keys because a restore is incomplete.
     #[inline]
     pub(crate) fn restore_refusal(&self, client: &Client) -> Option<&'static str> {
-        (self.is_restore_incomplete() && !is_restore_client(client)).then_some(RESTORING)
+        (self.is_restore_incomplete() && !client.has_flag(flag::RESTORE_ACCESS)).then_some(RESTORING)
     }
 
     /// Sets whether writes are refused because there are too few good replicas.
@@ -304,11 +302,8 @@ impl Engine {
     }
 }
 
-fn is_restore_client(client: &Client) -> bool {
-    client.names.lock().name == RESTORE_CLIENT_NAME
-}
-
-/// Returns `true` if an incomplete restore forbids the command. The restore tool and slot imports are exempt.
+/// Returns `true` if an incomplete restore forbids the command. Slot imports and connections that have run
+/// BACKUP ACCESS are exempt.
 fn is_refused_during_restore(entry: &CommandEntry, session: Option<&Session>) -> bool {
     let Some(session) = session else {
         return needs_complete_data(entry);
@@ -317,7 +312,7 @@ fn is_refused_during_restore(entry: &CommandEntry, session: Option<&Session>) ->
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| needs_complete_data(e)),
         Some(_) | None => needs_complete_data(entry),
     };
-    needs_data && session.importing.is_none() && !is_restore_client(&session.client)
+    needs_data && session.importing.is_none() && !session.client.has_flag(flag::RESTORE_ACCESS)
 }
 
 /// Returns `true` if the command may use keys, unless an operator needs it to inspect or abandon a restore.

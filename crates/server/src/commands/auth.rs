@@ -238,7 +238,12 @@ fn reset(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     session.client.db.store(0, Ordering::Relaxed);
     session.client.names.lock().name.clear();
     session.client.set_flag(
-        flag::NO_EVICT | flag::NO_TOUCH | flag::IMPORT_SOURCE | flag::READONLY | flag::NO_REPLICATION_ACKS,
+        flag::NO_EVICT
+            | flag::NO_TOUCH
+            | flag::IMPORT_SOURCE
+            | flag::READONLY
+            | flag::NO_REPLICATION_ACKS
+            | flag::RESTORE_ACCESS,
         false,
     );
     (session.asking, session.readonly) = (false, false);

@@ -4,13 +4,16 @@ use holdfast_backup::{BackupError, BackupJob};
 use holdfast_commands::args::Args;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::client::flag;
 use holdfast_engine::session::Flow;
 use holdfast_resp::Reply;
 
 use super::{Action, Call, ServerCommand, ServerError, ServerResult, help, wrong_subcommand};
 
 /// The commands declared in this module.
-pub const COMMANDS: &[&ServerCommand] = &[&BACKUP, &ABORT, &HELP, &LIST, &NODE, &START, &STATUS, &VERIFY];
+pub const COMMANDS: &[&ServerCommand] = &[
+    &BACKUP, &ABORT, &ACCESS, &HELP, &LIST, &NODE, &START, &STATUS, &VERIFY,
+];
 
 /// The defaults for all subcommands.
 const SUBCOMMAND: Spec = Spec {
@@ -46,6 +49,18 @@ const ABORT: ServerCommand = ServerCommand {
     }),
 };
 
+const ACCESS: ServerCommand = ServerCommand {
+    spec: &Spec {
+        name: "backup|access",
+        summary: "Lets this connection use the keys while a restore is incomplete.",
+        ..SUBCOMMAND
+    },
+    run: Action::Server(|call, _| {
+        call.session.client.set_flag(flag::RESTORE_ACCESS, true);
+        call.ok()
+    }),
+};
+
 const HELP: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "backup|help",
@@ -60,6 +75,7 @@ const HELP: ServerCommand = ServerCommand {
             ("ABORT", ABORT.spec.summary),
             ("LIST", LIST.spec.summary),
             ("VERIFY [<name>]", VERIFY.spec.summary),
+            ("ACCESS", ACCESS.spec.summary),
             ("NODE <request>", NODE.spec.summary),
         ];
         help(call, "BACKUP", &lines)

@@ -65,7 +65,7 @@ fn values_above_the_protocol_limit_are_split_or_reported() -> Result<()> {
         &target,
         &[
             "CONFIG SET proto-max-bulk-len 1150000",
-            "CLIENT SETNAME holdfast-restore",
+            "BACKUP ACCESS",
             "RPUSH l partial",
         ],
     )?;
@@ -126,15 +126,24 @@ fn an_incomplete_restore_refuses_ordinary_clients() -> Result<()> {
     })?;
     transaction.command("MULTI")?;
     transaction.command("DEL list")?;
-    run(
-        &target,
-        &[SET_MARKER, "CLIENT SETNAME holdfast-restore", "RPUSH list a"],
-    )?;
+    run(&target, &[SET_MARKER, "BACKUP ACCESS", "RPUSH list a"])?;
     assert_has(&ask::text(&mut transaction, "EXEC")?, INCOMPLETE);
     for line in ["GET k", "SET k v", "SCAN 0", "EVAL return(1) 0", "FCALL f 0"] {
         assert_has(&reply(&target, line)?, INCOMPLETE);
     }
     assert_eq!(reply(&target, "DBSIZE")?, ":1", "no client consumed the list");
+    run(&target, &["ACL SETUSER app on nopass ~* +@all -@admin"])?;
+    let mut client = target.connect()?;
+    for (line, expected) in [
+        ("BACKUP ACCESS", "OK"),
+        ("LLEN list", ":1"),
+        ("RESET", "RESET"),
+        ("AUTH app x", "OK"),
+        ("BACKUP ACCESS", "NOPERM"),
+        ("LLEN list", INCOMPLETE),
+    ] {
+        assert_has(&ask::text(&mut client, line)?, expected);
+    }
     target.terminate()?;
 
     let (target, replica) = (start(&directives)?, start(&[])?);
