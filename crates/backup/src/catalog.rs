@@ -152,12 +152,10 @@ fn check_files(files: &[BackupFile]) -> Result<()> {
 
 /// Returns a unique name for a backup that starts at `unix_ms`. Names sort by time.
 pub fn new_name(unix_ms: i64) -> Result<String> {
-    let t = tz::UtcDateTime::from_timespec(unix_ms / 1000, 0).map_err(failed)?;
-    let date = format!("{:04}{:02}{:02}", t.year(), t.month(), t.month_day());
-    let time = format!("{:02}{:02}{:02}", t.hour(), t.minute(), t.second());
+    let time = jiff::Timestamp::from_millisecond(unix_ms).map_err(failed)?;
     Ok(format!(
-        "{date}-{time}.{:03}-{:04x}",
-        unix_ms % 1000,
+        "{}-{:04x}",
+        time.strftime("%Y%m%d-%H%M%S%.3f"),
         rand::random::<u16>()
     ))
 }

@@ -12,13 +12,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast_config::{Config, Keyword, LogFormat, LogLevel, LogTimestampFormat};
 use holdfast_storage::user_data;
+use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
-use tz::TimeZone;
 
 use crate::supervisor::Supervisor;
 use line::LogLine;
@@ -84,8 +84,7 @@ pub fn log_time_zone() {
 
 /// Returns the time zone from `TZ` or `/etc/localtime`. Falls back to UTC, as the C library does.
 fn local_zone() -> TimeZone {
-    let zone = std::env::var("TZ").map_or_else(|_| TimeZone::local(), |name| TimeZone::from_posix_tz(&name));
-    zone.unwrap_or_else(|_| TimeZone::utc())
+    TimeZone::try_system().unwrap_or(TimeZone::UTC)
 }
 
 fn level_of(metadata: &Metadata<'_>) -> LogLevel {

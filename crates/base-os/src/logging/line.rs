@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use holdfast_config::{LogFormat, LogLevel, LogTimestampFormat};
-use tz::{DateTime, TimeZone};
-
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 /// One entry of the server log.
 pub(super) struct LogLine {
@@ -59,26 +56,14 @@ impl LogLine {
 
 /// Formats a Unix time as local time in `zone`. Falls back to Unix milliseconds if the conversion fails.
 pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone, format: LogTimestampFormat) -> String {
-    let Ok(local) = DateTime::from_timespec(since_epoch.as_secs() as i64, 0, zone.as_ref()) else {
-        return since_epoch.as_millis().to_string();
+    let pattern = match format {
+        LogTimestampFormat::Legacy | LogTimestampFormat::Auto => Some("%d %b %Y %H:%M:%S%.3f"),
+        LogTimestampFormat::Iso8601 => Some("%Y-%m-%dT%H:%M:%S%.3f%:z"),
+        LogTimestampFormat::Milliseconds => None,
     };
-    let (year, month, day) = (local.year(), usize::from(local.month()), local.month_day());
-    let (hour, minute, second) = (local.hour(), local.minute(), local.second());
-    let time = format!(
-        "{hour:02}:{minute:02}:{second:02}.{:03}",
-        since_epoch.subsec_millis()
-    );
-    match format {
-        LogTimestampFormat::Legacy | LogTimestampFormat::Auto => {
-            format!("{day:02} {} {year} {time}", MONTHS[month - 1])
-        }
-        LogTimestampFormat::Iso8601 => {
-            let offset_minutes = local.local_time_type().ut_offset() / 60;
-            let sign = if offset_minutes < 0 { '-' } else { '+' };
-            let (hours, minutes) = (offset_minutes.abs() / 60, offset_minutes.abs() % 60);
-            format!("{year}-{month:02}-{day:02}T{time}{sign}{hours:02}:{minutes:02}")
-        }
-        LogTimestampFormat::Milliseconds => since_epoch.as_millis().to_string(),
+    match (pattern, Timestamp::UNIX_EPOCH.checked_add(since_epoch)) {
+        (Some(pattern), Ok(time)) => time.to_zoned_datetime(zone.clone()).strftime(pattern).to_string(),
+        (None, _) | (_, Err(_)) => since_epoch.as_millis().to_string(),
     }
 }
 
@@ -113,7 +98,7 @@ mod tests {
 
     #[test]
     fn timestamps_use_the_local_date_and_offset() {
-        let zone = TimeZone::fixed(-12_600).unwrap();
+        let zone = TimeZone::fixed(jiff::tz::Offset::from_seconds(-12_600).unwrap());
         let at = |format| timestamp(Duration::from_millis(1_704_067_200_007), &zone, format);
         assert_eq!(at(LogTimestampFormat::Legacy), "31 Dec 2023 20:30:00.007");
         assert_eq!(at(LogTimestampFormat::Iso8601), "2023-12-31T20:30:00.007-03:30");
