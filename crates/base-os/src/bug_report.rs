@@ -20,8 +20,9 @@ static IS_ABORTING: AtomicBool = AtomicBool::new(false);
 /// The `tracing` target of reports. Only they may have several lines.
 pub(crate) const LOG_TARGET: &str = module_path!();
 
-/// Logs a panic with a backtrace. `command` describes the work that the thread was doing.
-pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str) {
+/// Logs a panic with a backtrace. `command` describes the work that the thread was doing. `job` is the name of a
+/// background job, which is reported in place of the thread's name.
+pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str, job: Option<&str>) {
     let payload = panic.payload();
     let message = match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
         (Some(text), _) => (*text).to_owned(),
@@ -31,12 +32,15 @@ pub fn log_panic(panic: &PanicHookInfo<'_>, command: &str) {
     };
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
     let (message, command) = (one_line(&message), one_line(command));
-    log_with_backtrace(&format!("Panic: {message}\nPlace: {place}\nIt ran: {command}"));
+    log_with_backtrace(
+        &format!("Panic: {message}\nPlace: {place}\nIt ran: {command}"),
+        job,
+    );
 }
 
 /// Logs `cause` with a backtrace, and aborts the process.
 pub fn crash(cause: &str) -> ! {
-    log_with_backtrace(cause);
+    log_with_backtrace(cause, None);
     abort()
 }
 
@@ -59,9 +63,9 @@ pub fn abort() -> ! {
     std::process::abort()
 }
 
-fn log_with_backtrace(cause: &str) {
+fn log_with_backtrace(cause: &str, job: Option<&str>) {
     let thread = std::thread::current();
-    let name = thread.name().unwrap_or("without a name");
+    let name = job.or(thread.name()).unwrap_or("without a name");
     log(&format!(
         "Backtrace:\n{}\n{cause}\nThread: {name}",
         Backtrace::force_capture()

@@ -103,19 +103,19 @@ pub fn is_contained() -> bool {
     IS_CONTAINED.get()
 }
 
-/// Starts a thread that runs `job` inside [`contain`], and then calls `finish` with the result. A panic in `job`
+/// Runs `job` on the job pool inside [`contain`], and then calls `finish` with the result. A panic in `job`
 /// becomes an error. `state` is dropped only after `finish` returns.
 ///
 /// # Errors
 /// Logs and returns an error if the thread cannot be started. In that case, neither `job` nor `finish` is called.
 pub fn spawn_job<S: Send + 'static, R>(
-    name: &str,
+    name: &'static str,
     state: S,
     job: impl FnOnce(&S) -> R + Send + 'static,
     finish: impl FnOnce(&S, Result<R, String>) + Send + 'static,
 ) -> Result<(), String> {
-    let thread = holdfast_base_threads::spawn(name, move || finish(&state, contain(|| job(&state))));
-    thread.map(drop).map_err(|error| {
+    let thread = holdfast_base_threads::jobs::spawn(name, move || finish(&state, contain(|| job(&state))));
+    thread.map_err(|error| {
         let text = format!("Can't start the thread '{name}': {error}");
         tracing::warn!("{text}");
         text

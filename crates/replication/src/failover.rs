@@ -157,7 +157,7 @@ pub fn begin(replication: &Arc<Replication>, options: FailoverOptions) -> Result
     drop(attempt);
     let thread = {
         let replication = Arc::clone(replication);
-        holdfast_base_threads::spawn("failover", move || {
+        holdfast_base_threads::jobs::spawn("failover", move || {
             wait_for_target(&replication, &options, number)
         })
     };

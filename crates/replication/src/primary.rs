@@ -65,7 +65,7 @@ pub struct Primary {
     /// Cached number of replicas that count toward `min-replicas-to-write`.
     good: AtomicU64,
     clock: Mutex<cron::CronTimes>,
-    /// True while the `sync-pace` thread is running. That thread throttles writers.
+    /// True while the `sync-pace` job is running. That job throttles writers.
     pacing: AtomicBool,
     /// Memory that full syncs are using, in bytes, as last measured by the throttling thread.
     pub held: AtomicU64,

@@ -68,8 +68,8 @@ impl SearchJobs {
             return;
         }
         let (jobs, engine) = (Arc::clone(self), Arc::clone(engine));
-        match holdfast_base_threads::spawn("search-job", move || jobs.run(&engine)) {
-            Ok(_) => queue.threads += 1,
+        match holdfast_base_threads::jobs::spawn("search-job", move || jobs.run(&engine)) {
+            Ok(()) => queue.threads += 1,
             Err(error) => tracing::warn!(%error, "Cannot start a thread for search indexes"),
         }
     }

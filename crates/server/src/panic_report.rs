@@ -51,7 +51,7 @@ fn report(panic: &PanicHookInfo<'_>) {
         (Some(server), Some(row)) => server.engine.activity.describe(&server.engine.clients, row),
         _ => "no command".to_owned(),
     };
-    bug_report::log_panic(panic, &command);
+    bug_report::log_panic(panic, &command, holdfast_base_threads::jobs::current_name());
     // The runtime catches a panic in a worker's task and drops that task's connection. Such a panic is fatal only if a
     // change to the data has not been logged.
     let is_task = holdfast_base_threads::event_loop::in_task();

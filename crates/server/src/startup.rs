@@ -312,7 +312,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
         replica::follow(&server.replication, &mut all, &functions, host, port, None);
     }
     let server = Arc::clone(server);
-    holdfast_base_threads::spawn("load", move || {
+    holdfast_base_threads::jobs::spawn("load", move || {
         let result = aof::load::at_start(&server.persistence, &*server.replication);
         memory::publish();
         let _end_came_first = done.send(result.map_err(|e| e.to_string()));

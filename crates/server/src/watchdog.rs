@@ -188,10 +188,10 @@ fn force_exit(server: &Arc<Server>, row: usize) -> ! {
 pub fn sync_log(server: &Arc<Server>) {
     let (done, synced) = std::sync::mpsc::channel();
     let ends = Arc::clone(server);
-    let thread = holdfast_base_threads::spawn("last-sync", move || {
+    let thread = holdfast_base_threads::jobs::spawn("last-sync", move || {
         let _receiver_gone = done.send(ends.persistence.aof.stop(&ends.persistence));
     });
-    match thread.map(|_| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
+    match thread.map(|()| synced.recv_timeout(FINAL_SYNC_TIMEOUT)) {
         Ok(Ok(Ok(()))) => {}
         Ok(Ok(Err(error))) => tracing::error!("Failed to sync the append only file: {error}"),
         Ok(Err(_)) => tracing::error!("Timed out while syncing the append only file"),

@@ -92,7 +92,7 @@ impl Session {
                         locked.shard(shard).unwatch(db, &key, &dirty);
                     }
                 };
-                if let Err(error) = holdfast_base_threads::spawn("unwatch", unwatch) {
+                if let Err(error) = holdfast_base_threads::jobs::spawn("unwatch", unwatch) {
                     tracing::warn!(%error, "Cannot start a thread to release watched keys: they stay in memory");
                 }
             }

@@ -142,7 +142,8 @@ impl TrackingTable {
         self.name_bytes.store(0, Ordering::Relaxed);
         drop(parts);
         if keys > MAX_KEYS_FREED_INLINE {
-            let _freed_here_on_error = holdfast_base_threads::spawn("free-tracking", move || drop(removed));
+            let _freed_here_on_error =
+                holdfast_base_threads::jobs::spawn("free-tracking", move || drop(removed));
         }
     }
 

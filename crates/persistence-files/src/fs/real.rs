@@ -37,7 +37,7 @@ struct BackgroundSync {
 impl BackgroundSync {
     fn start(file: File) -> io::Result<Self> {
         let ((requests, todo), (done, results)) = (channel(), channel());
-        holdfast_base_threads::spawn("write-behind", move || {
+        holdfast_base_threads::jobs::spawn("write-behind", move || {
             while todo.recv().is_ok() && done.send(file.sync_data()).is_ok() {}
         })?;
         Ok(Self {

@@ -184,7 +184,7 @@ pub fn begin_pacing(replication: &Arc<Replication>) {
         return;
     }
     let paced = Arc::clone(replication);
-    let thread = holdfast_base_threads::spawn("sync-pace", move || pace(&paced));
+    let thread = holdfast_base_threads::jobs::spawn("sync-pace", move || pace(&paced));
     if let Err(error) = thread {
         primary.pacing.store(false, Ordering::Release);
         tracing::warn!(%error, "Cannot start the thread that throttles writers during a full synchronization");

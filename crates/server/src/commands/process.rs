@@ -109,7 +109,7 @@ fn shutdown(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let (waiter, blocked) = call.wait_for_job();
     if server.shutdown.begin(&server, Some(waiter)) {
         let shutdown = Arc::clone(&server);
-        let thread = holdfast_base_threads::spawn("shutdown", move || {
+        let thread = holdfast_base_threads::jobs::spawn("shutdown", move || {
             if shutdown::prepare(&shutdown, options) {
                 shutdown.engine.shutdown.cancel();
             }

@@ -106,7 +106,7 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     }
     let (waiter, blocked) = call.wait_for_job();
     let job = Arc::clone(&waiter);
-    let thread = holdfast_base_threads::spawn("save", move || {
+    let thread = holdfast_base_threads::jobs::spawn("save", move || {
         // Wait for any running AOF rewrite to finish.
         let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, false);
         let saved = saving::save(&server.persistence, &claim, || {});
