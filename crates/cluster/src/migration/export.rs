@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_base_threads::control;
 use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
 use holdfast_engine::routing::endpoint;
@@ -169,9 +170,7 @@ fn cancel_if_target_is_full(
 
 /// Proposes `entry` and blocks until the control plane answers.
 fn propose(cluster: &Cluster, entry: ClusterEntry) -> Result<(), PlaneError> {
-    let runtime = holdfast_base_threads::runtime().enable_time().build();
-    let runtime = runtime.map_err(|error| PlaneError::Failed(error.to_string()))?;
-    runtime.block_on(cluster.plane().propose(entry)).map(drop)
+    control::block_on(cluster.plane().propose(entry)).map(drop)
 }
 
 /// One attempt to send a migration.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_threads::control;
 use holdfast_engine::{crash, memory};
 use holdfast_persistence::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
 use holdfast_persistence_files::rdb::Watcher;
@@ -332,15 +333,11 @@ fn sync_diskless(
     kind: SyncKind,
     mut targets: Vec<(Arc<AttachedReplica>, SyncTarget)>,
 ) -> Result<u64, String> {
-    let runtime = holdfast_base_threads::runtime()
-        .enable_time()
-        .build()
-        .map_err(|e| e.to_string())?;
     let bytes = walk(replication, cut, kind, |part| {
         let piece = Bytes::copy_from_slice(part);
         targets.retain(|(replica, target)| {
             let piece = SnapshotChunk::Bytes(piece.clone());
-            runtime.block_on(send(replication, replica, target, piece))
+            control::block_on(send(replication, replica, target, piece))
         });
         if targets.is_empty() {
             return Err("Diskless rdb transfer, last replica dropped, aborting the snapshot.".to_owned());
@@ -352,7 +349,7 @@ fn sync_diskless(
         targets.len()
     );
     for (replica, target) in &targets {
-        runtime.block_on(send(replication, replica, target, SnapshotChunk::End));
+        control::block_on(send(replication, replica, target, SnapshotChunk::End));
     }
     Ok(bytes)
 }
