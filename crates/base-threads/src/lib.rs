@@ -87,13 +87,3 @@ pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::r
         });
     builder
 }
-
-/// Starts `work` as a task of `runtime`, and returns a future for its result. Dropping that future aborts the task.
-pub fn spawn_owned<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
-    runtime: &tokio::runtime::Handle,
-    work: F,
-) -> impl Future<Output = Result<T, tokio::task::JoinError>> + Send + use<T, F> {
-    let mut task = tokio::task::JoinSet::new();
-    task.spawn_on(work, runtime);
-    async move { task.join_next().await.expect("the set has one task") }
-}

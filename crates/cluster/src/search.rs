@@ -18,7 +18,6 @@ mod definitions;
 mod messages;
 mod moves;
 
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -115,10 +114,6 @@ impl SearchCluster for SearchNode {
         client: Option<Arc<Client>>,
     ) -> ClusterFuture<Vec<Bytes>> {
         Box::pin(async move { self.ask(request, deadline, client).await })
-    }
-
-    fn spawn(&self, work: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        self.calls.runtime().spawn(work);
     }
 
     fn has_definitions(&self) -> bool {

@@ -53,9 +53,6 @@ pub trait SearchCluster: Debug + Send + Sync {
         client: Option<Arc<Client>>,
     ) -> ClusterFuture<Vec<Bytes>>;
 
-    /// Runs `work` in the background.
-    fn spawn(&self, work: Pin<Box<dyn Future<Output = ()> + Send>>);
-
     /// Returns `true` if the cluster has ever committed a definition. Definitions in snapshots and AOFs are then
     /// ignored.
     fn has_definitions(&self) -> bool;

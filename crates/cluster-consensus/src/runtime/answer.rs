@@ -1,5 +1,5 @@
 //! Handles calls (requests that expect a response) from other nodes. The bus thread only transfers the bytes. All other
-//! work runs on the `cluster-calls` thread.
+//! work runs on the control runtime.
 //!
 //! Must not know: the content of calls.
 
@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_cluster_state::RaftId;
 use holdfast_cluster_state::state::{Node, View, ViewCell};
-use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
@@ -34,16 +33,14 @@ pub(super) const MAX_CALL_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) struct Answering {
     pub answerer: OnceLock<Answerer>,
     view: Arc<ViewCell>,
-    runtime: Handle,
     permits: Arc<Semaphore>,
 }
 
 impl Answering {
-    pub(super) fn new(view: Arc<ViewCell>, runtime: Handle) -> Self {
+    pub(super) fn new(view: Arc<ViewCell>) -> Self {
         Self {
             answerer: OnceLock::new(),
             view,
-            runtime,
             permits: Arc::new(Semaphore::new(MAX_ANSWERS_IN_PROGRESS)),
         }
     }
@@ -77,7 +74,7 @@ impl Answering {
                 .ok_or_else(|| Status::unavailable("it is starting"))?;
             Ok::<_, Status>(answerer(bytes, deadline).await)
         };
-        let task = holdfast_base_threads::spawn_owned(&self.runtime, async move {
+        let task = holdfast_base_threads::control::spawn_owned(async move {
             let timed = tokio::time::timeout_at(deadline.into(), work).await;
             timed.map_err(|_| Status::deadline_exceeded("no answer in time"))?
         });

@@ -1,5 +1,5 @@
-//! Makes calls: sends requests to other nodes and returns their responses. Calls have their own thread and their own
-//! connections, so a Raft message is never queued behind them.
+//! Makes calls: sends requests to other nodes and returns their responses. Calls run on the control runtime and have
+//! their own connections, so a Raft message is never queued behind them.
 //!
 //! Must not know: the content of calls.
 
@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_base_threads::budget::{MemoryBudget, ShareExceeded};
+use holdfast_base_threads::control;
 use holdfast_cluster_state::{BusAddress, NodeId};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
-use tokio::sync::{OnceCell, oneshot};
+use tokio::sync::OnceCell;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -49,13 +49,11 @@ pub enum BusCallError {
     NoMemory(u64),
 }
 
-/// The handle for requests to and from other nodes. The `cluster-calls` thread exits when the last clone is dropped.
+/// The handle for requests to and from other nodes.
 #[derive(Clone)]
 pub struct BusCalls {
     connections: Arc<CallConnections>,
     answering: Arc<Answering>,
-    runtime: Handle,
-    _stop: Arc<oneshot::Sender<()>>,
 }
 
 impl std::fmt::Debug for BusCalls {
@@ -79,13 +77,13 @@ impl BusCalls {
     ) -> impl Future<Output = Result<Bytes, BusCallError>> + Send + use<> {
         let connections = Arc::clone(&self.connections);
         let deadline = deadline.min(Instant::now() + MAX_CALL_TIMEOUT);
-        let task = holdfast_base_threads::spawn_owned(&self.runtime, async move {
+        let task = control::spawn_owned(async move {
             let call = connections.call(node, request, deadline, &budget);
             let timed = tokio::time::timeout_at(deadline.into(), call).await;
             timed.map_err(|_| BusCallError::TimedOut)?
         });
-        let stopped = |_| BusCallError::Unreachable("this node is shutting down".to_owned());
-        async move { task.await.map_err(stopped)? }
+        let panicked = |_| BusCallError::Unreachable("the call failed on this node".to_owned());
+        async move { task.await.map_err(panicked)? }
     }
 
     /// Sets the callback that answers the requests of other nodes. Requests fail until it is set. A second callback is
@@ -94,30 +92,15 @@ impl BusCalls {
         self.answering.answerer.get_or_init(|| answerer);
     }
 
-    /// Returns the Tokio runtime of the `cluster-calls` thread, for spawning tasks that await calls. Timers are
-    /// enabled.
-    pub fn runtime(&self) -> &Handle {
-        &self.runtime
-    }
-
-    pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> std::io::Result<Self> {
-        let runtime = holdfast_base_threads::runtime().enable_all().build()?;
-        let handle = runtime.handle().clone();
-        let (stop, stopped) = oneshot::channel();
-        holdfast_base_threads::spawn("cluster-calls", move || {
-            let _dropped = runtime.block_on(stopped);
-            runtime.shutdown_background();
-        })?;
-        Ok(Self {
-            answering: Arc::new(Answering::new(Arc::clone(&shared.view), handle.clone())),
+    pub(super) fn new(security: Security, shared: Arc<DriverShared>) -> Self {
+        Self {
+            answering: Arc::new(Answering::new(Arc::clone(&shared.view))),
             connections: Arc::new(CallConnections {
                 security,
                 shared,
                 open: Mutex::default(),
             }),
-            runtime: handle,
-            _stop: Arc::new(stop),
-        })
+        }
     }
 
     pub(super) fn answering(&self) -> Arc<Answering> {

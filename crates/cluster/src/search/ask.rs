@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_threads::control;
 use holdfast_cluster_consensus::runtime::BusCallError;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
@@ -139,10 +140,10 @@ impl SearchNode {
                 .call(node, message, deadline, self.search.query_budget());
             Box::pin(async move { call.await.map(messages::decode) })
         };
-        let task = holdfast_base_threads::spawn_owned(self.calls.runtime(), response);
+        let task = control::spawn_owned(response);
         async move {
             let refused = |reason: &str| AttemptError::Refused(node, reason.to_owned());
-            let called = task.await.map_err(|_| refused("is shutting down"))?;
+            let called = task.await.map_err(|_| refused("failed to answer"))?;
             let response = called.map_err(|error| AttemptError::Call(node, error))?;
             match response.ok_or_else(|| refused("runs another version of Holdfast"))? {
                 (NodeResponse::Retry(reason), _) => Err(refused(&reason)),
@@ -281,7 +282,7 @@ impl MoveHolds<'_> {
 impl Drop for MoveHolds<'_> {
     fn drop(&mut self) {
         for release in self.release(Instant::now() + RELEASE_TIMEOUT) {
-            self.asker.calls.runtime().spawn(release);
+            control::spawn(release);
         }
     }
 }

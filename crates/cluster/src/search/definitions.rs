@@ -79,7 +79,7 @@ impl SearchNode {
         if changes.is_empty() {
             return;
         }
-        self.calls.runtime().spawn(async move {
+        holdfast_base_threads::control::spawn(async move {
             if let Ok(_turn) = this.defining.try_lock()
                 && let Err(error) = this.propose(&view.state, changes).await
             {

@@ -44,13 +44,13 @@ pub(crate) fn expire(service: &Arc<SearchService>, cluster: &Arc<dyn SearchClust
     if index.contents.is_expiring.swap(true, Relaxed) {
         return;
     }
-    let (service, own_cluster, index) = (Arc::clone(service), Arc::clone(cluster), Arc::clone(index));
-    cluster.spawn(Box::pin(async move {
-        if let Err(ServerError(error)) = drop_if_idle(&service, own_cluster, &index).await {
+    let (service, cluster, index) = (Arc::clone(service), Arc::clone(cluster), Arc::clone(index));
+    holdfast_base_threads::control::spawn(async move {
+        if let Err(ServerError(error)) = drop_if_idle(&service, cluster, &index).await {
             tracing::debug!("Cannot expire search index {}: {error}", index.definition.name);
         }
         index.contents.is_expiring.store(false, Relaxed);
-    }));
+    });
 }
 
 async fn drop_if_idle(
