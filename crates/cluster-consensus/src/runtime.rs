@@ -146,7 +146,7 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         notices: notices::Notices::default(),
     });
     let (writer, log_thread) = writer::start(Box::new(store), written, Arc::clone(&shared))?;
-    let publisher = publish::start(options.security.clone(), Arc::clone(&shared))?;
+    let publisher = publish::start(options.security.clone(), Arc::clone(&shared));
     let calls = BusCalls::new(options.security.clone(), Arc::clone(&shared));
     let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();

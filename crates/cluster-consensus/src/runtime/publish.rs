@@ -1,5 +1,6 @@
-//! Forwards pub/sub messages to and from other nodes. Sending and receiving each have their own thread. The messages do
-//! not share connections with Raft, so a flood of them cannot delay consensus traffic.
+//! Forwards pub/sub messages to and from other nodes. A task of the control runtime sends them, and a thread delivers
+//! those that arrive. The messages share neither a thread nor connections with Raft, so a flood of them cannot delay
+//! consensus traffic.
 //!
 //! Publishers should be throttled if another node is slow, but not if that node has stopped accepting messages
 //! entirely.
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use holdfast_base_threads::memory;
+use holdfast_base_threads::{control, memory};
 use holdfast_cluster_state::state::{Node, View};
 use holdfast_cluster_state::{BusAddress, NodeId};
 use tokio::sync::mpsc;
@@ -92,22 +93,18 @@ fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
     }
 }
 
-/// Starts the sending thread, which exits when the publisher is dropped.
-pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> std::io::Result<Publisher> {
+/// Starts the sending task, which ends when the publisher is dropped.
+pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> Publisher {
     let (queue, published) = mpsc::channel(MAX_WAITING);
     let bytes = Arc::new(AtomicUsize::new(0));
-    let runtime = holdfast_base_threads::runtime().enable_all().build()?;
     let delivery = PublishDelivery {
         // These connections do not appear in CLUSTER LINKS.
         sender: BusSender::new(security, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
     };
-    let waiting = Arc::clone(&bytes);
-    holdfast_base_threads::spawn("cluster-publish", move || {
-        runtime.block_on(delivery.run(published, &waiting));
-    })?;
-    Ok(Publisher { queue, bytes, shared })
+    control::spawn(delivery.run(published, Arc::clone(&bytes)));
+    Publisher { queue, bytes, shared }
 }
 
 /// Starts the thread that delivers messages from other nodes to local subscribers. A separate thread is used because
@@ -132,7 +129,7 @@ struct PublishDelivery {
 }
 
 impl PublishDelivery {
-    async fn run(mut self, mut published: mpsc::Receiver<Publish>, waiting: &AtomicUsize) {
+    async fn run(mut self, mut published: mpsc::Receiver<Publish>, waiting: Arc<AtomicUsize>) {
         while let Some(message) = published.recv().await {
             let size = message.channel.len() + message.message.len();
             self.deliver(&message).await;
