@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, Route, View};
 use holdfast_cluster_state::{SLOTS, SlotSet};
 
@@ -30,7 +31,7 @@ pub async fn loaded(cluster: &Arc<Cluster>) {
     }
     if is_undecided(cluster) {
         let cluster = Arc::clone(cluster);
-        tokio::spawn(async move { wait_until_decided(&cluster).await });
+        control::spawn(async move { wait_until_decided(&cluster).await });
     } else {
         claim(cluster, &counts).await;
     }
@@ -78,7 +79,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
     }
     let (me, mut free, mut others) = (view.me, SlotSet::new(), 0);
     let migrated_slots = migrated_slots(&view);
-    tokio::spawn(discard_migrated_keys(Arc::clone(cluster)));
+    control::spawn(discard_migrated_keys(Arc::clone(cluster)));
     let mut changes = Vec::new();
     for slot in (0..SLOTS).filter(|slot| counts[usize::from(*slot)] > 0) {
         match view.route(slot) {
@@ -121,20 +122,15 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
 /// Schedules the removal of keys that slot migrations left behind. This node's saved cluster state may be older than
 /// the keys that it loaded, so the function first waits for the latest committed state.
 async fn discard_migrated_keys(cluster: Arc<Cluster>) {
-    loop {
-        tokio::select! {
-            () = cluster.engine.shutdown.cancelled() => return,
-            known = cluster.plane().propose(ClusterEntry::Barrier) => {
-                if known.is_ok() {
-                    let slots = migrated_slots(&cluster.view());
-                    if !slots.is_empty() {
-                        react::abandon(&cluster, &slots);
-                    }
-                    return;
-                }
-            }
-        }
+    while cluster.plane().propose(ClusterEntry::Barrier).await.is_err() {
         tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    let slots = migrated_slots(&cluster.view());
+    // Use a job, because `abandon` needs a lock that the removal of keys holds while it waits for a shard.
+    if !slots.is_empty()
+        && let Err(error) = holdfast_base_threads::blocking(move || react::abandon(&cluster, &slots)).await
+    {
+        tracing::warn!("Failed to remove the keys of migrated slots: {error}");
     }
 }
 

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, Former, View};
 use holdfast_cluster_state::{BusAddress, NodeId, Seeds};
 use holdfast_config::Config;
@@ -338,7 +339,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
             others: others.collect(),
         };
         let cluster = Arc::clone(cluster);
-        tokio::spawn(async move {
+        control::spawn(async move {
             if let Err(error) = send_report(&cluster, report).await {
                 tracing::debug!("Failed to report this node's former Redis Cluster role: {error}");
             }
@@ -382,7 +383,7 @@ fn converted(cluster: &Arc<Cluster>, view: &View, conversion: &Conversion) {
             );
         }
         let cluster = Arc::clone(cluster);
-        tokio::spawn(async move { claim::unclaimed(&cluster).await });
+        control::spawn(async move { claim::unclaimed(&cluster).await });
     } else {
         tracing::warn!(
             "The cluster had slots before this node reported its former Redis Cluster role: its keys stay \

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_base_threads::control;
 use holdfast_cluster_state::placement::plan;
 use holdfast_cluster_state::state::{ClusterEntry, Node};
 
@@ -34,7 +35,7 @@ pub fn form(cluster: &Arc<Cluster>) {
     }
     let pending = cluster.plane().propose(ClusterEntry::Layout { node_groups });
     let cluster = Arc::clone(cluster);
-    tokio::spawn(async move {
+    control::spawn(async move {
         match pending.await {
             Ok(_) => tracing::info!(
                 "Cluster formed automatically: {primaries} primaries, {replicas} replicas each"

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use holdfast_base_threads::control;
 use holdfast_cluster_consensus::engine::can_hand_over_seat;
 use holdfast_cluster_state::placement::{could_spread, single_points_of_failure, swaps};
 use holdfast_cluster_state::state::{Node, View};
@@ -62,7 +63,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
         return;
     }
     let cluster = Arc::clone(cluster);
-    tokio::spawn(async move {
+    control::spawn(async move {
         for swap in swaps {
             if cluster.plane().propose(swap).await.is_err() {
                 break; // the next call plans again

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use holdfast_cluster::{cluster_wide, convert, form, react, spread};
@@ -127,47 +128,40 @@ pub struct Rates {
     pub cycle_us: f64,
 }
 
-/// Runs the jobs until shutdown. `row` is this thread's index in the per-thread counters.
-pub fn run(server: &Arc<Server>, row: usize) {
+/// Runs the jobs until shutdown. `row` is this thread's index in the per-thread counters. Dropping the sender of `stop`
+/// ends the wait for the next tick.
+pub fn run(server: &Arc<Server>, row: usize, stop: &Receiver<()>) {
     let mut worker = Worker::new(Arc::clone(&server.engine), row);
     crash::note_row(row);
     let mut cron = Cron::new(server);
-    let Ok(runtime) = holdfast_base_threads::runtime().enable_time().build() else {
-        tracing::error!(
-            "Cannot start the runtime for the periodic jobs: expired keys are removed only when they are looked up"
-        );
-        return;
-    };
     let mut tick = 0u32;
-    runtime.block_on(async {
-        loop {
-            let hz = server.engine.config.hz().clamp(1, 500);
-            let pause = period(&server.engine);
-            tokio::select! {
-                () = server.engine.shutdown.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
-            if server.engine.debug.cron_paused.load(Ordering::Relaxed) {
-                continue;
-            }
-            tick = tick.wrapping_add(1);
-            worker.begin_batch();
-            for (name, every, job) in JOBS {
-                let every = if *every == 0 { hz } else { *every };
-                if tick.is_multiple_of(every) {
-                    // Read the clocks again, because the preceding jobs may have taken a long time.
-                    worker.read_clocks();
-                    crash::point(PanicPhase::Cron);
-                    let began = Instant::now();
-                    job(&mut cron, &mut worker);
-                    if began.elapsed().as_secs() > 0 {
-                        tracing::debug!("The periodic job {name} took {:.1?}", began.elapsed());
-                    }
+    loop {
+        let hz = server.engine.config.hz().clamp(1, 500);
+        memory::publish();
+        let is_due = stop.recv_timeout(period(&server.engine)) == Err(RecvTimeoutError::Timeout);
+        if !is_due || server.engine.shutdown.is_cancelled() {
+            return;
+        }
+        if server.engine.debug.cron_paused.load(Ordering::Relaxed) {
+            continue;
+        }
+        tick = tick.wrapping_add(1);
+        worker.begin_batch();
+        for (name, every, job) in JOBS {
+            let every = if *every == 0 { hz } else { *every };
+            if tick.is_multiple_of(every) {
+                // Read the clocks again, because the preceding jobs may have taken a long time.
+                worker.read_clocks();
+                crash::point(PanicPhase::Cron);
+                let began = Instant::now();
+                job(&mut cron, &mut worker);
+                if began.elapsed().as_secs() > 0 {
+                    tracing::debug!("The periodic job {name} took {:.1?}", began.elapsed());
                 }
             }
-            worker.end_batch();
         }
-    });
+        worker.end_batch();
+    }
 }
 
 fn active_expire(cron: &mut Cron, w: &mut Worker) {

@@ -133,10 +133,11 @@ fn serve(config: Config) -> anyhow::Result<()> {
         })?
     };
     drop(reclaimer); // exit without waiting for pending frees
+    let (cron_runs, cron_stop) = std::sync::mpsc::channel();
     let cron = {
         let server = Arc::clone(&server);
         holdfast_base_threads::spawn("cron", move || {
-            cron::run(&server, server.engine.rows.of(RowOwner::Cron))
+            cron::run(&server, server.engine.rows.of(RowOwner::Cron), &cron_stop)
         })?
     };
     let pool = workers::start(&server)?;
@@ -198,6 +199,7 @@ server.update_oom_score(&server.engine.config);
     server.engine.shutdown.cancel();
     server.persistence.loading.cancel();
     pool.join();
+    drop(cron_runs);
     let _ended = cron.join();
     if let Some(cluster) = server.cluster.get() {
         cluster.plane().stop();

@@ -67,7 +67,10 @@ impl InProcess {
         let (server, garbage) = Server::new(*config, WORKERS, holdfast_persistence::DiskOptions::default());
         // Run expiry and memory reclamation in the background, as the real process does.
         let cron = Arc::clone(&server);
-        std::thread::spawn(move || run_periodic_jobs(&cron, WORKERS + 1));
+        std::thread::spawn(move || {
+            let (_runs, stop) = std::sync::mpsc::channel();
+            run_periodic_jobs(&cron, WORKERS + 1, &stop);
+        });
         let reclaimer = Arc::clone(&server);
         std::thread::spawn(move || reclaim::run(&reclaimer.engine.reclaim, &garbage, |_| ()));
         Worker::install(Worker::new(Arc::clone(&server.engine), 0));

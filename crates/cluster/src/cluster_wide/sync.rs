@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, View};
 use holdfast_engine::routing::plane::PlaneError;
 
@@ -42,7 +43,7 @@ pub fn announce(cluster: &Arc<Cluster>) {
         && cluster.cluster_wide.functions.begin_adopting()
     {
         let cluster = Arc::clone(cluster);
-        tokio::spawn(async move {
+        control::spawn(async move {
             let _turn = cluster.cluster_wide.turn.lock().await;
             if let Err(error) = adopt(&cluster).await {
                 tracing::debug!("Failed to publish function libraries to the cluster: {error}");
