@@ -118,7 +118,7 @@ impl MemberKey {
         }
     }
 
-    /// Proposes a new key if one is needed and this node is the Raft leader. Must be called inside a tokio runtime.
+    /// Proposes a new key if one is needed and this node is the Raft leader.
     pub(crate) fn reconcile(&mut self, cluster: &Cluster) {
         let view = cluster.plane().view().get();
         let before = std::mem::replace(&mut self.seen, Arc::clone(&view));
@@ -138,6 +138,8 @@ impl MemberKey {
         let entry = ClusterEntry::setting(MEMBER_KEY, rand::random::<[u8; 32]>().to_vec());
         let proposed = cluster.plane().propose(entry);
         // A failed proposal is repeated by a later call.
-        self.proposal = Some(tokio::spawn(async move { drop(proposed.await) }));
+        self.proposal = Some(holdfast_base_threads::control::spawn(async move {
+            drop(proposed.await)
+        }));
     }
 }

@@ -17,6 +17,8 @@ use crate::Cluster;
 
 /// Interval between retries while the cluster cannot commit changes.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between the first assignment of a slot and this node's claims. An operator assigns slots to one node at a time.
+const ASSIGNMENT_GRACE_TIME: Duration = Duration::from_millis(500);
 
 /// Runs after this node has loaded its data. If a loaded key belongs to a slot without an owner, the node claims that
 /// slot. A replica claims no slots.
@@ -48,12 +50,14 @@ fn is_undecided(cluster: &Cluster) -> bool {
 }
 
 async fn wait_until_decided(cluster: &Arc<Cluster>) {
-    while is_undecided(cluster) {
-        tokio::select! {
-            () = cluster.engine.shutdown.cancelled() => return,
-            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+    loop {
+        let changed = cluster.view_changed.notified();
+        if !is_undecided(cluster) {
+            break;
         }
+        changed.await;
     }
+    tokio::time::sleep(ASSIGNMENT_GRACE_TIME).await;
     unclaimed(cluster).await;
 }
 
@@ -115,8 +119,7 @@ async fn claim(cluster: &Arc<Cluster>, counts: &[u64]) {
             tracing::warn!("Failed to claim the slots of the loaded keys: {error}");
         }
     }
-    let following = Arc::clone(cluster);
-    let _shown_by_cron_too = holdfast_base_threads::blocking(move || react::on_view_change(&following)).await;
+    cluster.view_owner.applied().await;
 }
 
 /// Schedules the removal of keys that slot migrations left behind. This node's saved cluster state may be older than

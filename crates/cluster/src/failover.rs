@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_base_threads::control;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::WritePause;
@@ -27,7 +28,6 @@ use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use super::{in_sync, react};
 use crate::{Cluster, spread};
@@ -56,9 +56,10 @@ pub struct FailoverRequest {
 #[derive(Debug, Default)]
 pub struct ManualFailover {
     came: Mutex<Option<FailoverRequest>>,
-    /// Notified when a failover request arrives.
-    pub changed: Notify,
+    /// The running failover. The lock may be held while waiting for a shard, so a task must not take it.
     running: Mutex<Option<ActiveFailover>>,
+    /// The epochs of the failovers that are known not to be committed, until [`reconcile`] ends them.
+    failed: Mutex<Vec<u64>>,
     /// Set when the primary asks this replica to take over. Holds the node group's epoch from that request.
     offer: Mutex<Option<u64>>,
     /// True while this replica is taking over at the request of its primary.
@@ -85,13 +86,11 @@ impl ManualFailover {
             return self.has_deferred.store(true, Ordering::Relaxed);
         }
         *self.came.lock() = Some(request);
-        self.changed.notify_one();
     }
 
     /// Records that this node's primary is shutting down and wants this node to take over.
     pub fn offered(&self, epoch: u64) {
         *self.offer.lock() = Some(epoch);
-        self.changed.notify_one();
     }
 }
 
@@ -155,7 +154,7 @@ fn accept(cluster: &Arc<Cluster>, view: &View, epoch: u64) {
         epoch,
     };
     let (taken, manual_failover) = (take_over(cluster, fence), Arc::clone(&cluster.manual_failover));
-    tokio::spawn(async move {
+    control::spawn(async move {
         if let Err(error) = taken.await {
             tracing::info!("Failed to take over from the primary: {error}");
         }
@@ -284,7 +283,7 @@ fn failed(why: &str) -> PlaneError {
 }
 
 /// Advances the primary's side of a manual failover. Called on every request or new view, and several times a second.
-/// Must be called inside a runtime with no locks held.
+/// The caller must hold no locks.
 pub fn reconcile(cluster: &Arc<Cluster>) {
     let manual_failover = &cluster.manual_failover;
     let view = cluster.view();
@@ -292,6 +291,8 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     if let Some(epoch) = offer {
         accept(cluster, &view, epoch);
     }
+    let failed = std::mem::take(&mut *manual_failover.failed.lock());
+    failed.into_iter().for_each(|epoch| end(cluster, epoch));
     let request = manual_failover.came.lock().take();
     let mut running = manual_failover.running.lock();
     if let Some(now) = &*running {
@@ -388,7 +389,7 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
             .propose(ClusterEntry::InSync { fence, add, remove })
     });
     let cluster = Arc::clone(cluster);
-    tokio::spawn(async move {
+    control::spawn(async move {
         let agreed = async {
             if let Some(in_sync) = in_sync {
                 in_sync.await?;
@@ -404,10 +405,7 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
                 })
                 .await
         };
-        let error = match agreed.await {
-            Ok(_) => return reconcile(&cluster),
-            Err(error) => error,
-        };
+        let Err(error) = agreed.await else { return };
         tracing::warn!("Manual failover: {error}");
         if matches!(error, PlaneError::Unknown(_)) {
             while is_primary_in_epoch(&cluster.view(), request.epoch)
@@ -419,7 +417,8 @@ fn propose_failover(cluster: &Arc<Cluster>, view: &View, request: FailoverReques
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-        end(&cluster, request.epoch);
+        cluster.manual_failover.failed.lock().push(request.epoch);
+        cluster.view_owner.wake();
     });
 }
 
@@ -451,6 +450,7 @@ mod tests {
             &replication,
             Box::new(testing::InMemoryControlPlane::alone()),
             Arc::default(),
+            &mut crate::ViewOwner::default(),
         )
     }
 

@@ -10,7 +10,7 @@
 //! convert       conversion from a Redis Cluster               cluster_wide  cluster-wide users, functions, settings
 //! search        queries and search definitions                migration     moves slots with their keys
 //! stray_keys    removes keys of lost slots                    down_reason   why this node is not serving
-//! bus_access    which peers may use the bus
+//! bus_access    which peers may use the bus                   view_owner    the thread that applies views
 //! ```
 //!
 //! Command routing and the control plane interface are in [`holdfast_engine::routing`].
@@ -42,6 +42,7 @@ mod seeds;
 mod start;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod view_owner;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,11 +57,13 @@ use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use failover::ManualFailover;
 
 pub use search::{KeyMove, KeyMoves};
 pub use start::{attach, start};
+pub use view_owner::{ViewHandle, ViewOwner};
 
 /// This node's cluster state.
 pub struct Cluster {
@@ -76,8 +79,10 @@ pub struct Cluster {
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
     logged_state: Mutex<Option<Option<String>>>,
-    /// The last view processed by [`react`]. The lock is held during processing.
-    seen: Mutex<Option<Arc<View>>>,
+    /// The handle for waiting until the current view is in effect.
+    pub view_owner: ViewHandle,
+    /// Notified after a new view has been applied.
+    view_changed: Notify,
     /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
     /// Slots that this node no longer owns, but for which it may still store keys.
@@ -140,6 +145,7 @@ impl Cluster {
         replication: &Arc<Replication>,
         plane: Box<dyn ControlPlane>,
         manual_failover: Arc<ManualFailover>,
+        view_owner: ViewHandle,
     ) -> Self {
         Self {
             engine: Arc::clone(&replication.engine),
@@ -148,7 +154,8 @@ impl Cluster {
             routing: Arc::new(SlotRouting::new(plane, this.clone())),
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
-            seen: Mutex::new(None),
+            view_owner,
+            view_changed: Notify::new(),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
             stray_keys: Mutex::default(),

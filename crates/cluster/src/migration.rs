@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 
 use table::MigrationTable;
 
-pub use export::follow;
+pub(crate) use export::follow;
 
 /// The reason recorded when an operator cancels a migration.
 pub const CANCELLED_BY_OPERATOR: &str = "cancelled by an operator";

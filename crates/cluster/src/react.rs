@@ -33,47 +33,40 @@ use crate::Cluster;
 /// turn, so the command can arrive after the node has already been removed.
 const DEPARTED_NODE_TTL_MS: i64 = 60_000;
 
-/// Applies the current view. Called after every view change and by cron. The caller must hold no locks.
-pub fn on_view_change(cluster: &Arc<Cluster>) {
+/// Applies the current view, and retries the steps that had to be deferred. `applied` is the view that was applied last.
+/// Only the [`ViewOwner`](crate::ViewOwner) calls this.
+pub(crate) fn apply(cluster: &Arc<Cluster>, applied: &mut Option<Arc<View>>) {
     let view = cluster.view();
-    let mut seen = cluster.seen.lock();
-    cluster_wide::on_view_change(cluster, seen.as_ref(), &view);
-    if seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &view)) {
-        return;
+    let before = applied.replace(Arc::clone(&view));
+    cluster_wide::on_view_change(cluster, before.as_ref(), &view);
+    if before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &view)) {
+        on_view_change(cluster, before.as_deref(), &view);
+        cluster.view_changed.notify_waiters();
+    } else if view.is_primary() && cluster.engine.role.is_replica() {
+        update_role(cluster, None, &view); // retry a promotion that this node has left to others
     }
-    cluster.routing.note_coverage(&view);
-    cluster.log_state_change(&cluster.engine.config, &view);
-    let before = seen.replace(Arc::clone(&view));
-    let mut lost = before
-        .as_ref()
-        .map(|before| lost(before, &view))
-        .unwrap_or_default();
+    migration::follow(cluster);
+}
+
+fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
+    cluster.routing.note_coverage(view);
+    cluster.log_state_change(&cluster.engine.config, view);
+    let mut lost = before.map(|before| lost(before, view)).unwrap_or_default();
     let left = migration::on_view_change(
         &cluster.engine,
         &cluster.routing,
         &cluster.migrations,
-        before.as_deref(),
-        &view,
+        before,
+        view,
     );
-    if let Some(before) = &before {
-        note_departed(cluster, before, &view);
+    if let Some(before) = before {
+        note_departed(cluster, before, view);
         if view.state.lossy_failovers > before.state.lossy_failovers {
             tracing::warn!(
                 "A failover may have lost acknowledged writes (cluster_lossy_failovers is now {}). See \"Failover\" in \
                  docs/guide/cluster.md",
                 view.state.lossy_failovers
             );
-        }
-        let was_replica = before.my_node_group().is_some() && !before.is_primary();
-        // A replica can become the primary of a different node group in two ways:
-        // - It was detached from its group. Its new group has no slots, and its data must be flushed.
-        // - It joined another group and was promoted there. That group has slots, and the data must be kept.
-        let is_detached = before
-            .my_node_group()
-            .zip(view.my_node_group())
-            .is_some_and(|(old, new)| old.id != new.id && !view.state.has_slots(new.id));
-        if was_replica && (is_detached || before.state.cluster != view.state.cluster) && view.is_primary() {
-            cluster.to_empty.store(true, Ordering::Release);
         }
     }
     // Wait for the running commands to finish by locking each shard once. A command that takes its locks after that is
@@ -94,11 +87,27 @@ pub fn on_view_change(cluster: &Arc<Cluster>) {
     all_lost.extend_from(&lost);
     cluster.has_strays.store(!all_lost.is_empty(), Ordering::Release);
     drop(all_lost);
-    drop_moved_subscriptions(cluster, &view);
-    update_role(cluster, before.as_deref(), &view);
+    drop_moved_subscriptions(cluster, view);
+    update_role(cluster, before, view);
+    // Request the flush only after the role has changed, because cron cancels it on a replica.
+    if before.is_some_and(|before| has_left_as_replica(before, view)) {
+        cluster.to_empty.store(true, Ordering::Release);
+    }
     redirect_waiters(cluster);
     in_sync::watch::refresh(cluster);
-    migration::follow(cluster);
+}
+
+/// Returns `true` if this node was a replica, and has left its node group or its cluster. Its data must then be flushed.
+fn has_left_as_replica(before: &View, now: &View) -> bool {
+    let was_replica = before.my_node_group().is_some() && !before.is_primary();
+    // A replica can become the primary of a different node group in two ways:
+    // - It was detached from its group. Its new group has no slots, and its data must be flushed.
+    // - It joined another group and was promoted there. That group has slots, and the data must be kept.
+    let is_detached = before
+        .my_node_group()
+        .zip(now.my_node_group())
+        .is_some_and(|(old, new)| old.id != new.id && !now.state.has_slots(new.id));
+    was_replica && (is_detached || before.state.cluster != now.state.cluster) && now.is_primary()
 }
 
 /// Starts replicating from the node group's primary, or stops replicating if this node is the primary.
@@ -233,15 +242,9 @@ pub fn request_shard_unsubscribe(client: &Client) {
     client.waker.wake();
 }
 
-/// Applies any changes to the view or the configuration. Also removes a batch of keys from slots that this node no
-/// longer owns. Called on every cron tick.
+/// Handles the effects of time and of the configuration on routing, and deletes data that this node no longer owns.
+/// Called on every cron tick, possibly while a view is being applied.
 pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
-    on_view_change(cluster);
-    if cluster.engine.role.is_replica()
-        && let Some(view) = cluster.seen.lock().as_ref().filter(|view| view.is_primary())
-    {
-        update_role(cluster, None, view); // retry a promotion that this node has left to others
-    }
     cluster.note_owners(&cluster.engine.config, w.steady_ms);
     fail_waiters_if_down(cluster);
     if cluster.routing.has_deferred_waiters.swap(false, Ordering::AcqRel) {
@@ -254,7 +257,6 @@ pub fn cron(cluster: &Arc<Cluster>, w: &mut Worker) {
     if cluster.to_empty.load(Ordering::Acquire) {
         empty(cluster, w);
     }
-    migration::follow(cluster);
     if cluster.has_strays.load(Ordering::Acquire) {
         remove_strays(cluster, w);
     }
@@ -352,7 +354,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
 /// keys would reappear if the node group regained the slot.
 fn remove_strays(cluster: &Arc<Cluster>, w: &mut Worker) {
     let view = cluster.view();
-    let follows = view.my_node_group().is_some() && !view.is_primary();
+    let follows = cluster.engine.role.is_replica() || (view.my_node_group().is_some() && !view.is_primary());
     if !follows && !cluster.plane().is_lease_valid() {
         return; // this node's view may be stale
     }

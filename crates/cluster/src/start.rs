@@ -1,7 +1,7 @@
 //! Starts cluster mode, and registers the cluster with the layers below it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_state::NodeId;
@@ -13,12 +13,11 @@ use holdfast_replication::{ClusterHooks, Replication};
 use holdfast_replication_log::ReplId;
 use holdfast_search::SearchService;
 use holdfast_storage::effects::DatabaseChange;
-use tokio::sync::Notify;
 
 use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
-use super::{Cluster, convert, form, group, history, in_sync, react};
+use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react};
 
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -41,23 +40,27 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
     // directory by then.
     let path = std::path::absolute(&name)
         .map_err(|error| format!("The cluster configuration file {name}: {error}"))?;
-    let changed = Arc::new(Notify::new());
+    let mut owner = ViewOwner::default();
     let manual_failover = Arc::<ManualFailover>::default();
-    let (notify, requests) = (Arc::clone(&changed), Arc::clone(&manual_failover));
-    let on_event = move |event: &ConsensusEvent| match event {
-        ConsensusEvent::ManualFailover {
+    let (view_owner, requests) = (owner.handle(), Arc::clone(&manual_failover));
+    let on_event = move |event: &ConsensusEvent| {
+        if let ConsensusEvent::ManualFailover {
             to,
             epoch,
             offset,
             is_indexing,
-        } => requests.asked(FailoverRequest {
-            to: *to,
-            epoch: *epoch,
-            offset: *offset,
-            is_indexing: *is_indexing,
-        }),
-        ConsensusEvent::Offer { epoch } => requests.offered(*epoch),
-        _ => notify.notify_one(),
+        } = *event
+        {
+            requests.asked(FailoverRequest {
+                to,
+                epoch,
+                offset,
+                is_indexing,
+            });
+        } else if let ConsensusEvent::Offer { epoch } = *event {
+            requests.offered(epoch);
+        }
+        view_owner.wake();
     };
     let security = group::security(engine)?;
     let conversion = convert::begin(&path)?;
@@ -69,7 +72,7 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
                 }
             })?;
     let calls = plane.calls();
-    let cluster = attach(replication, Box::new(plane), manual_failover);
+    let cluster = attach(replication, Box::new(plane), manual_failover, &mut owner);
     // The bus admits peers only from here on, because `attach` has applied the cluster-wide users.
     security.set_access(BusRules::new(&cluster));
     cluster
@@ -78,11 +81,14 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
     *cluster.conversion.lock() = conversion.map(Arc::new);
     react::set_limits(&cluster);
     form::warn(&cluster);
-    follow(&cluster, changed)?;
+    owner
+        .spawn(&cluster, reconciler(&cluster))
+        .map_err(|error| error.to_string())?;
     Ok(cluster)
 }
 
-/// Attaches the server to a cluster through the control plane `plane`, and applies the current view.
+/// Attaches the server to a cluster through the control plane `plane`, and applies the current view. The caller must
+/// then start `owner`, which applies the later views.
 ///
 /// # Panics
 /// Panics if the server is already a cluster node.
@@ -90,13 +96,15 @@ pub fn attach(
     replication: &Arc<Replication>,
     plane: Box<dyn ControlPlane>,
     manual_failover: Arc<ManualFailover>,
+    owner: &mut ViewOwner,
 ) -> Arc<Cluster> {
-    let cluster = Arc::new_cyclic(|this| Cluster::new(this, replication, plane, manual_failover));
+    let cluster =
+        Arc::new_cyclic(|this| Cluster::new(this, replication, plane, manual_failover, owner.handle()));
     let is_first = cluster.engine.routing.set(Arc::clone(&cluster.routing)).is_ok()
         && replication.hooks.set(Arc::<Cluster>::downgrade(&cluster)).is_ok();
     assert!(is_first, "a server is a node of one cluster");
     cluster.engine.listeners.add(&cluster);
-    react::on_view_change(&cluster);
+    owner.apply_first(&cluster);
     cluster
 }
 
@@ -138,43 +146,25 @@ impl ClusterHooks for Cluster {
     }
 }
 
-/// Spawns a thread that applies each new view as soon as it arrives. The thread also reports the status of this node's
-/// data to the control plane, several times per lease period.
-fn follow(cluster: &Arc<Cluster>, changed: Arc<Notify>) -> Result<(), String> {
-    let cluster = Arc::clone(cluster);
-    let spawned = holdfast_base_threads::spawn("cluster-view", move || {
-        let Ok(runtime) = holdfast_base_threads::runtime().enable_time().build() else {
-            return; // cron also applies the view, only later
-        };
-        runtime.block_on(async {
-            let mut member_key = MemberKey::new(&cluster);
-            let manual_failover = &cluster.manual_failover;
-            let mut reports =
-                tokio::time::interval(MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20));
-            reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            let mut may_connect = false;
-            loop {
-                tokio::select! {
-                    _ = reports.tick() => {
-                        in_sync::watch::reconcile(&cluster);
-                        react::report(&cluster);
-                        member_key.reconcile(&cluster);
-                        failover::reconcile(&cluster);
-                    }
-                    () = manual_failover.changed.notified() => failover::reconcile(&cluster),
-                    () = changed.notified() => {
-                        react::on_view_change(&cluster);
-                        member_key.reconcile(&cluster);
-                        let could_connect = std::mem::replace(&mut may_connect, cluster.may_connect());
-                        if may_connect && !could_connect {
-                            cluster.replication.follower.note_may_connect();
-                        }
-                        failover::reconcile(&cluster);
-                    }
-                    () = cluster.engine.shutdown.cancelled() => return,
-                }
-            }
-        });
-    });
-    spawned.map(drop).map_err(|error| error.to_string())
+/// Returns the work that the view's owner does between its rounds. That includes maintaining the in-sync set and
+/// reporting the status of this node's data to the control plane, several times per lease period.
+fn reconciler(cluster: &Cluster) -> impl FnMut(&Arc<Cluster>) -> Duration + use<> {
+    let report_interval = MAX_REPORT_INTERVAL.min(failover_time(&cluster.engine.config) / 20);
+    let mut report_at = Instant::now();
+    let mut member_key = MemberKey::new(cluster);
+    let mut may_connect = false;
+    move |cluster| {
+        if Instant::now() >= report_at {
+            report_at = Instant::now() + report_interval;
+            in_sync::watch::reconcile(cluster);
+            react::report(cluster);
+        }
+        member_key.reconcile(cluster);
+        let could_connect = std::mem::replace(&mut may_connect, cluster.may_connect());
+        if may_connect && !could_connect {
+            cluster.replication.follower.note_may_connect();
+        }
+        failover::reconcile(cluster);
+        report_at.saturating_duration_since(Instant::now())
+    }
 }

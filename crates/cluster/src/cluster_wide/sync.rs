@@ -12,7 +12,7 @@ use super::{functions, settings, users};
 use crate::Cluster;
 
 /// Applies the cluster's users, functions, settings and search definitions to this node. The arguments `before` and
-/// `now` are the old view and the new view. Do not call this concurrently, or while holding a shard lock.
+/// `now` are the old view and the new view. The caller must hold no shard lock.
 pub fn on_view_change(cluster: &Arc<Cluster>, before: Option<&Arc<View>>, now: &Arc<View>) {
     if before.is_none_or(|before| !Arc::ptr_eq(before, now)) {
         settings::follow(

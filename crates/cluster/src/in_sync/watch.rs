@@ -199,8 +199,7 @@ fn count_for_wait(cluster: &Cluster, inner: &Inner, view: &View, replica: &Attac
     }
 }
 
-/// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second, inside
-/// a runtime.
+/// Evaluates the replicas and proposes a change to the in-sync set if needed. Must be called 20 times a second.
 pub fn reconcile(cluster: &Arc<Cluster>) {
     let mut inner = cluster.in_sync.0.lock();
     let view = cluster.view();
@@ -251,7 +250,7 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
 fn propose(cluster: &Arc<Cluster>, epoch: u64, entry: ClusterEntry, removed: Vec<NodeId>) {
     let pending = cluster.plane().propose(entry);
     let cluster = Arc::clone(cluster);
-    tokio::spawn(async move {
+    holdfast_base_threads::control::spawn(async move {
         let agreed = pending.await;
         let mut inner = cluster.in_sync.0.lock();
         inner.is_proposing = false;

@@ -33,7 +33,7 @@ use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};
 use super::table::MigrationStage;
 use super::{Migrations, is_outgoing};
-use crate::{Cluster, react};
+use crate::Cluster;
 use of_slots::OfSlots;
 use pause::Pause;
 
@@ -104,16 +104,17 @@ type Due = BTreeMap<MigrationId, (Instant, u32)>;
 fn run(cluster: &Arc<Cluster>) {
     let mut due = Due::new();
     while !cluster.engine.shutdown.is_cancelled() {
+        let changed = cluster.view_changed.notified();
         let view = cluster.view();
         due.retain(|id, _| view.state.migrations.contains_key(id));
         let now = Instant::now();
         let at = |migration: &&Migration| due.get(&migration.id).map_or(now, |(at, _)| *at);
         // Pick the migration that has waited longest. Ties go to the one created first.
         let Some(migration) = outgoing_migrations(&view).min_by_key(|m| (at(m), m.begun)) else {
-            return; // a migration that starts later spawns its own thread; cron is the fallback
+            return; // a migration that starts later gets a new job
         };
         if at(&migration) > now {
-            std::thread::sleep(POLL_INTERVAL);
+            control::block_on_until(Some(at(&migration)), changed);
             continue;
         }
         let (id, now_ms) = (migration.id, cluster.engine.now_ms());
@@ -452,7 +453,7 @@ impl<'a> ExportAttempt<'a> {
         }
         self.commit()?;
         // Apply the new view first, so that paused clients are redirected to the new owner.
-        react::on_view_change(self.cluster);
+        self.cluster.view_owner.wait_until_applied();
         drop(pause);
         tracing::info!(
             "Migration {} of {} slots is done: {} bytes were sent in {:.3} s",

@@ -8,7 +8,7 @@ use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::routing::import::Importing;
 
 use super::{Migrations, is_incoming};
-use crate::{Cluster, react};
+use crate::Cluster;
 
 /// The reason why this node cannot start importing a migration's slots.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ pub enum NotHere {
 pub fn begin(cluster: &Arc<Cluster>, id: MigrationId) -> Result<Importing, NotHere> {
     // Apply the latest cluster state first. Key expiry and the cleanup of unowned slots must know about this migration,
     // or they could delete the imported keys.
-    react::on_view_change(cluster);
+    cluster.view_owner.wait_until_applied();
     let migrations = &cluster.migrations;
     let view = cluster.view();
     let migration = view.state.migrations.get(&id).ok_or(NotHere::Unknown)?;

@@ -18,7 +18,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use holdfast_cluster::react;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_engine::blocking;
 use holdfast_engine::worker::{Source, Worker};
@@ -129,11 +128,7 @@ pub(super) async fn propose(server: &Arc<Server>, change: ClusterEntry) -> Resul
 
 /// Applies the latest cluster state, so that a committed change is in effect before the client gets its reply.
 pub(super) async fn follow(server: &Server) {
-    let Some(cluster) = server.cluster.get().cloned() else {
-        return;
-    };
-    let followed = holdfast_base_threads::blocking(move || react::on_view_change(&cluster)).await;
-    if let Err(error) = followed {
-        tracing::error!("Failed to apply the cluster state: {error}");
+    if let Some(cluster) = server.cluster.get() {
+        cluster.view_owner.applied().await;
     }
 }

@@ -2,6 +2,7 @@
 //! cluster state.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use holdfast_cluster as cluster;
 use holdfast_cluster::testing::{ENDLESS_LEASE, InMemoryControlPlane};
@@ -61,7 +62,10 @@ impl Node {
             );
             let plane = InMemoryControlPlane::new(name(1), state.expect("a first node"), Arc::clone(&lease));
             behind = Arc::clone(&plane.behind);
-            let cluster = cluster::attach(&server.replication, Box::new(plane), Arc::default());
+            let mut owner = cluster::ViewOwner::default();
+            let cluster = cluster::attach(&server.replication, Box::new(plane), Arc::default(), &mut owner);
+            // Views are applied only on request, so that a test can run commands between a commit and its effects.
+            owner.spawn(&cluster, |_| Duration::MAX).expect("a thread");
             server.cluster.set(cluster).expect("the first one");
         });
         let mut node = Self {
@@ -87,7 +91,7 @@ impl Node {
     /// Commits and applies a cluster change.
     fn agree(&mut self, change: Change) {
         self.commit(change);
-        cluster::react::on_view_change(&self.fixture.cluster());
+        self.fixture.cluster().view_owner.wait_until_applied();
     }
 
     fn give(&mut self, slot: u16, to: NodeId) {
@@ -735,7 +739,7 @@ fn pending_flush_is_cancelled_when_node_becomes_a_replica_again() {
         let plane = node.fixture.server.cluster.get().expect("a cluster").plane();
         let reset = futures_util::FutureExt::now_or_never(plane.reset(false));
         reset.expect("at once").expect("it is");
-        cluster::react::on_view_change(&node.fixture.cluster());
+        node.fixture.cluster().view_owner.wait_until_applied();
     }
     // Scenario: the node joins a cluster again before it has deleted its old data.
     node.agree(Change::NodeJoin(newcomer(3, SlotSet::all())));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::{Cluster, failover, react};
+use holdfast_cluster::{Cluster, failover};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
@@ -303,7 +303,7 @@ pub fn forget(ask: &mut ClusterCall<'_, '_>) -> Outcome {
         if id.is_some() && ask.locked.is_none() {
             // Apply the latest cluster state first, so that `has_departed` also knows about a node that has only just
             // left.
-            react::on_view_change(ask.cluster);
+            ask.cluster.view_owner.wait_until_applied();
         }
         if id.is_some_and(has_departed) {
             // redis-cli sends FORGET to every node, but the first FORGET has already removed the node cluster-wide.
@@ -537,9 +537,7 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// Waits until this node has finished any pending deletion of its data. A replica deletes its data after it is detached
 /// from its primary.
 async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
-    let following = Arc::clone(cluster);
-    let followed = holdfast_base_threads::blocking(move || react::on_view_change(&following)).await;
-    followed.map_err(|error| PlaneError::Failed(error.to_string()))?;
+    cluster.view_owner.applied().await;
     let deadline = Instant::now() + FLUSH_TIMEOUT;
     while cluster.is_flush_pending() {
         if Instant::now() >= deadline {

@@ -99,7 +99,7 @@ fn importing(ask: &ClusterCall<'_, '_>, slot: u16, name: &[u8]) -> Outcome {
     Ok(ClusterReply::Later(Box::pin(async move {
         // If this node owned the slot in the past, it may still have old keys in it. `clear_lost` deletes them, but
         // only if the node has already noticed that it lost the slot. So apply the latest view first.
-        react::on_view_change(&cluster);
+        cluster.view_owner.applied().await;
         react::clear_lost(&cluster, slot).await;
         agree(&cluster, ClusterEntry::MarkImporting { slot, importer }).await
     })))
