@@ -13,9 +13,11 @@ use crate::catalog::{self, BackupFile, BackupManifest};
 use crate::error::{BackupError, Result, failed, transient};
 use crate::link::{self, ServerLink};
 use crate::part::{PartReport, PartRequest, PartRunner};
-use crate::progress::{BackupCounts, JobControl, POLL_INTERVAL};
+use crate::progress::{BackupCounts, JobControl};
 use crate::store::BackupStore;
 
+/// Interval between requests for the progress of the participants.
+const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before each retry, in ms. The total is long enough for a failover with the default settings to finish.
 const RETRY_PAUSES_MS: [u64; 5] = [500, 1000, 2000, 4000, 7500];
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,7 +72,7 @@ impl BackupCoordinator<'_> {
             self.ask(node, &PartRequest::Start { backup, file })?;
         }
         loop {
-            self.control.sleep(POLL_INTERVAL)?;
+            self.control.sleep(PROGRESS_REQUEST_INTERVAL)?;
             for node in nodes.iter_mut().filter(|node| node.report.file.is_none()) {
                 let file = node.file.clone();
                 node.report = self.ask(node, &PartRequest::Poll { file })?;

@@ -63,7 +63,7 @@ impl PartRunner {
     pub fn handle(&self, request: &PartRequest) -> Result<PartReport> {
         match request {
             PartRequest::Start { backup, file } => self.start(backup, file)?,
-            PartRequest::Abort { file } => self.find(file)?.control.abort(),
+            PartRequest::Abort { file } => self.abort(&*self.find(file)?),
             PartRequest::Poll { file } => return self.find(file)?.poll(),
         }
         Ok(PartReport::default())
@@ -73,15 +73,20 @@ impl PartRunner {
         if let Some(part) = &*self.current.lock()
             && part.polled_at.lock().elapsed() > COORDINATOR_TIMEOUT
         {
-            part.control.abort();
+            self.abort(part);
         }
     }
 
     pub fn set_shutting_down(&self, on: bool) {
         self.is_shutting_down.store(on, Ordering::SeqCst);
         if on && let Some(part) = &*self.current.lock() {
-            part.control.abort();
+            self.abort(part);
         }
+    }
+
+    fn abort(&self, part: &BackupPart) {
+        part.control.abort();
+        self.replication.persistence.snapshots.wake_waiting();
     }
 
     fn find(&self, file: &str) -> Result<Arc<BackupPart>> {

@@ -1,15 +1,11 @@
 //! The progress and the cancellation flag that a job shares with its observers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{BackupError, Result};
-
-/// Interval between checks while a thread waits for another thread or node.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The progress of a job.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -38,17 +34,19 @@ impl BackupCounts {
 #[derive(Debug, Default)]
 pub struct JobControl {
     pub counts: Mutex<BackupCounts>,
-    is_aborted: AtomicBool,
+    is_aborted: Mutex<bool>,
+    aborted: Condvar,
 }
 
 impl JobControl {
     pub fn abort(&self) {
-        self.is_aborted.store(true, Ordering::SeqCst);
+        *self.is_aborted.lock() = true;
+        self.aborted.notify_all();
     }
 
     /// Fails if the job was aborted.
     pub fn check(&self) -> Result<()> {
-        match self.is_aborted.load(Ordering::SeqCst) {
+        match *self.is_aborted.lock() {
             true => Err(BackupError::Aborted),
             false => Ok(()),
         }
@@ -56,10 +54,9 @@ impl JobControl {
 
     /// Sleeps for `time`, or until the job is aborted.
     pub fn sleep(&self, time: Duration) -> Result<()> {
-        let start = Instant::now();
-        while let Some(left) = time.checked_sub(start.elapsed()) {
-            self.check()?;
-            std::thread::sleep(left.min(POLL_INTERVAL));
+        if !time.is_zero() {
+            self.aborted
+                .wait_while_for(&mut self.is_aborted.lock(), |is_aborted| !*is_aborted, time);
         }
         self.check()
     }

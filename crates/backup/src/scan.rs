@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_cluster_state::SlotSet;
 use holdfast_persistence::Persistence;
-use holdfast_persistence::snapshots::{self, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use holdfast_persistence::snapshots::{self, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint};
 use holdfast_persistence_files::encryption::{EncryptWriter, KeyRing};
 use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::file::FileWriter;
@@ -20,7 +20,7 @@ use holdfast_storage::value::{Kind, ValueRef};
 
 use crate::error::{BackupError, Result, failed, transient};
 use crate::marker;
-use crate::progress::{JobControl, POLL_INTERVAL};
+use crate::progress::JobControl;
 
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 32;
@@ -47,13 +47,10 @@ pub fn run(
     sender: SyncSender<Option<Vec<u8>>>,
 ) -> Result<(SlotSet, u64)> {
     let persistence = &*replication.persistence;
-    let claim = loop {
-        control.check()?;
-        match persistence.snapshots.claim(Purpose::Backup) {
-            Some(claim) => break claim,
-            None => std::thread::sleep(POLL_INTERVAL),
-        }
-    };
+    let claim = persistence
+        .snapshots
+        .claim_unless(Purpose::Backup, QueuePosition::Last, || control.check().is_err());
+    let claim = claim.ok_or(BackupError::Aborted)?;
     let mut slots = Ok(SlotSet::new());
     let point = snapshots::cut_then(persistence, &claim, HeaderOptions::default(), |_, _| {
         slots = complete_slots(replication);

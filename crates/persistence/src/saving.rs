@@ -17,7 +17,7 @@ use holdfast_storage::snapshot::SnapshotError;
 
 use crate::Persistence;
 use crate::directory_lock::Neighbours;
-use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose};
+use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition};
 
 /// Minimum time between a failed save and the next automatic attempt, in seconds.
 const RETRY_DELAY_S: i64 = 5;
@@ -220,7 +220,9 @@ pub fn save(persistence: &Persistence, claim: &Claim, cut_made: impl FnOnce()) -
 /// # Errors
 /// Returns a message for the log.
 pub fn save_copy(persistence: &Persistence, path: &Path) -> Result<(), String> {
-    let claim = persistence.snapshots.claim_when_free(Purpose::Save, false);
+    let claim = persistence
+        .snapshots
+        .claim_when_free(Purpose::Save, QueuePosition::Last);
     let cut = snapshots::cut(persistence, &claim, HeaderOptions::default()).map_err(|e| e.to_string())?;
     let (fs, watcher) = (&*persistence.saving.fs, Progress(persistence));
     let saved = rdb::save(fs, path, &temporary(path), cut.walker, cut.file, &watcher);

@@ -1,13 +1,15 @@
-//! Coordinates snapshots. Only one snapshot runs at a time, whatever its purpose. Each captures the data as of one
-//! instant, the snapshot point (`cut` in the code).
+//! Coordinates snapshots. Only one snapshot runs at a time, whatever its purpose, and the others wait in a queue. Each
+//! captures the data as of one instant, the snapshot point (`cut` in the code).
 //!
 //! All shards are briefly locked at that point, so the data, the log offset and the functions are consistent. The
 //! snapshot file plus the log from that offset is therefore the complete state.
 //!
 //! Must not know: where the bytes go.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
@@ -44,11 +46,20 @@ pub enum Purpose {
     Backup,
 }
 
-/// State of the running snapshot. There is at most one.
+/// The position at which a snapshot joins the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueuePosition {
+    /// After the running snapshot and all waiting ones.
+    Last,
+    /// Before all waiting snapshots. The running snapshot is cancelled.
+    First,
+}
+
+/// The queue of snapshots, and the state of the running one.
 #[derive(Debug, Default)]
 pub struct Snapshots {
-    running: Mutex<Option<(Purpose, Instant)>>,
-    over: Condvar,
+    queue: Mutex<SnapshotQueue>,
+    queue_changed: Condvar,
     keys_done: AtomicU64,
     keys_total: AtomicU64,
     cancelled: AtomicBool,
@@ -61,6 +72,13 @@ pub struct Snapshots {
     pub last_rewrite_images: AtomicU64,
 }
 
+#[derive(Debug, Default)]
+struct SnapshotQueue {
+    running: Option<(Purpose, Instant)>,
+    /// The threads that wait for a [`Claim`], next one first.
+    waiting: VecDeque<ThreadId>,
+}
+
 /// The exclusive right to take a snapshot, released on drop.
 #[derive(Debug)]
 pub struct Claim(Arc<Snapshots>);
@@ -68,8 +86,8 @@ pub struct Claim(Arc<Snapshots>);
 impl Drop for Claim {
     fn drop(&mut self) {
         let bytes = self.0.images.end();
-        let mut running = self.0.running.lock();
-        match running.take() {
+        let mut queue = self.0.queue.lock();
+        match queue.running.take() {
             Some((Purpose::Rewrite, _)) => self.0.last_rewrite_images.store(bytes, Ordering::Relaxed),
             Some((
                 Purpose::Save
@@ -83,47 +101,64 @@ impl Drop for Claim {
             }
             None => {}
         }
-        drop(running);
-        self.0.over.notify_all();
+        drop(queue);
+        self.0.queue_changed.notify_all();
     }
 }
 
 impl Snapshots {
-    /// Claims the right to take a snapshot. Returns `None` if one is already running.
+    /// Claims the right to take a snapshot. Returns `None` if one is running or waiting.
     pub fn claim(self: &Arc<Self>, purpose: Purpose) -> Option<Claim> {
-        let mut running = self.running.lock();
-        if running.is_some() {
-            return None;
-        }
-        Some(self.begin(&mut running, purpose))
+        let mut queue = self.queue.lock();
+        (queue.running.is_none() && queue.waiting.is_empty()).then(|| self.begin(&mut queue, purpose))
     }
 
-    /// Waits until no snapshot is running, then claims the right to start a new one. If `ask_to_stop` is set, first
-    /// cancels any running snapshot.
-    pub fn claim_when_free(self: &Arc<Self>, purpose: Purpose, ask_to_stop: bool) -> Claim {
-        let mut running = self.running.lock();
-        while running.is_some() {
-            if ask_to_stop {
+    /// Waits in the queue for the right to take a snapshot.
+    pub fn claim_when_free(self: &Arc<Self>, purpose: Purpose, position: QueuePosition) -> Claim {
+        let claim = self.claim_unless(purpose, position, || false);
+        claim.expect("the snapshot never becomes obsolete")
+    }
+
+    /// Waits in the queue for the right to take a snapshot. Returns `None` if `is_obsolete` reports that the snapshot is
+    /// no longer needed. That is checked whenever the queue changes, and after [`Self::wake_waiting`].
+    pub fn claim_unless(
+        self: &Arc<Self>,
+        purpose: Purpose,
+        position: QueuePosition,
+        is_obsolete: impl Fn() -> bool,
+    ) -> Option<Claim> {
+        let me = std::thread::current().id();
+        memory::publish();
+        let mut queue = self.queue.lock();
+        match position {
+            QueuePosition::Last => queue.waiting.push_back(me),
+            QueuePosition::First => queue.waiting.push_front(me),
+        }
+        let claim = loop {
+            if is_obsolete() {
+                break None;
+            }
+            if queue.running.is_none() && queue.waiting.front() == Some(&me) {
+                break Some(self.begin(&mut queue, purpose));
+            }
+            if queue.running.is_some() && position == QueuePosition::First {
                 self.cancel();
             }
-            self.over.wait(&mut running);
-        }
-        self.begin(&mut running, purpose)
+            self.queue_changed.wait(&mut queue);
+        };
+        queue.waiting.retain(|thread| *thread != me);
+        self.queue_changed.notify_all();
+        claim
     }
 
-    /// Cancels the running snapshot and waits for it to end. Returns a guard that allows the caller to start a new
-    /// snapshot. Returns `None` if `is_obsolete` reports that the new snapshot is no longer needed.
-    pub fn claim_unless(self: &Arc<Self>, purpose: Purpose, is_obsolete: impl Fn() -> bool) -> Option<Claim> {
-        let mut running = self.running.lock();
-        while running.is_some() && !is_obsolete() {
-            self.cancel();
-            self.over.wait(&mut running);
-        }
-        (!is_obsolete()).then(|| self.begin(&mut running, purpose))
+    /// Makes the threads in [`Self::claim_unless`] check whether their snapshots are still needed.
+    pub fn wake_waiting(&self) {
+        let _not_between_check_and_wait = self.queue.lock();
+        self.queue_changed.notify_all();
     }
 
-    fn begin(self: &Arc<Self>, running: &mut Option<(Purpose, Instant)>, purpose: Purpose) -> Claim {
-        *running = Some((purpose, Instant::now()));
+    fn begin(self: &Arc<Self>, queue: &mut SnapshotQueue, purpose: Purpose) -> Claim {
+        queue.running = Some((purpose, Instant::now()));
         *self.logged_at.lock() = Some(Instant::now());
         self.keys_done.store(0, Ordering::Relaxed);
         self.keys_total.store(0, Ordering::Relaxed);
@@ -133,7 +168,7 @@ impl Snapshots {
 
     /// Returns the purpose and elapsed time of the running snapshot.
     pub fn running(&self) -> Option<(Purpose, Duration)> {
-        let running = *self.running.lock();
+        let running = self.queue.lock().running;
         running.map(|(purpose, since)| (purpose, since.elapsed()))
     }
 
@@ -147,7 +182,7 @@ impl Snapshots {
     /// Returns the running snapshot's progress as (keys processed, total keys). Returns zeros if no snapshot is
     /// running.
     pub fn keys(&self) -> (u64, u64) {
-        if self.running.lock().is_none() {
+        if self.running().is_none() {
             return (0, 0);
         }
         (
@@ -174,7 +209,7 @@ impl Snapshots {
 
     /// Cancels the running snapshot if it is an AOF rewrite.
     pub fn cancel_rewrite(&self) {
-        if matches!(*self.running.lock(), Some((Purpose::Rewrite, _))) {
+        if matches!(self.queue.lock().running, Some((Purpose::Rewrite, _))) {
             self.cancel();
         }
     }
@@ -183,8 +218,8 @@ impl Snapshots {
     pub fn cancel_background_save(&self) -> bool {
         // Hold the lock until the cancel flag is set. Otherwise another snapshot could start and be cancelled by
         // mistake.
-        let running = self.running.lock();
-        let is_saving = matches!(*running, Some((Purpose::BackgroundSave, _)));
+        let queue = self.queue.lock();
+        let is_saving = matches!(queue.running, Some((Purpose::BackgroundSave, _)));
         if is_saving {
             self.cancel();
         }
@@ -412,7 +447,7 @@ mod tests {
         );
         let other = Arc::clone(&snapshots);
         let waiting = std::thread::spawn(move || {
-            let claim = other.claim_when_free(Purpose::Save, true);
+            let claim = other.claim_when_free(Purpose::Save, QueuePosition::First);
             assert!(
                 !other.cancelled.load(Ordering::Relaxed),
                 "that was for the one before"
@@ -425,6 +460,45 @@ mod tests {
         drop(claim);
         waiting.join().expect("its assertion holds");
         assert!(snapshots.running().is_none());
+    }
+
+    #[test]
+    fn waiting_snapshots_start_in_order_and_may_leave_the_queue() {
+        let snapshots = Arc::new(Snapshots::default());
+        let claim = snapshots.claim(Purpose::Rewrite).unwrap();
+        let (started, is_aborted) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+        let wait_for_length = |length| {
+            while snapshots.queue.lock().waiting.len() != length {
+                std::thread::yield_now();
+            }
+        };
+        let joining = [
+            (Purpose::Backup, QueuePosition::Last),
+            (Purpose::SlotMigration, QueuePosition::Last),
+            (Purpose::Save, QueuePosition::Last),
+            (Purpose::FullSync, QueuePosition::First),
+        ];
+        std::thread::scope(|scope| {
+            for (ahead, (purpose, position)) in joining.into_iter().enumerate() {
+                let (snapshots, started, is_aborted) = (&snapshots, &started, &is_aborted);
+                scope.spawn(move || {
+                    let is_obsolete = || purpose == Purpose::Backup && is_aborted.load(Ordering::SeqCst);
+                    if let Some(_claim) = snapshots.claim_unless(purpose, position, is_obsolete) {
+                        started.lock().push(purpose);
+                    }
+                });
+                wait_for_length(ahead + 1);
+                assert_eq!(snapshots.is_cancelled(), position == QueuePosition::First);
+            }
+            is_aborted.store(true, Ordering::SeqCst);
+            snapshots.wake_waiting();
+            wait_for_length(3);
+            drop(claim);
+        });
+        assert_eq!(
+            *started.lock(),
+            [Purpose::FullSync, Purpose::SlotMigration, Purpose::Save]
+        );
     }
 
     #[test]
@@ -453,10 +527,22 @@ mod tests {
         let claim = snapshots
             .claim(Purpose::Save)
             .expect("no other snapshot is running");
-        assert!(snapshots.claim_unless(Purpose::FullSync, || true).is_none());
+        assert!(
+            snapshots
+                .claim_unless(Purpose::FullSync, QueuePosition::First, || true)
+                .is_none()
+        );
         assert!(!snapshots.cancelled.load(Ordering::Relaxed));
         drop(claim);
-        assert!(snapshots.claim_unless(Purpose::FullSync, || true).is_none());
-        assert!(snapshots.claim_unless(Purpose::FullSync, || false).is_some());
+        assert!(
+            snapshots
+                .claim_unless(Purpose::FullSync, QueuePosition::First, || true)
+                .is_none()
+        );
+        assert!(
+            snapshots
+                .claim_unless(Purpose::FullSync, QueuePosition::First, || false)
+                .is_some()
+        );
     }
 }

@@ -235,6 +235,11 @@ impl Replication {
         self.state.lock().is_shutting_down = on;
     }
 
+    /// Returns `true` once a shutdown has fixed the end of the log.
+    pub fn is_shutting_down(&self) -> bool {
+        self.state.lock().is_shutting_down
+    }
+
     /// Returns the log's replication history.
     pub fn history(&self) -> History {
         self.state.lock().history

@@ -19,7 +19,7 @@ use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
 use holdfast_persistence::aof::AofState;
 use holdfast_persistence::saving;
-use holdfast_persistence::snapshots::Purpose;
+use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication::primary;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::ShardSet;
@@ -302,7 +302,10 @@ pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result
     // during the save, and the file would lack those changes.
     let follower = &server.replication.follower;
     follower.halt(&mut server.engine.lock_all_applied().0);
-    let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, true);
+    let claim = server
+        .persistence
+        .snapshots
+        .claim_when_free(Purpose::Save, QueuePosition::First);
     let saved = saving::save(&server.persistence, &claim, || {}).map_err(|e| e.to_string());
     if saved.is_err() {
         tracing::warn!("Error trying to save the DB, can't exit.");

@@ -23,7 +23,7 @@ use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, Vie
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
-use holdfast_persistence::snapshots::{Claim, Purpose};
+use holdfast_persistence::snapshots::{Claim, Purpose, QueuePosition};
 use holdfast_replication::primary::cron;
 use holdfast_replication_log::LogReader;
 use holdfast_storage::keyspace::ShardSet;
@@ -264,13 +264,11 @@ impl<'a> ExportAttempt<'a> {
     }
 
     fn claim(&self) -> Result<Claim, ExportError> {
-        loop {
-            if let Some(claim) = self.cluster.persistence.snapshots.claim(Purpose::SlotMigration) {
-                return Ok(claim);
-            }
-            self.check()?;
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let snapshots = &self.cluster.persistence.snapshots;
+        let claim = snapshots.claim_unless(Purpose::SlotMigration, QueuePosition::Last, || self.is_stopped());
+        // Do not start after the save of a shutdown, because the shutdown may have to save once more.
+        let claim = claim.filter(|_| !self.cluster.replication.is_shutting_down());
+        Ok(claim.ok_or(SendError::Stopped)?)
     }
 
     fn send_snapshot<'c>(&self, mut sender: SlotSender<'c>) -> Result<CatchUp<'c>, ExportError> {

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::{Aof, AofState, Rotation};
 use crate::Persistence;
-use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, SnapshotPoint};
+use crate::snapshots::{self, Claim, HeaderOptions, Progress, Purpose, QueuePosition, SnapshotPoint};
 
 /// Snapshot options for an AOF base.
 const BASE: HeaderOptions = HeaderOptions {
@@ -341,7 +341,9 @@ fn rewrite_while_disabled(
 
 /// Creates the first base and incremental file at startup, before any other work runs.
 pub(super) fn create_at_startup(persistence: &Arc<Persistence>, mut dir: AofDir) -> Result<(), String> {
-    let claim = persistence.snapshots.claim_when_free(Purpose::Rewrite, false);
+    let claim = persistence
+        .snapshots
+        .claim_when_free(Purpose::Rewrite, QueuePosition::Last);
     tracing::info!("Creating the base of the append only file on server start");
     dir.make_dir().map_err(|e| e.to_string())?;
     let mut reader = None;
@@ -499,7 +501,9 @@ mod tests {
         );
         failing.heal();
         // An explicit request ignores the backoff.
-        let claim = persistence.snapshots.claim_when_free(Purpose::Rewrite, false);
+        let claim = persistence
+            .snapshots
+            .claim_when_free(Purpose::Rewrite, QueuePosition::Last);
         begin_in_background(&persistence, claim).expect("it begins");
         ended();
         assert_eq!(rewriting.failures(), 0);

@@ -18,7 +18,7 @@ use holdfast_engine::role::new_id;
 use holdfast_engine::scripting::run::read_library;
 use holdfast_engine::{Engine, memory};
 use holdfast_persistence::loading::{LoadError, LoadOptions, LoadProgress, Loaded, load_stream};
-use holdfast_persistence::snapshots::Purpose;
+use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication_log::ReplId;
 use holdfast_replication_log::replica::PayloadHeader;
 use holdfast_storage::keyspace::{Keyspace, ShardSet};
@@ -171,7 +171,7 @@ impl FullSync<'_> {
         let persistence = &replication.persistence;
         let claim = persistence
             .snapshots
-            .claim_unless(Purpose::FullSync, || link.is_stopped());
+            .claim_unless(Purpose::FullSync, QueuePosition::First, || link.is_stopped());
         let locked = replication.engine.keyspace.lock(&ShardSet::All);
         if claim.is_none() || link.is_stopped() {
             return Err(LinkError::Stopped);
@@ -212,7 +212,9 @@ impl FullSync<'_> {
         // Cancel any running snapshot, because the keyspace is about to be replaced. The exception is when replication
         // has been stopped. The running snapshot may then be the final save of a shutdown.
         let is_obsolete = || self.loading.is_none() && link.is_stopped();
-        let claim = persistence.snapshots.claim_unless(Purpose::FullSync, is_obsolete);
+        let claim = persistence
+            .snapshots
+            .claim_unless(Purpose::FullSync, QueuePosition::First, is_obsolete);
         let locked = engine.keyspace.lock(&ShardSet::All);
         if claim.is_none() || is_obsolete() {
             return Err(LinkError::Stopped);

@@ -14,7 +14,7 @@ use holdfast_engine::session::Flow;
 use holdfast_engine::{blocking, memory};
 use holdfast_persistence::aof::rewrite;
 use holdfast_persistence::saving;
-use holdfast_persistence::snapshots::Purpose;
+use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_resp::Reply;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -108,7 +108,10 @@ fn save(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     let job = Arc::clone(&waiter);
     let thread = holdfast_base_threads::jobs::spawn("save", move || {
         // Wait for any running AOF rewrite to finish.
-        let claim = server.persistence.snapshots.claim_when_free(Purpose::Save, false);
+        let claim = server
+            .persistence
+            .snapshots
+            .claim_when_free(Purpose::Save, QueuePosition::Last);
         let saved = saving::save(&server.persistence, &claim, || {});
         drop(claim);
         memory::publish();

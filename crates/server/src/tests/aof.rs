@@ -10,7 +10,7 @@ use holdfast_config::{Appendfsync, Param};
 use holdfast_engine::role::RoleOwner;
 use holdfast_engine::session::Session;
 use holdfast_persistence::aof::{load, *};
-use holdfast_persistence::snapshots::Purpose;
+use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_persistence_files::fs::{FailingFs, Fs, InjectedFault, MemoryFs, Survives};
 use holdfast_storage::keyspace::ShardSet;
 
@@ -109,7 +109,7 @@ impl Run {
         let claim = server
             .persistence
             .snapshots
-            .claim_when_free(Purpose::Rewrite, false);
+            .claim_when_free(Purpose::Rewrite, QueuePosition::Last);
         let begun = rewrite::begin_in_background(&server.persistence, claim).is_ok();
         while server.persistence.snapshots.running().is_some() {
             std::thread::yield_now();
