@@ -60,7 +60,7 @@ impl PressureWatcher for SnapshotThrottle {
 
 impl Images {
     /// Starts monitoring how much memory the given snapshot uses for old values.
-    pub fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
+    pub(crate) fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
         let brake = SnapshotThrottle {
             throttle: Arc::clone(&persistence.engine.throttle),
             full_since: Arc::clone(&self.full_since),

@@ -287,34 +287,48 @@ pub fn cut<'k>(
 /// Fails in the same cases as [`cut`]. `at_cut` is then not called.
 pub fn cut_then<'k>(
     persistence: &'k Persistence,
-    _claim: &Claim,
+    claim: &Claim,
     notes: HeaderOptions,
     at_cut: impl FnOnce(u64, Option<u32>),
 ) -> Result<SnapshotPoint<'k>, SnapshotInProgress> {
+    cut_keys(persistence, claim, |walker, locked| {
+        let dirty = persistence.engine.totals().dirty;
+        // Lock the function libraries too. Commands such as FUNCTION LOAD change a library and write to the log without
+        // locking any shard.
+        let libraries = persistence.engine.scripts.libraries.change();
+        let (offset, selected) = persistence.engine.log.cut();
+        let has_place = !notes.aof_base || persistence.engine.routing.get().is_some();
+        let notes = HeaderOptions {
+            place: has_place.then_some((offset, selected.unwrap_or(0))),
+            ..notes
+        };
+        at_cut(offset, selected);
+        SnapshotPoint {
+            walker,
+            file: begin_file(persistence, locked, &libraries.set, notes),
+            offset,
+            selected,
+            libraries: libraries.set.iter().map(|library| library.code.clone()).collect(),
+            definitions: persistence.engine.definitions.save(),
+            dirty,
+        }
+    })
+}
+
+/// Starts a snapshot of the keys, without a file. Every snapshot starts here. Calls `at_cut` while all shards are locked
+/// and the whole log is applied.
+///
+/// # Errors
+/// Fails in the same cases as [`cut`]. `at_cut` is then not called.
+pub fn cut_keys<'k, T>(
+    persistence: &'k Persistence,
+    _claim: &Claim,
+    at_cut: impl FnOnce(Walker<'k>, &mut Locked<'k>) -> T,
+) -> Result<T, SnapshotInProgress> {
     let (mut locked, _applied) = persistence.engine.lock_all_applied();
     let walker = Walker::begin(&mut locked).ok_or(SnapshotInProgress)?;
     persistence.snapshots.images.begin(persistence, walker.cut());
-    let dirty = persistence.engine.totals().dirty;
-    // Lock the function libraries too. Commands such as FUNCTION LOAD change a library and write to the log without
-    // locking any shard.
-    let libraries = persistence.engine.scripts.libraries.change();
-    let (offset, selected) = persistence.engine.log.cut();
-    let has_place = !notes.aof_base || persistence.engine.routing.get().is_some();
-    let notes = HeaderOptions {
-        place: has_place.then_some((offset, selected.unwrap_or(0))),
-        ..notes
-    };
-    at_cut(offset, selected);
-    let file = begin_file(persistence, &mut locked, &libraries.set, notes);
-    Ok(SnapshotPoint {
-        walker,
-        file,
-        offset,
-        selected,
-        libraries: libraries.set.iter().map(|library| library.code.clone()).collect(),
-        definitions: persistence.engine.definitions.save(),
-        dirty,
-    })
+    Ok(at_cut(walker, &mut locked))
 }
 
 /// Writes everything that precedes the keys in a snapshot file. All shards must be locked.

@@ -23,11 +23,10 @@ use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, Vie
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
-use holdfast_persistence::snapshots::{Claim, Purpose, QueuePosition};
+use holdfast_persistence::snapshots::{self, Claim, Purpose, QueuePosition, SnapshotInProgress};
 use holdfast_replication::primary::cron;
 use holdfast_replication_log::LogReader;
-use holdfast_storage::keyspace::ShardSet;
-use holdfast_storage::snapshot::{SnapshotError, WalkProgress, Walker};
+use holdfast_storage::snapshot::{SnapshotError, WalkProgress};
 
 use super::filter::{NoPart, SlotFilter};
 use super::sender::{SendError, SlotSender};
@@ -64,6 +63,8 @@ enum ExportError {
     NoPart(#[from] NoPart),
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    InProgress(#[from] SnapshotInProgress),
     #[error("the replication log was reset")]
     LogGone,
     #[error("the target node group has no known primary")]
@@ -274,18 +275,11 @@ impl<'a> ExportAttempt<'a> {
     fn send_snapshot<'c>(&self, mut sender: SlotSender<'c>) -> Result<CatchUp<'c>, ExportError> {
         let cluster = self.cluster;
         let claim = self.claim()?;
-        let (mut walker, reader, db) = {
-            let mut locked = cluster.engine.keyspace.lock(&ShardSet::All);
-            let walker = Walker::begin(&mut locked).ok_or(SnapshotError::Replaced)?;
-            cluster
-                .persistence
-                .snapshots
-                .images
-                .begin(&cluster.persistence, walker.cut());
+        let (mut walker, reader, db) = snapshots::cut_keys(&cluster.persistence, &claim, |walker, _| {
             let (offset, selected) = cluster.engine.log.cut();
-            let reader = cluster.engine.log.reader(offset).ok_or(ExportError::LogGone)?;
-            (walker, reader, selected.unwrap_or(0))
-        };
+            (walker, cluster.engine.log.reader(offset), selected.unwrap_or(0))
+        })?;
+        let reader = reader.ok_or(ExportError::LogGone)?;
         let place = reader.place();
         self.migrations().set_position(Some(place));
         cron::begin_pacing(&cluster.replication);
