@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_config::Appendfsync;
 use holdfast_engine::gate;
@@ -37,7 +37,7 @@ use holdfast_persistence_files::aof::{AofDir, AofDirError};
 use holdfast_persistence_files::fs::{Fs, WriteFile};
 use holdfast_replication_log::{LogPosition, LogReader};
 use holdfast_storage::keyspace::ShardSet;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use crate::{HistoryKeeper, Persistence};
 use writer::{Message, Writer, WriterExit};
@@ -95,6 +95,8 @@ const TURNED_OFF: &str = "the append only file has just been turned off";
 #[derive(Debug)]
 pub struct Aof {
     state: AtomicU8,
+    /// Signals a change of `state`. The mutex orders the signal after a waiting thread's check.
+    state_changed: (Mutex<()>, Condvar),
     running: Mutex<Option<WriterHandle>>,
     rotation: Mutex<Option<Rotation>>,
     rotates: AtomicBool,
@@ -129,6 +131,7 @@ impl Default for Aof {
     fn default() -> Self {
         Self {
             state: AtomicU8::new(AofState::Off as u8),
+            state_changed: Default::default(),
             running: Mutex::new(None),
             rotation: Mutex::new(None),
             rotates: AtomicBool::new(false),
@@ -159,8 +162,19 @@ impl Aof {
         }
     }
 
+    /// Waits until the state is not [`AofState::Beginning`]. Returns `false` if `timeout` expires first.
+    pub fn wait_for_first_base(&self, timeout: Duration) -> bool {
+        let (order, changed) = &self.state_changed;
+        let is_beginning = || self.state() == AofState::Beginning;
+        changed.wait_while_for(&mut order.lock(), |()| is_beginning(), timeout);
+        !is_beginning()
+    }
+
     fn set_state(&self, state: AofState) {
+        let (order, changed) = &self.state_changed;
+        let _order = order.lock();
         self.state.store(state as u8, Ordering::Release);
+        changed.notify_all();
     }
 
     /// Returns the total size of the base and incremental files, in bytes.

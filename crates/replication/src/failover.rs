@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_base_threads::control;
 use holdfast_engine::WritePause;
 use holdfast_engine::role::RoleOwner;
 use holdfast_storage::keyspace::ShardSet;
@@ -75,9 +76,6 @@ pub struct Failover {
 
 /// The error that a primary returns for `PSYNC ... FAILOVER`.
 pub const PSYNC_FAILOVER_ERROR: &str = "PSYNC FAILOVER can't be sent to a master.";
-
-/// Interval between checks of whether the target has caught up.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Failover {
     /// Returns the current stage of the failover.
@@ -217,6 +215,7 @@ fn end(replication: &Arc<Replication>, why: &str) {
     failover.set(FailoverState::None);
     replication.engine.set_write_pause(WritePause::Failover, false);
     drop(attempt);
+    replication.primary.progress.notify_waiters();
     tracing::warn!("Aborting failover: {why}");
 }
 
@@ -235,7 +234,12 @@ fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, nu
     drop(replication.engine.keyspace.lock_one(0));
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
-    while *failover.attempt.lock() == number && !replication.engine.shutdown.is_cancelled() {
+    let shutdown = &replication.engine.shutdown;
+    loop {
+        let progress = replication.primary.progress.notified();
+        if *failover.attempt.lock() != number || shutdown.is_cancelled() {
+            return;
+        }
         if asked.end == 0 || replication.engine.log.end_offset() != asked.end {
             match ask(replication) {
                 Some(now) => asked = now,
@@ -266,7 +270,7 @@ fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, nu
             }
             return;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        control::block_on_until(deadline, shutdown.run_until_cancelled(progress));
     }
 }
 

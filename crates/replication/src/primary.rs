@@ -21,6 +21,7 @@ use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
 use holdfast_replication_log::{FullSyncReason, LogReader, PsyncRequest, ReplconfOutcome, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 
 use crate::Replication;
 
@@ -69,6 +70,9 @@ pub struct Primary {
     pacing: AtomicBool,
     /// Memory that full syncs are using, in bytes, as last measured by the throttling thread.
     pub held: AtomicU64,
+    /// Notified when a replica may have received or acknowledged data, or has disconnected. FAILOVER and SHUTDOWN wait
+    /// for this, so aborting them notifies it too.
+    pub progress: Notify,
 }
 
 /// The initial state of a replica's connection task.
@@ -257,6 +261,7 @@ impl Primary {
             }
         }
         replication.engine.acks.forget(replica.client.id);
+        self.progress.notify_waiters();
         tracing::info!("Connection with replica {} lost.", replica.name());
         self.refresh_good(replication);
     }

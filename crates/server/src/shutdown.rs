@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base_threads::control;
 use holdfast_cluster::failover;
 use holdfast_engine::WritePause;
 use holdfast_engine::blocking::{self, Waiter};
@@ -23,22 +24,17 @@ use holdfast_persistence::snapshots::{Purpose, QueuePosition};
 use holdfast_replication::primary;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::ShardSet;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use crate::server::Server;
 
 /// Error reply for a SHUTDOWN that failed or was aborted.
 const SHUTDOWN_FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 
-/// Polling interval while waiting for replicas to catch up.
-const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(2);
-
 /// State of the shutdown sequence.
 #[derive(Debug, Default)]
 pub struct Shutdown {
     state: Mutex<ShutdownState>,
-    /// Signaled when the wait for replicas is aborted.
-    aborted: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -101,7 +97,7 @@ impl Shutdown {
         server.engine.set_write_pause(WritePause::Shutdown, false);
         let asked = state.leave(server);
         drop(state);
-        self.aborted.notify_all();
+        server.replication.primary.progress.notify_waiters();
         refuse(server, &asked);
         true
     }
@@ -220,8 +216,9 @@ fn wait_for_replicas(server: &Server) -> bool {
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.request_acks(&server.replication, end);
-    let mut state = shutdown.state.lock();
     loop {
+        let progress = server.replication.primary.progress.notified();
+        let mut state = shutdown.state.lock();
         // Stop if this shutdown was aborted. Compare the `waits` counter too, because a new shutdown may have started
         // since the abort.
         if state.stage != ShutdownStage::Waiting(until) || state.waits != wait {
@@ -239,7 +236,8 @@ fn wait_for_replicas(server: &Server) -> bool {
             );
             return true;
         }
-        shutdown.aborted.wait_for(&mut state, REPLICA_POLL_INTERVAL);
+        drop(state);
+        control::block_on_until(Some(until), progress);
     }
 }
 
@@ -250,11 +248,11 @@ fn wait_for_replicas(server: &Server) -> bool {
 pub fn save_before_shutdown(server: &Server, save_asked: Option<bool>) -> Result<(), String> {
     // If the AOF has just been enabled, wait until its first base file is written. Without that file, the next startup
     // would load outdated data or no data at all.
-    let until = Instant::now() + server.persistence.disk.first_base_timeout;
-    while server.persistence.aof.state() == AofState::Beginning && Instant::now() < until {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    if server.persistence.aof.state() == AofState::Beginning {
+    if !server
+        .persistence
+        .aof
+        .wait_for_first_base(server.persistence.disk.first_base_timeout)
+    {
         tracing::warn!("Writing initial AOF, can't exit.");
         return Err("the append only file has no base yet".into());
     }

@@ -449,15 +449,23 @@ fn read(mut file: File, left: u64) -> BlockingJob<io::Result<(File, Vec<u8>)>> {
 impl Future for ReplicaLink<'_> {
     type Output = ();
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        this.session.client.waker.register(cx.waker());
-        if this.session.client.is_killed() || this.poll_input(cx).is_ready() {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let polled = self.poll_transfer(cx);
+        self.replication.primary.progress.notify_waiters();
+        polled
+    }
+}
+
+impl ReplicaLink<'_> {
+    /// Handles the replica's input and sends what the socket takes. Is ready when the connection must be closed.
+    fn poll_transfer(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.session.client.waker.register(cx.waker());
+        if self.session.client.is_killed() || self.poll_input(cx).is_ready() {
             return Poll::Ready(());
         }
         let mut sent = 0;
         loop {
-            match this.poll_out(cx, &mut sent) {
+            match self.poll_out(cx, &mut sent) {
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(error)) => {
                     tracing::debug!(%error, "a replica's connection broke");
@@ -469,11 +477,11 @@ impl Future for ReplicaLink<'_> {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            match this.next(cx) {
+            match self.next(cx) {
                 Next::Filled => {}
                 Next::Nothing => return Poll::Pending,
                 Next::End(why) => {
-                    this.why = why;
+                    self.why = why;
                     return Poll::Ready(());
                 }
             }
