@@ -50,6 +50,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::monotonic_ms;
 use holdfast_cluster_state::state::ViewCell;
 use parking_lot::Mutex;
@@ -82,6 +83,10 @@ pub struct RuntimeOptions {
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
     /// Callback for each message that was published on another node. It runs on a dedicated thread.
     pub published: Published,
+    /// Notified after each event, view and lease, and when the view has caught up with the leader.
+    pub changed: Arc<Notifier>,
+    /// Notified after each published message that leaves [`ClusterHandle::is_congested`] false.
+    pub publishers: Arc<Notifier>,
 }
 
 /// Why the control plane cannot start.
@@ -146,13 +151,14 @@ pub fn start(options: RuntimeOptions) -> Result<ClusterHandle, RuntimeStartError
         notices: notices::Notices::default(),
     });
     let (writer, log_thread) = writer::start(Box::new(store), written, Arc::clone(&shared))?;
-    let publisher = publish::start(options.security.clone(), Arc::clone(&shared));
+    let publisher = publish::start(options.security.clone(), Arc::clone(&shared), options.publishers);
     let calls = BusCalls::new(options.security.clone(), Arc::clone(&shared));
     let (ready, ready_receiver) = oneshot::channel();
     let (stop, stopped) = oneshot::channel();
     let driver = driver::Driver {
         engine,
         observer: options.observer,
+        changed: options.changed,
         shared: Arc::clone(&shared),
         writer,
         queue,

@@ -95,6 +95,8 @@ impl Nodes {
         let port = self.ports[node];
         let happens = self.happens.clone();
         let options = RuntimeOptions {
+            changed: Arc::default(),
+            publishers: Arc::default(),
             engine: ConsensusConfig {
                 endpoint: Endpoint {
                     ip: "127.0.0.1".into(),

@@ -23,6 +23,7 @@ use holdfast_cluster_state::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, Node
 use holdfast_engine::Engine;
 use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
 use holdfast_engine::routing::{endpoint, failover_time};
+use holdfast_engine::wait::WaitReason;
 use rand::RngExt;
 use rustls::{ClientConfig, ServerConfig};
 
@@ -88,6 +89,8 @@ impl RaftControlPlane {
             security,
             observer: Box::new(on_event),
             published: published(engine),
+            changed: Arc::clone(engine.waits.notifier(WaitReason::Cluster)),
+            publishers: Arc::clone(engine.waits.notifier(WaitReason::Bus)),
         };
         let handle = runtime::start(options).map_err(|error| start_error(&error, path))?;
         tracing::info!("Cluster bus on port {bus_port}, I'm {}", handle.view().get().me);

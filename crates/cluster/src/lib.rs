@@ -54,6 +54,7 @@ use holdfast_config::Config;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
 use holdfast_engine::routing::plane::ControlPlane;
+use holdfast_engine::wait::WaitReason;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
 use parking_lot::Mutex;
@@ -151,7 +152,11 @@ impl Cluster {
             engine: Arc::clone(&replication.engine),
             persistence: Arc::clone(&replication.persistence),
             replication: Arc::clone(replication),
-            routing: Arc::new(SlotRouting::new(plane, this.clone())),
+            routing: Arc::new(SlotRouting::new(
+                plane,
+                this.clone(),
+                replication.engine.waits.notifier(WaitReason::Cluster),
+            )),
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
             view_owner,
@@ -211,8 +216,8 @@ impl Cluster {
         self.log_state_change(config, &view);
     }
 
-    /// Logs a change of the cluster state to `ok` or `fail`. For `fail`, also logs the reason. The state does not
-    /// depend only on the view: it also changes when this node loses contact with the majority.
+    /// Logs a change of the cluster state to `ok` or `fail`, and wakes the waiting commands. For `fail`, also logs the
+    /// reason. The state does not depend only on the view: it also changes when this node loses contact with the majority.
     fn log_state_change(&self, config: &Config, view: &View) {
         let down_reason = self.down_reason(config, view);
         let mut logged_state = self.logged_state.lock();
@@ -222,6 +227,7 @@ impl Cluster {
                 Some(why) => tracing::warn!("Cluster state changed: fail: {why}"),
             }
             *logged_state = Some(down_reason);
+            self.engine.waits.wake_all();
         }
     }
 }

@@ -20,6 +20,7 @@ use holdfast_engine::registry::{Registry, Run};
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::routing::waiters::{has, redirection};
 use holdfast_engine::rows::RowOwner;
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_replication::{ConfiguredRole, replica};
 use holdfast_resp::OwnedFrame;
@@ -95,6 +96,7 @@ fn on_view_change(cluster: &Arc<Cluster>, before: Option<&View>, view: &View) {
         cluster.to_empty.store(true, Ordering::Release);
     }
     redirect_waiters(cluster);
+    cluster.engine.waits.wake_all();
     in_sync::watch::refresh(cluster);
 }
 
@@ -334,6 +336,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
         // Cancel the pending flush, because this node is a replica again and gets its data from a new primary. If the
         // flush stayed pending, it would delete that data when this node is next promoted.
         cluster.to_empty.store(false, Ordering::Release);
+        cluster.engine.waits.wake(WaitReason::Cluster);
         return;
     }
     let caller = Caller {
@@ -346,6 +349,7 @@ fn empty(cluster: &Arc<Cluster>, w: &mut Worker) {
     execute::run_locked(w, &caller, entry, handler, Args::new(&frame), &mut all);
     w.reply.truncate_to(mark);
     cluster.to_empty.store(false, Ordering::Release);
+    cluster.engine.waits.wake(WaitReason::Cluster);
     drop(all);
     execute::react(w);
     tracing::info!("This node left its node group and discarded the group's data");

@@ -12,11 +12,13 @@ use holdfast_resp::{Frame, OwnedFrame, ReplyMark};
 use holdfast_scripting::ScriptFlags;
 use holdfast_storage::keyspace::{HashedKey, Locked};
 
+use crate::Engine;
 use crate::acl::{self, Origin};
 use crate::blocking::Waiter;
 use crate::registry::CommandEntry;
 use crate::routing::route::Redirect;
 use crate::session::Session;
+use crate::wait::Wait;
 use crate::worker::Worker;
 
 /// The stage of execution at which a command is checked.
@@ -84,7 +86,7 @@ pub enum Denial {
     /// This node does not serve the command's slot now.
     Redirect(Redirect),
     /// The command must wait, and be checked again later.
-    Wait,
+    Wait(Wait),
 }
 
 /// Runs the checks for `moment` and `requester`, in order.
@@ -165,9 +167,13 @@ pub fn confirm_reply(
 }
 
 impl Denial {
-    /// Returns `true` if the command should be retried instead of answered.
-    pub fn is_wait(&self) -> bool {
-        matches!(self, Self::Wait | Self::Redirect(Redirect::Wait))
+    /// Returns how the command should wait, or `None` if it should be answered.
+    pub fn wait(&self, engine: &Engine) -> Option<Wait> {
+        match self {
+            Self::Wait(wait) => Some(*wait),
+            Self::Redirect(Redirect::Wait) => Some(slots::wait_for_cluster(engine)),
+            Self::Error(_) | Self::Redirect(_) => None,
+        }
     }
 
     /// Returns the error reply. `Wait` becomes a TRYAGAIN error, for callers that cannot wait.
@@ -175,7 +181,7 @@ impl Denial {
         match self {
             Self::Error(text) => text.into_owned(),
             Self::Redirect(redirect) => redirect.text(),
-            Self::Wait => Redirect::Wait.text(),
+            Self::Wait(_) => Redirect::Wait.text(),
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 
 use futures_util::task::AtomicWaker;
 use holdfast_acl::Account;
+use holdfast_base_notify::Notifier;
 use holdfast_storage::keyspace::WatchFlag;
 use parking_lot::{Mutex, RwLock};
 
@@ -80,6 +81,8 @@ pub mod flag {
     pub const MAILBOX_INVALID: u32 = 1 << 23;
     /// The client has run BACKUP ACCESS, so it may use the keys while a restore is incomplete.
     pub const RESTORE_ACCESS: u32 = 1 << 29;
+    /// The client's command cannot run yet, so the client is not idle. See [`crate::wait`].
+    pub const WAITING: u32 = 1 << 24;
     /// `r`: the client has sent READONLY, so it may read from a cluster replica.
     pub const READONLY: u32 = 1 << 18;
     /// `O`: in MONITOR mode.
@@ -209,6 +212,7 @@ pub struct Client {
     /// True if the mailbox has a message that may tell the client the result of a write.
     mail_tells_of_writes: AtomicBool,
     end: AtomicU32,
+    ended: Notifier,
 }
 
 const END_KILL: u32 = 1;
@@ -258,6 +262,7 @@ impl Client {
             mail_limit: AtomicUsize::new(usize::MAX),
             mail_tells_of_writes: AtomicBool::new(false),
             end: AtomicU32::new(0),
+            ended: Notifier::default(),
         }
     }
 
@@ -481,6 +486,12 @@ impl Client {
     fn end(&self, why: u32) {
         self.end.fetch_or(why, Ordering::Release);
         self.waker.wake();
+        self.ended.notify();
+    }
+
+    /// Waits until the connection has been asked to close.
+    pub async fn killed(&self) {
+        self.ended.until(|| self.is_killed().then_some(())).await;
     }
 
     /// Returns `true` if the connection has been asked to close.

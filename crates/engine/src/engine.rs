@@ -55,6 +55,7 @@ use crate::scripting::Scripts;
 use crate::stats::{Counters, Stats};
 use crate::throttle::Throttle;
 use crate::tracking::Tracking;
+use crate::wait::{WaitReason, Waits};
 
 /// The version of Holdfast.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -83,6 +84,8 @@ pub struct Engine {
     pub tracking: Arc<Tracking>,
     /// The clients that wait for keys.
     pub blocking: Blocking,
+    /// The commands that cannot run yet.
+    pub waits: Waits,
     /// Log offsets acknowledged by replicas and the append-only file.
     pub acks: Arc<Acks>,
     /// The users.
@@ -160,13 +163,15 @@ impl Engine {
         let listeners = Listeners::default();
         let tracking = Arc::new(Tracking::new(listeners.key_interest()));
         listeners.add_for_keys(&tracking);
+        let keyspace = Keyspace::new(databases, Keyspace::SHARDS);
+        let waits = Waits::new(&keyspace.slow_commands);
         let engine = Self {
-            keyspace: Keyspace::new(databases, Keyspace::SHARDS),
+            keyspace,
             log,
             clients: Clients::default(),
             client_memory: ClientMemory::default(),
             pubsub: PubSub::default(),
-            scripts: Scripts::new(rows.count()),
+            scripts: Scripts::new(rows.count(), waits.clone()),
             tracking,
             blocking: Blocking::default(),
             acks: Arc::default(),
@@ -180,7 +185,8 @@ impl Engine {
             definitions: SavedDefinitions::default(),
             shutdown_since: Mutex::default(),
             reclaim,
-            throttle: Arc::default(),
+            throttle: Arc::new(Throttle::new(waits.notifier(WaitReason::Throttle))),
+            waits,
             gate: Gate::new(rows.event_loops),
             rows,
             clock: Clock::default(),

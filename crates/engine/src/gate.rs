@@ -27,6 +27,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_util::task::AtomicWaker;
+use holdfast_base_notify::Notifier;
 use parking_lot::Mutex;
 
 use crate::client::{Client, flag};
@@ -98,6 +99,8 @@ pub struct Gate {
     /// The waiting clients, in one list per worker thread. This way each thread is woken only once, and then wakes its
     /// own clients without system calls.
     lanes: Vec<Lane>,
+    /// The tasks in [`Gate::wait_for_reads`].
+    readers: Notifier,
 }
 
 #[derive(Debug, Default)]
@@ -128,6 +131,7 @@ impl Gate {
             stuck: AtomicU8::new(0),
             has_strict_reads: AtomicBool::new(false),
             lanes: (0..lanes).map(|_| Lane::default()).collect(),
+            readers: Notifier::default(),
         }
     }
 
@@ -160,11 +164,14 @@ impl Gate {
         self.least(self.state.load(Ordering::Acquire))
     }
 
-    /// Returns the log offset up to which writes may be revealed in a response to another node. Returns `None` if this
+    /// Waits until the writes up to `offset` may be revealed in a response to another node. Returns `false` if this
     /// node's role has changed since the caller got `era` from [`Gate::era`].
-    pub fn open_for_reads(&self, era: u64) -> Option<u64> {
-        let state = self.state.load(Ordering::Acquire);
-        (state >> ERA_SHIFT == era).then(|| self.open_now(state, true).read)
+    pub async fn wait_for_reads(&self, offset: u64, era: u64) -> bool {
+        let outcome = || match self.state.load(Ordering::Acquire) {
+            state if state >> ERA_SHIFT != era => Some(false),
+            state => (offset <= self.open_now(state, true).read).then_some(true),
+        };
+        self.readers.until(outcome).await
     }
 
     /// Returns the highest log offset that all the given sources have confirmed. `sources` has one bit per
@@ -289,6 +296,7 @@ impl Gate {
 
     /// Wakes all waiting clients. Each rechecks the gate and registers again if it still has to wait.
     fn wake_all(&self) {
+        self.readers.notify();
         for client in self.take(|_, _| true) {
             client.released_in.store(u32::MAX, Ordering::Relaxed);
             client.waker.wake();
@@ -424,6 +432,7 @@ impl Gate {
     }
 
     fn wake(&self) {
+        self.readers.notify();
         for lane in &self.lanes {
             if !lane.waiting.lock().is_empty() {
                 lane.waker.wake();

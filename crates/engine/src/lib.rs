@@ -4,6 +4,7 @@
 //! |---|---|
 //! | decoding, the MULTI queue | [`session`] |
 //! | the checks that may refuse or delay it | [`admission`] |
+//! | waiting until it may run | [`wait`] |
 //! | handler, replication log, listeners | [`execute`], [`changes`] |
 //! | waiting for keys | [`blocking`] |
 //! | holding the reply until the write is durable | [`gate`] |
@@ -43,6 +44,7 @@ pub mod session;
 pub mod stats;
 pub mod throttle;
 pub mod tracking;
+pub mod wait;
 pub mod worker;
 
 pub use engine::{

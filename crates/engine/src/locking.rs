@@ -14,17 +14,22 @@ use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, ShardSe
 use smallvec::SmallVec;
 
 use crate::registry::{CommandEntry, KeyPlan, locks_all_shards};
+use crate::wait::{Wait, WaitReason};
 
 /// Maximum number of attempts to lock individual keys. If all attempts fail, the command waits to lock the whole shards
 /// instead.
 const MAX_KEY_LOCK_ATTEMPTS: usize = 16;
+
+/// The time after which a command checks again whether a slow command has its keys, in ms. It applies only if a third
+/// command had locked the shard's other keys, because unlocking them wakes nothing.
+const REMAINDER_RETRY_MS: u64 = 1;
 
 /// The reason why a command did not get its locks.
 pub(crate) enum LockFailure {
     /// A script is over its time limit.
     BusyScript,
     /// A slow command is using one of the keys. The client should retry later, without blocking its thread.
-    KeyInUse,
+    KeyInUse(Wait),
 }
 
 /// Identifies a running slow command as (shard, sequence number). `Keyspace::narrowing` returns the sequence number.
@@ -128,9 +133,13 @@ pub(crate) fn lock<'k>(
         for _ in 0..MAX_KEY_LOCK_ATTEMPTS {
             if let Some((shard, number)) = *awaited
                 && keyspace.narrowing(shard) == Some(number)
-                && keyspace.is_reserved(shard, &keys)
             {
-                return Err(LockFailure::KeyInUse);
+                let reason = WaitReason::SlowCommand;
+                match keyspace.is_reserved(shard, &keys) {
+                    Some(true) => return Err(LockFailure::KeyInUse(reason.until_woken())),
+                    None => return Err(LockFailure::KeyInUse(reason.at_most(REMAINDER_RETRY_MS))),
+                    Some(false) => {}
+                }
             }
             match keyspace.try_lock_keys(shards, &keys) {
                 Ok(locked) => return Ok(locked),
@@ -141,7 +150,7 @@ pub(crate) fn lock<'k>(
     } else if entry.keys == KeyPlan::ShardByShard && must_defer_scan(keyspace, awaited) {
         return Err(match busy.load(Ordering::Acquire) {
             true => LockFailure::BusyScript,
-            false => LockFailure::KeyInUse,
+            false => LockFailure::KeyInUse(WaitReason::SlowCommand.until_woken()),
         });
     }
     keyspace.lock_unless(&set, busy).ok_or(LockFailure::BusyScript)

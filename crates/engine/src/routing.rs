@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use holdfast_config::Config;
@@ -49,11 +50,17 @@ pub struct SlotRouting {
     hidden_as_of: Mutex<Weak<View>>,
     sealed: AtomicBool,
     outbox: Weak<dyn MessageOutbox>,
+    /// The queue of [`crate::wait::WaitReason::Cluster`].
+    waiting: Arc<Notifier>,
 }
 
 impl SlotRouting {
-    /// Creates the state of a node that serves no slot yet.
-    pub fn new(plane: Box<dyn ControlPlane>, outbox: Weak<dyn MessageOutbox>) -> Self {
+    /// Creates the state of a node that serves no slot yet. `waiting` is notified whenever the state changes.
+    pub fn new(
+        plane: Box<dyn ControlPlane>,
+        outbox: Weak<dyn MessageOutbox>,
+        waiting: &Arc<Notifier>,
+    ) -> Self {
         Self {
             outbox,
             plane,
@@ -61,7 +68,8 @@ impl SlotRouting {
             has_dead_owner: AtomicBool::new(false),
             down_since_ms: AtomicI64::new(0),
             has_deferred_waiters: AtomicBool::new(false),
-            slot_pause: Arc::default(),
+            slot_pause: Arc::new(SlotPause::new(waiting)),
+            waiting: Arc::clone(waiting),
             incoming_slots: RwLock::default(),
             has_incoming_slots: AtomicBool::new(false),
             hidden_as_of: Mutex::default(),
@@ -138,6 +146,16 @@ impl SlotRouting {
         now - since < self.failover_time(config).as_millis() as i64
     }
 
+    /// Returns the shortest time until commands fail instead of waiting for the lease, in ms.
+    pub(crate) fn time_until_down_ms(&self, config: &Config) -> u64 {
+        let failover_ms = self.failover_time(config).as_millis() as u64;
+        let down_ms = match self.down_since_ms.load(Ordering::Relaxed) {
+            0 => 0,
+            since => holdfast_cluster_state::monotonic_ms().saturating_sub(since.unsigned_abs()),
+        };
+        failover_ms.checked_sub(down_ms).unwrap_or(failover_ms)
+    }
+
     /// Returns the failover time in use. It is above the configured one while the network or the nodes are slow.
     #[cold]
     pub fn failover_time(&self, config: &Config) -> Duration {
@@ -148,6 +166,7 @@ impl SlotRouting {
     pub fn note_coverage(&self, view: &View) {
         let covered = view.state.assigned() == usize::from(SLOTS);
         self.covered.store(covered, Ordering::Relaxed);
+        self.waiting.notify();
     }
 
     /// Returns the slots migrating to this node or its primary, or `None` if there are none.
@@ -172,6 +191,7 @@ impl SlotRouting {
     /// Stops or resumes writes for the last step of a manual failover.
     pub fn set_sealed(&self, on: bool) {
         self.sealed.store(on, Ordering::Release);
+        self.waiting.notify();
     }
 
     /// Records the slots that are migrating to this node.
@@ -179,6 +199,7 @@ impl SlotRouting {
         self.has_incoming_slots
             .store(!slots.is_empty(), Ordering::Release);
         *self.incoming_slots.write() = Arc::new(slots);
+        self.waiting.notify();
     }
 
     /// Hides the slots that are migrating to this node group in the current view, and shows all others.
@@ -194,7 +215,9 @@ impl SlotRouting {
 
     /// Records whether any primary that owns slots has been down for `cluster-node-timeout`.
     pub fn set_dead_owner(&self, on: bool) {
-        self.has_dead_owner.store(on, Ordering::Relaxed);
+        if self.has_dead_owner.swap(on, Ordering::Relaxed) != on {
+            self.waiting.notify();
+        }
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use holdfast_scripting::CjsonSettings;
 
 use crate::memory::MemoryPool;
+use crate::wait::Waits;
 use busy::Busy;
 use cache::ScriptCache;
 use libraries::Libraries;
@@ -49,11 +50,11 @@ pub struct Scripts {
 
 impl Scripts {
     /// Creates the state. `rows` is the number of threads.
-    pub fn new(rows: usize) -> Self {
+    pub fn new(rows: usize, waits: Waits) -> Self {
         Self {
             cache: ScriptCache::default(),
             libraries: Libraries::default(),
-            busy: Busy::new(rows),
+            busy: Busy::new(rows, waits),
             cjson: Arc::default(),
             memory: MemoryPool::default(),
         }

@@ -4,6 +4,7 @@
 
 mod batch;
 mod channels;
+mod delay;
 mod dispatch;
 mod login;
 mod multi;
@@ -20,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use holdfast_acl::Login;
 use holdfast_replication_log::Introduction;
-use holdfast_resp::{CommandDecoder, Frame, OwnedFrame, Proto};
+use holdfast_resp::{CommandDecoder, Frame, Proto};
 use holdfast_storage::keyspace::{HashedKey, WatchFlag};
 
 use crate::Engine;
@@ -28,6 +29,7 @@ use crate::blocking::Waiter;
 use crate::client::{Client, flag};
 use crate::registry::CommandEntry;
 use crate::routing::import::Importing;
+use crate::wait::Wait;
 use crate::worker::Worker;
 
 /// The connection's next step.
@@ -38,9 +40,10 @@ pub enum Flow {
     /// Send pending output and close.
     Close,
     /// Wait until one of the keys of a blocking command, such as BLPOP, is ready.
-    Blocked(Wait),
-    /// Wait until the pause ends, then run this command.
-    Paused(OwnedFrame),
+    Blocked(BlockedCommand),
+    /// The command has had no effect and no reply. Call [`Session::retry`] when [`Session::poll_retry`] returns `true`
+    /// or the timeout has passed.
+    Wait(Wait),
     /// Turn this connection into a replication link, because the client is a replica.
     Replica(Box<dyn std::any::Any + Send>),
 }
@@ -60,7 +63,7 @@ impl Flow {
 
 /// The state of a client that is waiting in a blocking command, such as BLPOP.
 #[derive(Debug)]
-pub struct Wait {
+pub struct BlockedCommand {
     /// The client's entry in the wait queues.
     pub waiter: Arc<Waiter>,
     /// The timeout in ms, if any.
@@ -91,18 +94,6 @@ pub struct Watching {
     pub keys: BTreeMap<(u32, Box<[u8]>), i64>,
     /// Set when a watched key changes.
     pub dirty: Option<WatchFlag>,
-}
-
-/// Tracks whether a client is waiting for a slot that is migrating to this node. The state is reset whenever the client
-/// sends more data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arrival {
-    /// No command has waited for a migrating slot.
-    NotAwaited,
-    /// A command has been waiting for the slot since this monotonic time, in ms.
-    AwaitedSince(i64),
-    /// A command timed out while waiting for the slot.
-    TimedOut,
 }
 
 /// A command with the data that is looked up before it runs.
@@ -157,24 +148,16 @@ pub struct Session {
     pub shard_channels: BTreeSet<Box<[u8]>>,
     /// True if the client is in MONITOR mode.
     pub is_monitor: bool,
-    /// Monotonic time when the client was last released from a pause or throttle, in ms.
-    pub released_at_ms: i64,
-    /// True if this client's next command is delayed because clients are paused or writes are throttled. False for
-    /// other delays, in which case the command is retried after a short time.
-    pub is_held: bool,
-    /// True if this client's next command cannot run until more keys are evicted. The command is retried without a
-    /// delay, because the retries themselves evict the keys.
-    pub waits_for_eviction: bool,
+    /// The command that cannot run yet, if any.
+    delayed: Option<Box<delay::DelayedCommand>>,
+    /// Monotonic time when a wait last reached its timeout, in ms. The client is then briefly exempt from throttling.
+    pub(crate) released_at_ms: i64,
     /// `Some` if messages from the mailbox were copied to the reply buffer before a command ran. `Some(true)` means
     /// that the client could learn the result of a write from those messages.
     pub early_mail: Option<bool>,
-    /// The slow command that this client is waiting for, if any. That command belongs to another client and has locked
-    /// a key that this client needs.
-    awaited_command: Option<crate::locking::SlowCommandId>,
-    /// When the server command that is being retried was first attempted. See [`ServerRequest::retry`].
-    retries_since: Option<std::time::Instant>,
-    /// Whether commands have waited for a slot that is migrating to this node. Reset on each socket read.
-    pub arrival: Arrival,
+    /// Monotonic time until which commands wait for a slot that is migrating to this node, in ms. Set by the first such
+    /// command, and reset on each socket read.
+    pub arrival_deadline_ms: Option<i64>,
     /// Details that a replica announced before requesting a sync.
     pub introduction: Option<Box<Introduction>>,
     /// True if the client has sent ASKING, which applies to its next command.
@@ -213,12 +196,9 @@ impl Session {
             shard_channels: BTreeSet::new(),
             is_monitor: false,
             released_at_ms: i64::MIN / 2,
-            is_held: false,
-            waits_for_eviction: false,
+            delayed: None,
             early_mail: None,
-            awaited_command: None,
-            retries_since: None,
-            arrival: Arrival::NotAwaited,
+            arrival_deadline_ms: None,
             introduction: None,
             is_replica: false,
             runner: commands.upgrade().map(|commands| commands.runner()),

@@ -3,11 +3,13 @@
 //!
 //! Must not know: why a component is lagging, or how much lag is too much.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use holdfast_base_notify::Notifier;
 use holdfast_storage::snapshot::Pressure;
 
-use crate::client::Clients;
+use crate::wait::{Wait, WaitReason};
 
 /// The reason for throttling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,16 +26,17 @@ pub enum Cause {
 }
 
 const CAUSES: usize = 4;
-/// How often a throttled connection checks whether it may continue, in ms. The fast interval is used when the cause is
-/// a snapshot, because that throttling is brief and ends without waking the connection.
-const FAST_POLL_INTERVAL_MS: u64 = 1;
-const SLOW_POLL_INTERVAL_MS: u64 = 50;
+/// The time for which brief throttling delays a writer, in ms.
+const BRIEF_DELAY_MS: u64 = 1;
+/// How often a replica's stream checks whether the disk or a full sync still stops it, in ms.
+const STREAM_POLL_INTERVAL_MS: u64 = 50;
 
 /// The active causes of write throttling, and how often each has occurred.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Throttle {
     on: AtomicU8,
     times: [AtomicU64; CAUSES],
+    writers: Arc<Notifier>,
 }
 
 const fn bit(cause: Cause) -> u8 {
@@ -41,6 +44,15 @@ const fn bit(cause: Cause) -> u8 {
 }
 
 impl Throttle {
+    /// Creates a throttle that is off. It notifies `writers` whenever a cause ends.
+    pub fn new(writers: &Arc<Notifier>) -> Self {
+        Self {
+            on: AtomicU8::new(0),
+            times: Default::default(),
+            writers: Arc::clone(writers),
+        }
+    }
+
     /// Returns `true` if writers are throttled.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -54,29 +66,29 @@ impl Throttle {
         self.on.load(Ordering::Relaxed) & !bit(Cause::Snapshot) != 0
     }
 
-    /// Returns the polling interval of a throttled connection, in ms.
-    pub fn tick_ms(&self) -> u64 {
-        let snapshot = bit(Cause::Snapshot) | bit(Cause::SnapshotFull);
-        if self.on.load(Ordering::Relaxed) & !snapshot == 0 {
-            FAST_POLL_INTERVAL_MS
-        } else {
-            SLOW_POLL_INTERVAL_MS
+    /// Returns how a writer must wait, or `None` if it may run. A writer that `has_waited` is not delayed briefly again.
+    pub(crate) fn wait(&self, has_waited: bool) -> Option<Wait> {
+        match self.on.load(Ordering::Relaxed) {
+            0 => None,
+            on if on != bit(Cause::Snapshot) => Some(WaitReason::Throttle.until_woken()),
+            _ => (!has_waited).then(|| WaitReason::Throttle.at_most(BRIEF_DELAY_MS)),
         }
     }
 
-    /// Turns write throttling on or off, depending on how full the snapshot buffer is. This does not wake the throttled
-    /// clients, because they poll for the change.
-    pub fn set_snapshot(&self, pressure: Pressure) {
-        for (cause, on) in [
-            (Cause::Snapshot, pressure >= Pressure::Some),
-            (Cause::SnapshotFull, pressure == Pressure::Full),
-        ] {
-            if !on {
-                self.on.fetch_and(!bit(cause), Ordering::Relaxed);
-            } else if self.on.fetch_or(bit(cause), Ordering::Relaxed) & bit(cause) == 0 {
-                self.times[cause as usize].fetch_add(1, Ordering::Relaxed);
-            }
+    /// Returns the time for which a throttled replica stops applying its primary's stream, in ms.
+    pub fn tick_ms(&self) -> u64 {
+        let snapshot = bit(Cause::Snapshot) | bit(Cause::SnapshotFull);
+        if self.on.load(Ordering::Relaxed) & !snapshot == 0 {
+            BRIEF_DELAY_MS
+        } else {
+            STREAM_POLL_INTERVAL_MS
         }
+    }
+
+    /// Turns write throttling on or off, depending on how full the snapshot buffer is.
+    pub fn set_snapshot(&self, pressure: Pressure) {
+        self.set(Cause::Snapshot, pressure >= Pressure::Some);
+        self.set(Cause::SnapshotFull, pressure == Pressure::Full);
     }
 
     /// Returns the number of times this cause has triggered throttling.
@@ -85,18 +97,15 @@ impl Throttle {
     }
 
     /// Turns throttling on or off for a cause. Idempotent.
-    pub fn set(&self, clients: &Clients, cause: Cause, on: bool) {
+    pub fn set(&self, cause: Cause, on: bool) {
         let bit = bit(cause);
         if on {
             if self.on.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
                 self.times[cause as usize].fetch_add(1, Ordering::Relaxed);
             }
-        } else if self.on.load(Ordering::Relaxed) & bit != 0
-            && self.on.fetch_and(!bit, Ordering::Relaxed) == bit
-        {
-            for client in clients.all() {
-                client.waker.wake();
-            }
+        } else if self.on.load(Ordering::Relaxed) & bit != 0 {
+            self.on.fetch_and(!bit, Ordering::Relaxed);
+            self.writers.notify();
         }
     }
 }

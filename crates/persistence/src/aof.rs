@@ -585,11 +585,10 @@ impl Aof {
         let behind = self.behind(persistence);
         let on = behind > MAX_UNSYNCED_BYTES
             || (behind > MAX_UNSYNCED_BYTES / 2 && persistence.engine.throttle.is_on());
-        persistence.engine.throttle.set(
-            &persistence.engine.clients,
-            Cause::AppendOnlyFile,
-            on && self.state() != AofState::Off,
-        );
+        persistence
+            .engine
+            .throttle
+            .set(Cause::AppendOnlyFile, on && self.state() != AofState::Off);
     }
 
     // ---- the directory ----

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, memory};
 use holdfast_storage::keyspace::Locked;
@@ -171,6 +172,7 @@ fn step(
         if cursor.advance() && build.finish_shard() {
             let (name, seconds) = (&index.definition.name, build.began.elapsed().as_secs_f64());
             tracing::info!("Search index {name} is built: {seconds:.3} seconds");
+            engine.waits.wake(WaitReason::Index);
         }
         JobProgress::Running
     })

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use holdfast_commands::args::Args;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
 
@@ -84,7 +85,7 @@ impl SearchService {
             .keeper
             .cluster()
             .is_some_and(|cluster| cluster.may_lack_definitions())
-            && let Some(flow) = request.retry(args, Some(CATCH_UP_TIMEOUT))
+            && let Some(flow) = request.wait(WaitReason::Cluster, Some(CATCH_UP_TIMEOUT))
         {
             return Ok(flow);
         }

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::definitions::{DefinitionKeeper, DefinitionLoad};
+use holdfast_engine::wait::WaitReason;
 use holdfast_storage::effects::DatabaseChange;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use smallvec::SmallVec;
@@ -130,6 +131,7 @@ impl CatalogUpdate<'_> {
             *reference.0.write() = Arc::clone(&new);
         }
         *self.keeper.current.write() = Arc::clone(&new);
+        engine.waits.wake(WaitReason::Index);
         for index in new.indexes() {
             let previous = old.index_named(index.definition.name.as_bytes());
             if previous.is_none_or(|previous| !Arc::ptr_eq(&previous.build, &index.build)) {

@@ -10,6 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
 use holdfast_engine::memory::MemoryPool;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest};
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, acl, execute};
 use holdfast_resp::OwnedFrame;
@@ -101,7 +102,6 @@ impl SearchService {
     pub fn wait_for_rebuild(
         &self,
         request: &mut ServerRequest<'_, '_>,
-        args: Args<'_>,
         index: &LiveIndex,
         timeout: Option<Duration>,
     ) -> Result<Option<Flow>, ServerError> {
@@ -110,7 +110,7 @@ impl SearchService {
         }
         match index.check_complete() {
             Ok(()) => Ok(None),
-            Err(error) => request.retry(args, timeout).map(Some).ok_or(error),
+            Err(error) => request.wait(WaitReason::Index, timeout).map(Some).ok_or(error),
         }
     }
 

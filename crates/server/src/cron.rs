@@ -323,6 +323,7 @@ fn clients(_: &mut Cron, w: &mut Worker) {
         output += client.output.load(Ordering::Relaxed);
         let idle = w.steady_ms - client.last_active_ms.load(Ordering::Relaxed);
         let waits = client.has_flag(flag::BLOCKED)
+            || client.has_flag(flag::WAITING)
             || client.has_flag(flag::MONITOR)
             || client.class() != ClientClass::Normal;
         if timeout_ms > 0 && idle > timeout_ms && !waits {

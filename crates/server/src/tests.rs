@@ -18,6 +18,7 @@ mod redact;
 mod roles;
 mod scripting;
 mod tracking;
+mod waiting;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -305,7 +306,7 @@ fn throttle_delays_writers_but_not_readers() {
     let mut s = fixture.session();
     fixture.run(&mut s, "SET k v");
     let server = Arc::clone(&fixture.server);
-    let hold = |cause, on| server.engine.throttle.set(&server.engine.clients, cause, on);
+    let hold = |cause, on| server.engine.throttle.set(cause, on);
     hold(Cause::Snapshot, true);
     hold(Cause::AppendOnlyFile, true);
     hold(Cause::AppendOnlyFile, true);
@@ -637,7 +638,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
             Flow::Blocked(wait) => {
                 blocking::cancel(&fixture.server.engine, &wait.waiter);
             }
-            Flow::Close | Flow::Paused(_) | Flow::Replica(_) => {}
+            Flow::Close | Flow::Wait(_) | Flow::Replica(_) => {}
         }
         while fixture.garbage.try_recv().is_ok() {}
     }

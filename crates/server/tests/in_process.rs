@@ -11,11 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use holdfast_config::Invocation;
 use holdfast_engine::blocking::{self, Waiter};
-use holdfast_engine::client::{Client, flag};
+use holdfast_engine::client::Client;
 use holdfast_engine::reclaim;
 use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::worker::Worker;
-use holdfast_resp::OwnedFrame;
 use holdfast_server::{Server, parse_command_line, run_periodic_jobs};
 use holdfast_tests::reply::{DecodeError, Reply, encode_command};
 use holdfast_tests::transcript::{Endpoint, Received, Transcript, run};
@@ -50,7 +49,7 @@ enum Waiting {
         waiter: Arc<Waiter>,
         until: Option<Instant>,
     },
-    Pause(OwnedFrame),
+    Retry,
 }
 
 impl InProcess {
@@ -139,12 +138,7 @@ impl Link {
                     until,
                 };
             }
-            Flow::Paused(frame) => {
-                self.session
-                    .client
-                    .set_flag(flag::BLOCKED, self.session.engine.is_paused());
-                self.waiting = Waiting::Pause(frame);
-            }
+            Flow::Wait(_) => self.waiting = Waiting::Retry,
         }
         if matches!(self.waiting, Waiting::Nothing) {
             self.session.client.take_mail(&mut self.out);
@@ -164,18 +158,10 @@ impl Link {
                     return;
                 }
             }
-            Waiting::Pause(frame) if server.engine.is_paused() => {
-                self.waiting = Waiting::Pause(frame);
-                return;
-            }
-            Waiting::Pause(frame) => {
-                self.session.client.set_flag(flag::BLOCKED, false);
-                if let Some(frame) = frame.frame() {
-                    worker.begin_batch();
-                    worker.reply.set_proto(self.session.proto);
-                    let flow = self.session.execute(frame, worker);
-                    self.after(flow, worker);
-                }
+            Waiting::Retry => {
+                worker.begin_batch();
+                let flow = self.session.retry(worker, false);
+                self.after(flow, worker);
             }
         }
         self.session.client.take_mail(&mut self.out);

@@ -25,6 +25,7 @@ use std::sync::{Arc, Weak};
 pub use db_list::DbList;
 pub use hashed::{HashCache, HashedKey};
 pub use hidden::Hidden;
+use holdfast_base_notify::Notifier;
 use locks::Remainder;
 pub use locks::{Extender, Locked, ShardSet};
 use parking_lot::Mutex;
@@ -69,6 +70,8 @@ pub struct Keyspace {
     contended: AtomicU64,
     /// Number of threads that have been waiting for a shard lock for more than a millisecond.
     stalled_threads: AtomicU64,
+    /// Notified when a narrowed lock ends, and when [`Keyspace::is_congested`] becomes false.
+    pub slow_commands: Arc<Notifier>,
     /// Number of hashes with expiring fields, across all shards.
     timed_hashes: AtomicIsize,
     /// The slots that are being imported. Their keys are hidden from keyspace scans.
@@ -128,6 +131,7 @@ impl Keyspace {
             databases,
             contended: AtomicU64::new(0),
             stalled_threads: AtomicU64::new(0),
+            slow_commands: Arc::default(),
             timed_hashes: AtomicIsize::new(0),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),

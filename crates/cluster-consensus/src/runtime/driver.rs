@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_base_notify::Notifier;
 use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_cluster_state::election::Verdict;
 use holdfast_cluster_state::state::{
@@ -51,6 +52,7 @@ pub(super) struct PendingMeet {
 pub(super) struct Driver {
     pub engine: ConsensusEngine,
     pub observer: Box<dyn FnMut(&ConsensusEvent) + Send>,
+    pub changed: Arc<Notifier>,
     pub shared: Arc<DriverShared>,
     pub writer: std::sync::mpsc::Sender<Persist>,
     pub queue: mpsc::Receiver<DriverCommand>,
@@ -120,9 +122,13 @@ impl Driver {
                 },
             };
             let output = self.engine.step(monotonic_ms(), input);
+            let has_news =
+                output.view.is_some() || output.lease_until_ms.is_some() || !output.events.is_empty();
             self.perform(bus, output);
             let is_behind = self.engine.is_behind();
-            self.shared.is_behind.store(is_behind, Ordering::Relaxed);
+            if self.shared.is_behind.swap(is_behind, Ordering::Relaxed) != is_behind || has_news {
+                self.changed.notify();
+            }
             if let Some(answer) = self.resetting.take() {
                 let _ = answer.send(());
             }

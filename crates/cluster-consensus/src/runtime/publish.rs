@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_base_notify::Notifier;
 use holdfast_base_threads::{control, memory};
 use holdfast_cluster_state::state::{Node, View};
 use holdfast_cluster_state::{BusAddress, NodeId};
@@ -80,9 +81,14 @@ impl Publisher {
     }
 
     pub(super) fn is_congested(&self) -> bool {
-        self.queue.capacity() < MAX_WAITING - MAX_WAITING / THROTTLE_DIVISOR
-            || self.bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / THROTTLE_DIVISOR
+        is_congested(self.queue.capacity(), &self.bytes)
     }
+}
+
+/// Returns `true` if publishers should wait. `room` is the number of messages that the queue can still take.
+fn is_congested(room: usize, bytes: &AtomicUsize) -> bool {
+    room < MAX_WAITING - MAX_WAITING / THROTTLE_DIVISOR
+        || bytes.load(Ordering::Relaxed) > MAX_WAITING_BYTES / THROTTLE_DIVISOR
 }
 
 fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
@@ -94,7 +100,7 @@ fn publication(channel: &[u8], message: &[u8], sharded: bool) -> Publish {
 }
 
 /// Starts the sending task, which ends when the publisher is dropped.
-pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> Publisher {
+pub(super) fn start(security: Security, shared: Arc<DriverShared>, publishers: Arc<Notifier>) -> Publisher {
     let (queue, published) = mpsc::channel(MAX_WAITING);
     let bytes = Arc::new(AtomicUsize::new(0));
     let delivery = PublishDelivery {
@@ -102,6 +108,7 @@ pub(super) fn start(security: Security, shared: Arc<DriverShared>) -> Publisher 
         sender: BusSender::new(security, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
+        publishers,
     };
     control::spawn(delivery.run(published, Arc::clone(&bytes)));
     Publisher { queue, bytes, shared }
@@ -126,6 +133,7 @@ struct PublishDelivery {
     shared: Arc<DriverShared>,
     /// Peers for which a send timed out. A peer is removed from this set when it accepts a message again.
     slow: BTreeSet<BusAddress>,
+    publishers: Arc<Notifier>,
 }
 
 impl PublishDelivery {
@@ -134,6 +142,9 @@ impl PublishDelivery {
             let size = message.channel.len() + message.message.len();
             self.deliver(&message).await;
             waiting.fetch_sub(size, Ordering::Relaxed);
+            if !is_congested(published.capacity(), &waiting) {
+                self.publishers.notify();
+            }
         }
     }
 

@@ -19,6 +19,7 @@ use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
 use holdfast_engine::routing::OutgoingMessage;
+use holdfast_engine::wait::WaitReason;
 use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
@@ -389,6 +390,7 @@ impl Inner {
     /// Releases the client replies whose writes have reached all replicas in `awaited`. Also notifies clients that are
     /// waiting for acknowledgements.
     fn publish(&mut self, cluster: &Cluster) {
+        cluster.engine.waits.wake(WaitReason::Replication);
         if self.epoch == 0 {
             return;
         }
@@ -449,10 +451,14 @@ impl Inner {
     fn release_messages(&mut self, cluster: &Cluster) {
         let received = self.on_time().map(|awaited| awaited.received).min();
         let open_to = received.filter(|_| self.holds_replies).unwrap_or(u64::MAX);
+        let was_congested = self.messages.is_congested();
         while let Some(message) = self.messages.pop(open_to) {
             cluster
                 .plane()
                 .publish(&message.channel, &message.payload, message.is_sharded);
+        }
+        if was_congested && !self.messages.is_congested() {
+            cluster.engine.waits.wake(WaitReason::Bus);
         }
     }
 
@@ -464,5 +470,6 @@ impl Inner {
         };
         cluster.engine.gate.end_era();
         cluster.engine.gate.set_strict_reads(false);
+        cluster.engine.waits.wake(WaitReason::Bus);
     }
 }

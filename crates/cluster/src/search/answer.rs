@@ -3,21 +3,18 @@
 //! Must not know: the other answers.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
+use holdfast_base_notify::Subscription;
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::View;
+use holdfast_engine::wait::WaitReason;
 use holdfast_search::{NodeRefusal, NodeScope};
 use tokio_util::sync::CancellationToken;
 
 use super::messages::{self, NodeRequest, NodeResponse};
 use super::{SearchNode, coverage};
-
-/// Interval between checks whether the writes that a query may have seen have been replicated.
-const GATE_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// Interval between checks whether the index that a query needs has finished building.
-const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A response header and its body.
 pub(super) type NodeAnswer = (NodeResponse, Bytes);
@@ -64,7 +61,7 @@ impl SearchNode {
             NodeRequest::ReleaseMoves(_) => Err(retry("moved keys with MIGRATE during the query")),
         };
         answered.unwrap_or_else(|refusal| match refusal {
-            NodeRefusal::Building => (
+            NodeRefusal::Building(_) => (
                 NodeResponse::Retry("is building the index".to_owned()),
                 Bytes::new(),
             ),
@@ -81,9 +78,12 @@ impl SearchNode {
         holds_moves: bool,
         deadline: Instant,
     ) -> Result<NodeAnswer, NodeRefusal> {
+        let mut builds = Subscription::new(self.engine.waits.notifier(WaitReason::Index).as_ref());
+        let mut wait_until = deadline;
         loop {
+            let _timed_out = tokio::time::timeout_at(wait_until.into(), builds.changed()).await;
             match self.try_query(query.clone(), holds_moves, deadline).await {
-                Err(NodeRefusal::Building) => tokio::time::sleep(BUILD_POLL_INTERVAL).await,
+                Err(NodeRefusal::Building(until)) => wait_until = until,
                 result => return result,
             }
         }
@@ -144,11 +144,10 @@ impl SearchNode {
     async fn wait_for_replication(&self, era: u64) -> Result<(), NodeRefusal> {
         let gate = &self.engine.gate;
         let offset = gate.depends_on(self.engine.log.last_change_offset());
-        let demoted = || retry("changed its role during the query");
-        while gate.open_for_reads(era).ok_or_else(demoted)? < offset {
-            tokio::time::sleep(GATE_POLL_INTERVAL).await;
+        match gate.wait_for_reads(offset, era).await {
+            true => Ok(()),
+            false => Err(retry("changed its role during the query")),
         }
-        Ok(())
     }
 }
 

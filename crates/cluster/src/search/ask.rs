@@ -13,6 +13,7 @@ use holdfast_cluster_consensus::runtime::BusCallError;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::ServerError;
+use holdfast_engine::wait::WaitReason;
 use holdfast_search::QueryError;
 
 use super::SearchNode;
@@ -23,10 +24,6 @@ use super::messages::{self, NodeRequest, NodeResponse, SlotCoverage};
 /// The pause before the first retry. It doubles with each further retry.
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between checks whether a node that a query is waiting for has failed.
-const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between checks whether the client of a query was killed.
-const KILL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for a query that has no timeout of its own.
 const LONGEST_QUERY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time limit for telling the nodes to allow MIGRATE again after a failed attempt.
@@ -81,8 +78,9 @@ impl SearchNode {
         client: Option<Arc<Client>>,
     ) -> Result<Vec<Bytes>, ServerError> {
         let killed = async {
-            while !client.as_ref().is_some_and(|client| client.is_killed()) {
-                tokio::time::sleep(KILL_POLL_INTERVAL).await;
+            match &client {
+                Some(client) => client.killed().await,
+                None => std::future::pending().await,
             }
         };
         tokio::select! {
@@ -242,12 +240,8 @@ impl SearchNode {
     /// Waits until any node in `holders` is marked as failed. Without this check, a query would keep waiting for a
     /// frozen node even after a replica had taken over.
     async fn until_a_node_fails(&self, holders: &KeyHolders) -> AttemptError {
-        loop {
-            tokio::time::sleep(FAILOVER_POLL_INTERVAL).await;
-            if let Some(error) = self.failed_node(holders) {
-                return error;
-            }
-        }
+        let changes = self.engine.waits.notifier(WaitReason::Cluster);
+        changes.until(|| self.failed_node(holders)).await
     }
 
     fn failed_node(&self, holders: &KeyHolders) -> Option<AttemptError> {

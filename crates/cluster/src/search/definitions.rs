@@ -15,6 +15,7 @@ use holdfast_cluster_state::ClusterId;
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Rejected, View};
 use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::session::ServerError;
+use holdfast_engine::wait::WaitReason;
 use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -67,6 +68,7 @@ impl SearchNode {
                 .install(committed_entries(state), BuildReason::Created);
         }
         self.installed.version.send_replace(state.definitions_index);
+        self.engine.waits.wake(WaitReason::Cluster);
     }
 
     /// Proposes the definitions from this node's files, if the cluster has never had any. Called once a second.

@@ -18,6 +18,7 @@ use crate::registry::{CommandEntry, KeyPlan};
 use crate::routing::route::Redirect;
 use crate::routing::waiters;
 use crate::session::Session;
+use crate::wait::WaitReason;
 use crate::worker::{Source, Worker};
 use crate::{READONLY, STALE, observe};
 
@@ -176,7 +177,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
             .is_some_and(|outbox| outbox.is_full())
     };
     if w.router.is_some() && session.multi.is_none() && entry.is(Flags::PUBLISHES) && is_full() {
-        return Err(Denial::Wait);
+        return Err(Denial::Wait(WaitReason::Bus.until_woken()));
     }
     Ok(())
 }
@@ -184,7 +185,7 @@ pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) 
 /// Evicts keys if memory usage exceeds `maxmemory`. A command that needs memory is refused if eviction fails. It is
 /// postponed if eviction is working but cannot keep up (see `Engine::eviction_keeps_up`).
 #[inline(always)]
-pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
+pub(super) fn memory(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     if w.settings.maxmemory == 0 {
         Ok(())
     } else {
@@ -193,7 +194,7 @@ pub(super) fn memory(session: &mut Session, w: &mut Worker, entry: &CommandEntry
 }
 
 #[inline(never)]
-fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
+fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
     let needs_memory = || match &session.multi {
         Some(multi) if entry.is(Flags::RUNS_QUEUE) => multi.queue.iter().any(|(e, _)| e.is(Flags::DENYOOM)),
         Some(_) => !entry.is(Flags::NOT_QUEUED),
@@ -211,10 +212,7 @@ fn evict(session: &mut Session, w: &mut Worker, entry: &CommandEntry) -> Checked
             if session.engine.eviction_keeps_up(w.settings.maxmemory) || !can_wait || !needs_memory() {
                 return Ok(());
             }
-            session.waits_for_eviction = true;
-            // Remove this attempt from the statistics, because the command will be counted when it is retried.
-            w.counters.commands = w.counters.commands.saturating_sub(1);
-            Err(Denial::Wait)
+            Err(Denial::Wait(WaitReason::Eviction.until_woken()))
         }
     }
 }
@@ -321,14 +319,13 @@ pub(super) fn no_busy_script(session: &Session, entry: &CommandEntry) -> Checked
 
 /// Delays the command during CLIENT PAUSE, a failover, a shutdown, or while writers are throttled.
 #[inline(always)]
-pub(super) fn not_paused(session: &mut Session, w: &Worker, entry: &CommandEntry) -> Checked {
+pub(super) fn not_paused(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
     let has_waited = || w.steady_ms <= session.released_at_ms + THROTTLE_GRACE_MS;
     if session.engine.may_pause()
         && !session.is_replica
-        && session.engine.pauses(entry, session.multi.as_ref(), has_waited())
+        && let Some(wait) = session.engine.pauses(entry, session.multi.as_ref(), has_waited())
     {
-        session.is_held = true;
-        return Err(Denial::Wait);
+        return Err(Denial::Wait(wait));
     }
     Ok(())
 }
@@ -392,7 +389,7 @@ pub(super) fn waiter_slot(w: &Worker, waiter: &Waiter) -> Checked {
     };
     match waiters::elsewhere(routing, &w.engine.config, waiter) {
         Some(text) => Err(text.into()),
-        None if waiters::must_wait(routing, waiter) => Err(Denial::Wait),
+        None if waiters::must_wait(routing, waiter) => Err(Redirect::Wait.into()),
         None => Ok(()),
     }
 }

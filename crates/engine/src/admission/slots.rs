@@ -18,6 +18,7 @@ use crate::routing::import::Importing;
 use crate::routing::route::{ClientMode, Redirect, Routing};
 use crate::routing::router::Router;
 use crate::session::Session;
+use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
 
 /// The origin of the commands being routed.
@@ -95,6 +96,16 @@ pub fn missing_feature(w: &mut Worker, feature: Feature) -> Option<String> {
 pub fn is_behind(w: &Worker) -> bool {
     let cluster = w.engine.routing.get();
     cluster.is_some_and(|cluster| cluster.plane().is_behind())
+}
+
+/// Returns how a command waits after [`Redirect::Wait`]. The wait has a timeout, because a lease expires without an event.
+#[cold]
+pub fn wait_for_cluster(engine: &Engine) -> Wait {
+    let cluster = engine.routing.get();
+    Wait {
+        reason: WaitReason::Cluster,
+        timeout_ms: cluster.map(|cluster| cluster.time_until_down_ms(&engine.config)),
+    }
 }
 
 /// Keyspace access for routing decisions that depend on whether a key exists.

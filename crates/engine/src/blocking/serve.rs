@@ -139,7 +139,7 @@ fn serve(w: &mut Worker, key: &Key, waiter: &Arc<Waiter>, locked: &mut Locked<'_
         waiter.entry,
         &frame,
     ) {
-        if denial.is_wait() {
+        if denial.wait(&w.engine).is_some() {
             return ServeOutcome::StillBlocked(None);
         }
         let text = denial.into_text();

@@ -10,6 +10,7 @@ use holdfast_commands::spec::Flags;
 use super::Engine;
 use crate::registry::CommandEntry;
 use crate::session::Multi;
+use crate::wait::{Wait, WaitReason};
 
 /// The commands that CLIENT PAUSE applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl Engine {
     /// Ends the pause.
     pub fn unpause(&self) {
         self.pauses.until_ms.store(0, Ordering::Release);
-        self.wake_all();
+        self.waits.wake(WaitReason::Pause);
     }
 
     /// Starts or ends the write pause identified by `why`. CLIENT UNPAUSE has no effect on these pauses.
@@ -68,13 +69,7 @@ impl Engine {
             self.pauses.holds.fetch_or(why as u8, Ordering::AcqRel);
         } else {
             self.pauses.holds.fetch_and(!(why as u8), Ordering::AcqRel);
-            self.wake_all();
-        }
-    }
-
-    fn wake_all(&self) {
-        for client in self.clients.all() {
-            client.waker.wake();
+            self.waits.wake(WaitReason::Pause);
         }
     }
 
@@ -88,8 +83,15 @@ impl Engine {
     }
 
     fn is_paused_by_client(&self) -> bool {
-        let until = self.pauses.until_ms.load(Ordering::Acquire);
-        until > 0 && self.steady_ms() < until
+        self.client_pause_left_ms().is_some()
+    }
+
+    /// Returns the time until CLIENT PAUSE ends in ms, or `None` if there is no such pause.
+    fn client_pause_left_ms(&self) -> Option<u64> {
+        match self.pauses.until_ms.load(Ordering::Acquire) {
+            0 => None,
+            until => u64::try_from(until - self.steady_ms()).ok().filter(|ms| *ms > 0),
+        }
     }
 
     /// Returns `true` if a pause is active at the given monotonic time, in ms.
@@ -116,47 +118,32 @@ impl Engine {
         self.is_paused() || self.throttle.is_on()
     }
 
-    /// Returns the time until the pause ends in ms, or 0 if there is no pause.
-    pub fn pause_left_ms(&self) -> u64 {
-        /// Polling interval during an internal write pause, in ms. Clients are also woken when the pause ends.
-        const POLL_INTERVAL_MS: u64 = 100;
-        if self.has_write_pause() {
-            return POLL_INTERVAL_MS;
-        }
-        match self.pauses.until_ms.load(Ordering::Acquire) {
-            0 => 0,
-            until => (until - self.steady_ms()).max(0) as u64,
-        }
-    }
-
-    /// Returns `false` if [`Self::pauses`] would be `false` for every command. Does not read the clock.
+    /// Returns `false` if [`Self::pauses`] would be `None` for every command. Does not read the clock.
     #[inline(always)]
     pub(crate) fn may_pause(&self) -> bool {
         self.has_write_pause() || self.pauses.until_ms.load(Ordering::Acquire) != 0 || self.throttle.is_on()
     }
 
-    /// Returns `true` if the command must wait, either because of a pause or because writes are throttled.
+    /// Returns how the command must wait, either because of a pause or because writes are throttled.
     ///
     /// Pass `true` for `waited` if the client has just finished waiting. The client is then not throttled again, unless
     /// the throttle has stopped writes completely.
     #[cold]
-    pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> bool {
-        let paused = self.has_write_pause()
-            || (self.pauses.until_ms.load(Ordering::Acquire) != 0 && self.is_paused_by_client());
-        if !paused && (!self.throttle.is_on() || (waited && !self.throttle.stops())) {
-            return false;
-        }
-        self.must_wait(paused, entry, multi)
-    }
-
-    #[cold]
-    fn must_wait(&self, paused: bool, entry: &CommandEntry, multi: Option<&Multi>) -> bool {
+    pub fn pauses(&self, entry: &CommandEntry, multi: Option<&Multi>, waited: bool) -> Option<Wait> {
         let writes = |e: &CommandEntry| e.spec.flags.any(Flags::WRITE.or(Flags::MAY_REPLICATE));
-        if self.pauses.is_for_all.load(Ordering::Relaxed) && self.is_paused_by_client() {
-            return !entry.is(Flags::ALLOW_PAUSED);
+        let runs_writes =
+            || entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e)));
+        let timeout_ms = self.client_pause_left_ms();
+        if timeout_ms.is_none() && !self.has_write_pause() {
+            // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.
+            let wait = self.throttle.wait(waited);
+            return wait.filter(|_| (writes(entry) && multi.is_none()) || runs_writes());
         }
-        // Throttling does not delay a write that is only being queued in MULTI, because no data changes until EXEC.
-        (writes(entry) && (paused || multi.is_none()))
-            || (entry.is(Flags::RUNS_QUEUE) && multi.is_some_and(|m| m.queue.iter().any(|(e, _)| writes(e))))
+        let is_paused = match timeout_ms.is_some() && self.pauses.is_for_all.load(Ordering::Relaxed) {
+            true => !entry.is(Flags::ALLOW_PAUSED),
+            false => writes(entry) || runs_writes(),
+        };
+        let reason = WaitReason::Pause;
+        is_paused.then_some(Wait { reason, timeout_ms })
     }
 }

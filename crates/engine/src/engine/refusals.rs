@@ -93,6 +93,7 @@ impl Engine {
         } else {
             self.refusals.bits.fetch_and(!bit, Ordering::Relaxed);
         }
+        self.waits.wake_all();
     }
 
     /// Returns `true` while the data is being loaded.
@@ -102,13 +103,9 @@ impl Engine {
 
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
-        if on {
-            self.refusals.bits.fetch_or(refuse::LOADING, Ordering::Relaxed);
-        } else {
-            self.refusals.bits.fetch_and(!refuse::LOADING, Ordering::Relaxed);
-            if let Some(owner) = self.role.owner() {
-                owner.load_finished();
-            }
+        self.set_refusal(refuse::LOADING, on);
+        if !on && let Some(owner) = self.role.owner() {
+            owner.load_finished();
         }
     }
 

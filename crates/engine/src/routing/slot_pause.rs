@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::SlotSet;
 use holdfast_commands::spec::Flags;
 use holdfast_storage::keyspace::Keyspace;
@@ -18,11 +19,12 @@ use parking_lot::RwLock;
 use crate::registry::{CommandEntry, KeyPlan};
 
 /// The slots whose writes are paused for a handoff.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SlotPause {
     on: AtomicBool,
     /// The paused slots, with one set for each handoff in progress.
     slots: RwLock<Vec<SlotSet>>,
+    writers: Arc<Notifier>,
 }
 
 /// A guard that pauses writes to a set of slots until it is dropped.
@@ -33,6 +35,15 @@ pub struct SlotPauseGuard {
 }
 
 impl SlotPause {
+    /// Creates the state without paused slots. `writers` is notified whenever a pause ends.
+    pub fn new(writers: &Arc<Notifier>) -> Self {
+        Self {
+            on: AtomicBool::new(false),
+            slots: RwLock::default(),
+            writers: Arc::clone(writers),
+        }
+    }
+
     /// Returns `true` if a migration has paused writes to at least one slot. The caller must hold a shard lock to rely
     /// on the result.
     #[inline]
@@ -77,5 +88,7 @@ impl Drop for SlotPauseGuard {
             all.swap_remove(own);
         }
         self.slot_pause.on.store(!all.is_empty(), Ordering::Release);
+        drop(all);
+        self.slot_pause.writers.notify();
     }
 }

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::wait::Waits;
+
 /// Distinguishes EVAL scripts from functions. SCRIPT KILL stops only scripts, and FUNCTION KILL stops only functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptKind {
@@ -75,6 +77,7 @@ pub struct Busy {
     /// True if a SCRIPT KILL is waiting to take effect, because the slow script was not in `running` yet. When the Lua
     /// hook next adds a script to `running`, that script is killed.
     kill_pending: AtomicBool,
+    waits: Waits,
 }
 
 /// Error reply to other clients while a script is over its time limit.
@@ -86,7 +89,7 @@ pub const BUSY_FUNCTION: &str =
 
 impl Busy {
     /// Creates an empty registry of running scripts. `rows` is the number of threads.
-    pub fn new(rows: usize) -> Self {
+    pub fn new(rows: usize, waits: Waits) -> Self {
         Self {
             running: Mutex::default(),
             slow_scripts: AtomicUsize::new(0),
@@ -95,6 +98,7 @@ impl Busy {
             silent: AtomicUsize::new(0),
             silent_on: (0..rows).map(|_| AtomicU8::new(0)).collect(),
             kill_pending: AtomicBool::new(false),
+            waits,
         }
     }
 
@@ -179,6 +183,7 @@ impl Busy {
     fn add_slow(&self, kind: ScriptKind) {
         self.counter(kind).fetch_add(1, Ordering::Relaxed);
         self.flag.store(true, Ordering::Release);
+        self.waits.wake_all();
     }
 
     fn remove_slow(&self, kind: ScriptKind) {

@@ -194,8 +194,12 @@ pub fn run(
                 &job.command,
             ) {
                 Ok(()) => {}
-                Err(denial) if denial.is_wait() => return Ok(Flow::Paused(job.command.to_owned())),
-                Err(denial) => return Err(refused(denial)),
+                Err(denial) => {
+                    return denial
+                        .wait(&call.w.engine)
+                        .map(Flow::Wait)
+                        .ok_or_else(|| refused(denial));
+                }
             }
             slots::mark_admitted(call.w);
             // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen

@@ -5,10 +5,11 @@
 use holdfast_commands::spec::Flags;
 use holdfast_resp::Frame;
 
-use super::{Arrival, Flow, Interruption, Plan, Session};
+use super::{Flow, Interruption, Plan, Session};
 use crate::admission::{Denial, Moment, Requester, admit, slots};
 use crate::registry::{CommandEntry, LookupError, Registry};
 use crate::routing::route;
+use crate::wait::{Wait, WaitReason};
 use crate::worker::Worker;
 
 /// Maximum time that a command waits for this node to become the owner of its slot, in ms. After that, the reply is
@@ -32,7 +33,7 @@ impl Session {
         self.note_command(entry.id);
         let requester = Requester::Client(self, plan.keys);
         if let Err(denial) = admit(Moment::BeforeLock, requester, w, entry, plan.frame) {
-            return self.deny(entry, *plan.frame, denial, w).into_interruption();
+            return self.deny(entry, denial, w).into_interruption();
         }
         if self.multi.is_some() && !entry.is(Flags::NOT_QUEUED) {
             return self.enqueue(entry, *plan.frame, w).into_interruption();
@@ -60,23 +61,16 @@ impl Session {
 
     /// Handles a command that failed the admission checks. Either replies to the client or makes the command wait.
     #[cold]
-    pub(super) fn deny(
-        &mut self,
-        entry: &CommandEntry,
-        frame: Frame<'_>,
-        denial: Denial,
-        w: &mut Worker,
-    ) -> Flow {
+    pub(super) fn deny(&mut self, entry: &CommandEntry, denial: Denial, w: &mut Worker) -> Flow {
         match denial {
             Denial::Error(text) => self.refuse(entry, w, &text),
-            Denial::Redirect(redirect) => self.redirect(entry, w, &redirect, frame),
-            Denial::Wait => Flow::Paused(frame.to_owned()),
+            Denial::Redirect(redirect) => self.redirect(entry, w, &redirect),
+            Denial::Wait(wait) => Flow::Wait(wait),
         }
     }
 
     /// Replies with an error. Inside MULTI, this makes EXEC abort.
     pub fn reject(&mut self, w: &mut Worker, text: impl AsRef<[u8]>) -> Flow {
-        self.retries_since = None;
         w.reply.error_bytes(text.as_ref());
         w.count_error(text.as_ref());
         if let Some(multi) = &mut self.multi {
@@ -98,23 +92,16 @@ impl Session {
 
     /// Redirects the client or makes it wait. Redirecting an EXEC discards the queued commands, because the whole
     /// transaction must run on the other node.
-    fn redirect(
-        &mut self,
-        entry: &CommandEntry,
-        w: &mut Worker,
-        redirect: &route::Redirect,
-        frame: Frame<'_>,
-    ) -> Flow {
-        let waits = match redirect {
-            route::Redirect::Wait => true,
-            route::Redirect::Moved(slot, _) => {
-                (slots::is_migrating_here(w, *slot) || slots::is_behind(w))
-                    && self.awaits_arrival(w.steady_ms)
+    fn redirect(&mut self, entry: &CommandEntry, w: &mut Worker, redirect: &route::Redirect) -> Flow {
+        let wait = match redirect {
+            route::Redirect::Wait => Some(slots::wait_for_cluster(&self.engine)),
+            route::Redirect::Moved(slot, _) if slots::is_migrating_here(w, *slot) || slots::is_behind(w) => {
+                self.wait_for_arrival(w.steady_ms)
             }
-            _ => false,
+            _ => None,
         };
-        if waits && !self.is_replica {
-            return Flow::Paused(frame.to_owned());
+        if let Some(wait) = wait.filter(|_| !self.is_replica) {
+            return Flow::Wait(wait);
         }
 
         w.engine.stats.command(w.id, entry.id).reject();
@@ -124,15 +111,13 @@ impl Session {
         self.reject(w, redirect.text())
     }
 
-    /// Returns `true` if a command should wait until its slot has migrated to this node. After one such wait times out,
-    /// later commands in the same pipeline are redirected without waiting.
-    fn awaits_arrival(&mut self, steady_ms: i64) -> bool {
-        self.arrival = match self.arrival {
-            Arrival::NotAwaited => Arrival::AwaitedSince(steady_ms),
-            Arrival::AwaitedSince(since) if steady_ms - since >= SLOT_ARRIVAL_TIMEOUT_MS => Arrival::TimedOut,
-            as_it_is => as_it_is,
-        };
-        matches!(self.arrival, Arrival::AwaitedSince(_))
+    /// Returns how a command should wait until its slot has migrated to this node. After one such wait times out, later
+    /// commands in the same pipeline are redirected without waiting.
+    fn wait_for_arrival(&mut self, steady_ms: i64) -> Option<Wait> {
+        let deadline_ms = *self
+            .arrival_deadline_ms
+            .get_or_insert(steady_ms + SLOT_ARRIVAL_TIMEOUT_MS);
+        (steady_ms < deadline_ms).then(|| WaitReason::Cluster.at_most(deadline_ms.abs_diff(steady_ms)))
     }
 }
 

@@ -13,7 +13,8 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 use crate::blocking::{self, Waiter};
 use crate::execute;
 use crate::registry::CommandEntry;
-use crate::session::{Flow, Replies, Session, Wait};
+use crate::session::{BlockedCommand, Flow, Replies, Session};
+use crate::wait::{Wait, WaitReason};
 use crate::worker::{Source, Worker};
 
 /// Runs the commands that need server state beyond the keyspace. The `server` crate implements this trait.
@@ -58,12 +59,19 @@ impl ServerRequest<'_, '_> {
         self.locked.is_none() && self.w.source == Source::Clients
     }
 
-    /// Returns a `Flow` that runs this command again after about a millisecond. Returns `None` if the command may not
-    /// wait, or if `limit` has passed since its first attempt.
-    pub fn retry(&mut self, args: Args<'_>, limit: Option<Duration>) -> Option<Flow> {
-        let first_attempt = *self.session.retries_since.get_or_insert_with(Instant::now);
-        let has_time = limit.is_none_or(|limit| first_attempt.elapsed() < limit);
-        (has_time && self.may_wait()).then(|| Flow::Paused(args.frame().to_owned()))
+    /// Returns a `Flow` that runs this command again when `reason` is woken. Returns `None` if the command may not wait,
+    /// or if `limit` has passed since it first waited here.
+    pub fn wait(&mut self, reason: WaitReason, limit: Option<Duration>) -> Option<Flow> {
+        let delayed = self.session.delayed.as_ref();
+        let since = delayed.and_then(|delayed| delayed.handler_waits_since);
+        let since = since.unwrap_or_else(Instant::now);
+        let left = limit.map(|limit| limit.saturating_sub(since.elapsed()));
+        if left == Some(Duration::ZERO) || !self.may_wait() {
+            return None;
+        }
+        self.session.delayed.get_or_insert_default().handler_waits_since = Some(since);
+        let timeout_ms = left.map(|left| u64::try_from(left.as_millis() + 1).unwrap_or(u64::MAX));
+        Some(Flow::Wait(Wait { reason, timeout_ms }))
     }
 
     /// Blocks the client until a background job finishes. Returns a waiter and a `Flow`. The job must pass the waiter
@@ -73,7 +81,7 @@ impl ServerRequest<'_, '_> {
         let muted = session.replies != Replies::On;
         let blocking = &session.engine.blocking;
         let waiter = blocking.block_on_job(&session.client, self.entry, session.db, session.proto, muted);
-        let wait = Wait {
+        let wait = BlockedCommand {
             waiter: Arc::clone(&waiter),
             timeout_ms: None,
         };

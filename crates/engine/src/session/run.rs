@@ -7,11 +7,13 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{Handler, KeyWait};
 use holdfast_commands::spec::Flags;
-use holdfast_resp::{Frame, ProtocolError, ReplyMark};
+use holdfast_resp::{ProtocolError, ReplyMark};
 use holdfast_storage::keyspace::Locked;
 
 use super::batch::LOOKAHEAD_COMMANDS;
-use super::{Flow, Interruption, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG, Wait};
+use super::{
+    BlockedCommand, Flow, Interruption, Plan, Replies, ServerError, ServerRequest, Session, WHOLE_LOG,
+};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::blocking::Blocked;
 use crate::client::flag;
@@ -88,7 +90,9 @@ impl Session {
         let (asked, tracked) = (self.asking, self.tracks);
         let flow = self.check_and_run(plan, w);
         self.note_seen(w);
-        if !matches!(flow.as_deref(), Some(Flow::Paused(_))) {
+        if let Some(Flow::Wait(wait)) = flow.as_deref() {
+            self.delay(plan.frame, wait.reason, w);
+        } else {
             self.client.count_command();
             if asked || self.tracks || self.replies != Replies::On {
                 self.end_single_command_modes(plan.found, asked, tracked);
@@ -174,16 +178,20 @@ impl Session {
         {
             importing.fail(&w.reply.as_bytes()[begin..]);
         }
-        if !matches!(flow.as_deref(), Some(Flow::Paused(_))) {
+        if !matches!(flow.as_deref(), Some(Flow::Wait(_))) {
             w.reply.truncate_to(mark);
         }
         flow
     }
 
-    /// Calls [`Self::check_and_run`] without inlining it.
+    /// Calls [`Self::check_and_run`] without inlining it, and keeps the command if it has to wait.
     #[inline(never)]
     fn check_and_run_imported(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
-        self.check_and_run(plan, w)
+        let flow = self.check_and_run(plan, w);
+        if let Some(Flow::Wait(wait)) = flow.as_deref() {
+            self.delay(plan.frame, wait.reason, w);
+        }
+        flow
     }
 
     #[inline(always)]
@@ -238,7 +246,6 @@ impl Session {
                     Err(flow) => return flow.into_interruption(),
                 },
             };
-            self.awaited_command = None;
             if let Err(denial) = admit(
                 Moment::Locked(&locked),
                 Requester::Client(self, keys),
@@ -247,7 +254,7 @@ impl Session {
                 frame,
             ) {
                 drop(locked);
-                return self.deny(entry, *frame, denial, w).into_interruption();
+                return self.deny(entry, denial, w).into_interruption();
             }
             if let Some(traversal) = entry.traversal {
                 locking::narrow_if_slow(&mut locked, traversal, entry, args, self.db);
@@ -294,7 +301,7 @@ impl Session {
             steady_ms: w.steady_ms,
         };
         let waiter = self.engine.blocking.enter(locked, &self.client, &blocked);
-        Flow::Blocked(Wait {
+        Flow::Blocked(BlockedCommand {
             waiter,
             timeout_ms: wait.timeout_ms,
         })
@@ -322,22 +329,22 @@ impl Session {
         let Plan {
             engine, frame, keys, ..
         } = *plan;
+        let mut awaited = self.delayed.as_ref().and_then(|delayed| delayed.slow_command);
         let waited_nanos = &mut w.counters.lock_wait_nanos;
         let locked = locking::lock(
             (&engine.keyspace, &engine.scripts.busy.flag),
             entry,
             frame,
             keys,
-            &mut self.awaited_command,
+            &mut awaited,
             waited_nanos,
         );
         record::locked(w);
         locked.map_err(|failure| match failure {
             LockFailure::BusyScript => self.refuse(entry, w, engine.scripts.busy.text_now()),
-            LockFailure::KeyInUse => {
-                // Undo the increment of the command counter, because the command is counted again when it is retried.
-                w.counters.commands = w.counters.commands.saturating_sub(1);
-                Flow::Paused(Frame::to_owned(frame))
+            LockFailure::KeyInUse(wait) => {
+                self.delayed.get_or_insert_default().slow_command = awaited;
+                Flow::Wait(wait)
             }
         })
     }
@@ -376,9 +383,8 @@ impl Session {
         };
         w.meter.in_script = in_script;
         let flow = match result {
-            Ok(flow @ Flow::Paused(_)) if self.retries_since.is_some() => {
+            Ok(flow @ Flow::Wait(_)) => {
                 // The command will be retried. Skip this attempt, so that statistics and MONITOR show only the last.
-                w.counters.commands = w.counters.commands.saturating_sub(1);
                 w.meter.skip();
                 return flow;
             }
@@ -391,7 +397,6 @@ impl Session {
                 Flow::Continue
             }
         };
-        self.retries_since = None;
         ended.db = self.db;
         record::end(w, began, &ended);
         flow

@@ -205,10 +205,7 @@ fn pace(replication: &Arc<Replication>) {
             .chain(oldest_migration_offset(replication))
             .min();
         let Some(oldest) = oldest.filter(|_| !replication.engine.shutdown.is_cancelled()) else {
-            replication
-                .engine
-                .throttle
-                .set(&replication.engine.clients, Cause::FullSync, false);
+            replication.engine.throttle.set(Cause::FullSync, false);
             primary.pacing.store(false, Ordering::Release);
             // Check for work once more before exiting. If a replica attached just before `pacing` was cleared,
             // `begin_pacing` did not start a new thread, so this thread must keep running.
@@ -229,10 +226,7 @@ fn pace(replication: &Arc<Replication>) {
         };
         primary.held.store(sample.held, Ordering::Relaxed);
         let open = throttle.is_open(sample);
-        replication
-            .engine
-            .throttle
-            .set(&replication.engine.clients, Cause::FullSync, !open);
+        replication.engine.throttle.set(Cause::FullSync, !open);
         if sample.is_full() {
             drop_most_lagging(replication, &replicas, oldest, end.saturating_sub(oldest));
         }

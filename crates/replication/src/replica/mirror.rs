@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_config::PropagationErrors;
 use holdfast_engine::apply::{Applier, ApplyError};
+use holdfast_engine::wait::WaitReason;
 use holdfast_replication_log::replica::ReconnectBackoff;
 use holdfast_resp::Frame;
 use parking_lot::{Mutex, MutexGuard};
@@ -102,6 +103,7 @@ impl Mirror<'_> {
             let has_more = !held && self.apply(parser, intake)?;
             if !held {
                 intake.commit();
+                engine.waits.wake(WaitReason::Replication);
             }
             if acked.elapsed() >= ACK_INTERVAL {
                 // The link has been stable for a while, so reset the retry backoff.

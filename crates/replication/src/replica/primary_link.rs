@@ -10,6 +10,7 @@ use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
 use holdfast_engine::routing::endpoint;
 use holdfast_engine::rows::RowOwner;
+use holdfast_engine::wait::WaitReason;
 use holdfast_replication_log::replica::{
     AttemptFailure, Auth, ClusterLink, Greeting, HandshakeStep, MAX_LINE_BYTES, ReconnectBackoff,
     ReplicaHandshake, ResumePoint,
@@ -47,6 +48,7 @@ pub fn run(replication: &Arc<Replication>) {
         let Err(broken) = follow(replication, &link, &mut pace);
         let reached = link.state();
         link.set_state(LinkState::Connect, replication.engine.steady_ms());
+        replication.engine.waits.wake(WaitReason::Replication);
         memory::publish();
         if broken.invalidates_history() {
             replication.note_diverged();

@@ -43,8 +43,9 @@ pub struct NodeScope {
 /// The reason why a primary has no result.
 #[derive(Debug)]
 pub enum NodeRefusal {
-    /// The index is being built. The caller should pass the same task again soon.
-    Building,
+    /// The index is being built. The caller should pass the same task again when
+    /// [`WaitReason::Index`](holdfast_engine::wait::WaitReason::Index) is woken, or at this time, when the task fails.
+    Building(Instant),
     /// A retry may succeed, possibly on a different node. The text completes the sentence "The node ...".
     Retry(String),
     /// The task has failed with this error reply.
@@ -203,7 +204,7 @@ impl SearchService {
         if !index.has_all_keys() {
             return Err(match scope.time_left() {
                 Duration::ZERO => NodeRefusal::Failed(index.incomplete_error().0),
-                _ => NodeRefusal::Building,
+                _ => NodeRefusal::Building(scope.deadline),
             });
         }
         let arguments: Vec<&[u8]> = query.arguments.iter().map(Vec::as_slice).collect();

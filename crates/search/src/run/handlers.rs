@@ -39,7 +39,7 @@ pub(super) fn query(
     if let Some(cluster) = service.cluster_to_ask(request)? {
         return queries::query(service, cluster, request, args, query);
     }
-    if let Some(flow) = service.wait_for_rebuild(request, args, query.index(), query.time_limit())? {
+    if let Some(flow) = service.wait_for_rebuild(request, query.index(), query.time_limit())? {
         return Ok(flow);
     }
     let client = &request.session.client;

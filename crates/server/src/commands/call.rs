@@ -10,6 +10,7 @@ use holdfast_engine::blocking::Waiter;
 use holdfast_engine::execute;
 use holdfast_engine::registry::CommandEntry;
 use holdfast_engine::session::{Flow, Replies, ServerError, ServerRequest, ServerResult, Session};
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -65,11 +66,11 @@ impl<'k> Call<'_, 'k> {
 
     /// Returns a `Flow` that runs this command later if several threads are waiting for slow commands. A handler that
     /// visits every shard calls this first, so that it does not occupy the remaining threads.
-    pub fn defer_while_congested(&mut self, args: Args<'_>) -> Option<Flow> {
+    pub fn defer_while_congested(&mut self) -> Option<Flow> {
         /// After this time, the command waits for the locks, so that a series of slow commands cannot starve it.
         const MAX_DEFERRAL: std::time::Duration = std::time::Duration::from_secs(30);
         let is_congested = self.server.engine.keyspace.is_congested();
-        is_congested.then(|| self.request().retry(args, Some(MAX_DEFERRAL)))?
+        is_congested.then(|| self.request().wait(WaitReason::SlowCommand, Some(MAX_DEFERRAL)))?
     }
 
     /// Converts this call to the engine's request type.

@@ -36,7 +36,7 @@ const INFO: ServerCommand = ServerCommand {
 };
 
 fn info(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if let Some(flow) = call.defer_while_congested(args) {
+    if let Some(flow) = call.defer_while_congested() {
         return Ok(flow);
     }
     let wanted: Vec<&[u8]> = args.from(1).collect();

@@ -191,8 +191,8 @@ fn malloc_stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     Ok(Flow::Continue)
 }
 
-fn doctor(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if let Some(flow) = call.defer_while_congested(args) {
+fn doctor(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
+    if let Some(flow) = call.defer_while_congested() {
         return Ok(flow);
     }
     let server = Arc::clone(call.server);
@@ -213,8 +213,8 @@ fn doctor(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 
 /// Handles MEMORY STATS. Memory for scripts, functions, replicas, cluster links and the AOF buffer is always reported
 /// as 0.
-fn stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
-    if let Some(flow) = call.defer_while_congested(args) {
+fn stats(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
+    if let Some(flow) = call.defer_while_congested() {
         return Ok(flow);
     }
     let server = Arc::clone(call.server);

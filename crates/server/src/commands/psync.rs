@@ -12,6 +12,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 use holdfast_replication::failover::PSYNC_FAILOVER_ERROR;
 use holdfast_replication::replica;
 use holdfast_replication_log::{
@@ -87,13 +88,12 @@ fn psync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if server.replication.follower.is_up()
             && u64::try_from(offset).is_ok_and(|first| first > to_psync_offset(has))
         {
-            // This node is a replica and must catch up with its primary before it is promoted. Pause the PSYNC command,
-            // so that it is retried later.
-            return Ok(Flow::Paused(args.frame().to_owned()));
+            // This node is a replica and must catch up with its primary before it is promoted.
+            return Ok(Flow::Wait(WaitReason::Replication.until_woken()));
         }
         take_over(call, args.get(1))?;
     }
-    attach(call, args, ask, false)
+    attach(call, ask, false)
 }
 
 /// Handles PSYNC FAILOVER: promotes this fully caught-up replica at its primary's request.
@@ -120,11 +120,11 @@ fn take_over(call: &mut Call<'_, '_>, id: &[u8]) -> Result<(), ServerError> {
     Ok(())
 }
 
-fn sync(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+fn sync(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
     if call.session.is_replica {
         return Ok(Flow::Continue);
     }
-    attach(call, args, PsyncRequest::Everything, true)
+    attach(call, PsyncRequest::Everything, true)
 }
 
 /// Returns `true` if this cluster node acts as a primary but cannot be sure that it is one. This is the case if the
@@ -155,7 +155,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
     }
 }
 
-fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bool) -> ServerResult {
+fn attach(call: &mut Call<'_, '_>, ask: PsyncRequest, is_old: bool) -> ServerResult {
     let session = &mut *call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
@@ -163,7 +163,7 @@ fn attach(call: &mut Call<'_, '_>, args: Args<'_>, ask: PsyncRequest, is_old: bo
     // have to wait.
     let is_rdb_only = session.introduction.as_ref().is_some_and(|who| who.rdb_only);
     if !is_rdb_only && is_unconfirmed_primary(&server) {
-        return Ok(Flow::Paused(args.frame().to_owned()));
+        return Ok(Flow::Wait(WaitReason::Cluster.until_woken()));
     }
     let replication = &server.replication;
     if replication.engine.role.is_replica() && !replication.follower.is_up() {

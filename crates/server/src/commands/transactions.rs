@@ -175,9 +175,9 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             &args.frame(),
         ) {
             drop(locked);
-            if denial.is_wait() {
+            if let Some(wait) = denial.wait(&server.engine) {
                 call.session.multi = Some(multi);
-                return Ok(Flow::Paused(args.frame().to_owned()));
+                return Ok(Flow::Wait(wait));
             }
             call.session.discard();
             return Err(ServerError(denial.into_text()));

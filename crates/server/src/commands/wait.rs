@@ -9,7 +9,7 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acks::{AckCondition, NO_AOF};
 use holdfast_engine::blocking::{self, ForAcks};
-use holdfast_engine::session::{Flow, Replies, Wait};
+use holdfast_engine::session::{BlockedCommand, Flow, Replies};
 use holdfast_resp::{Reply, parse_i64};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -165,5 +165,5 @@ fn wait_for(
         reply.error(text);
         blocking::unblock(&engine, None, &waiter, reply.as_bytes());
     }
-    Ok(Flow::Blocked(Wait { waiter, timeout_ms }))
+    Ok(Flow::Blocked(BlockedCommand { waiter, timeout_ms }))
 }

@@ -1,5 +1,5 @@
 //! The task that serves one client connection. It reads from the socket, executes all received commands, and sends
-//! their replies in one write. It also handles blocked commands, client pauses and messages from other threads.
+//! their replies in one write. It also handles commands that are blocked or must wait, and messages from other threads.
 //!
 //! An idle connection owns no buffer. It borrows the worker's buffers, which is possible because reading, executing and
 //! writing happen within one poll. The connection itself stores only unsent output and input that cannot be executed
@@ -23,7 +23,7 @@ use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
 use holdfast_engine::rows::RowOwner;
-use holdfast_engine::session::{Arrival, Flow, Session};
+use holdfast_engine::session::{Flow, Session};
 use holdfast_engine::stats::Counters;
 use holdfast_engine::worker::{READ_BUFFER, Worker};
 use holdfast_replication::primary::Attachment;
@@ -235,7 +235,7 @@ impl Connection {
 
     /// Reads once and executes the received commands. Returns `false` if the peer has closed.
     fn poll_serve(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        self.session.arrival = Arrival::NotAwaited;
+        self.session.arrival_deadline_ms = None;
         Worker::with(|w, read| {
             if let Some(mut big) = self.session.decoder.big_buf() {
                 // A large argument is read directly into its final buffer.
@@ -319,10 +319,9 @@ impl Connection {
                     continue;
                 }
                 Flow::Continue => {}
-                Flow::Close => self.close_after_reply(),
-                Flow::Blocked(wait) => self.wait_for_keys(wait),
-                Flow::Paused(frame) => self.wait_for_unpause(frame),
-                Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
+                flow @ (Flow::Close | Flow::Blocked(_) | Flow::Wait(_) | Flow::Replica(_)) => {
+                    self.follow(flow)
+                }
             }
             break;
         }

@@ -8,7 +8,7 @@ mod narrow;
 
 pub(super) use narrow::Remainder;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
@@ -27,11 +27,13 @@ const MAX_BACKOFFS: usize = 4;
 const MAX_STALLED_THREADS: u64 = 2;
 
 /// Counts the calling thread in `Keyspace::stalled_threads` until it is dropped.
-struct StallGuard<'k>(&'k AtomicU64);
+struct StallGuard<'k>(&'k Keyspace);
 
 impl Drop for StallGuard<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        if self.0.stalled_threads.fetch_sub(1, Ordering::Relaxed) == MAX_STALLED_THREADS {
+            self.0.slow_commands.notify();
+        }
     }
 }
 
@@ -275,7 +277,7 @@ impl Keyspace {
 
     fn note_stall(&self) -> StallGuard<'_> {
         self.stalled_threads.fetch_add(1, Ordering::Relaxed);
-        StallGuard(&self.stalled_threads)
+        StallGuard(self)
     }
 }
 

@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_cluster::{Cluster, failover};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
 use holdfast_engine::routing::plane::{Pending, PlaneError};
+use holdfast_engine::wait::WaitReason;
 
 use super::super::{ServerError, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};
@@ -538,16 +539,10 @@ pub fn reset(ask: &mut ClusterCall<'_, '_>) -> Outcome {
 /// from its primary.
 async fn wait_for_pending_flush(cluster: &Arc<Cluster>) -> Result<(), PlaneError> {
     cluster.view_owner.applied().await;
-    let deadline = Instant::now() + FLUSH_TIMEOUT;
-    while cluster.is_flush_pending() {
-        if Instant::now() >= deadline {
-            return Err(PlaneError::Failed(
-                "the node has left its node group, but still has its data".into(),
-            ));
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    Ok(())
+    let changes = cluster.engine.waits.notifier(WaitReason::Cluster);
+    let flushed = changes.until(|| (!cluster.is_flush_pending()).then_some(()));
+    let late = |_| PlaneError::Failed("the node has left its node group, but still has its data".into());
+    tokio::time::timeout(FLUSH_TIMEOUT, flushed).await.map_err(late)
 }
 
 /// CLUSTER SAVECONFIG: a no-op, because every change is on disk before it takes effect.

@@ -7,6 +7,7 @@ use holdfast_commands::args::Args;
 use holdfast_engine::READONLY;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 
 use super::super::{Call, ServerError, ServerResult, wrong_subcommand};
 use super::job::{ClusterCall, ClusterReply};
@@ -80,8 +81,8 @@ pub fn flush_slot(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             return Err(ServerError(format!("ERR Slot {slot} is being imported")));
         }
         if routing.is_sealed() || routing.slot_pause.holds(slot) {
-            let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
-            return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
+            let wait = may_wait.then(|| Flow::Wait(WaitReason::Cluster.until_woken()));
+            return wait.ok_or_else(|| ServerError(Redirect::Wait.text()));
         }
         stray_keys::flush_slots(w, locked, &[slot].into_iter().collect());
         w.reply.ok();

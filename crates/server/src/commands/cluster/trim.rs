@@ -13,6 +13,7 @@ use holdfast_engine::READONLY;
 use holdfast_engine::apply::Source;
 use holdfast_engine::routing::route::Redirect;
 use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 
 use super::admin::{error, expand_ranges};
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
@@ -56,8 +57,8 @@ fn trim_slots(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             }
             ensure_unserved(cluster, &slots)?;
             if cluster.routing.is_sealed() {
-                let paused = may_wait.then(|| Flow::Paused(args.frame().to_owned()));
-                return paused.ok_or_else(|| ServerError(Redirect::Wait.text()));
+                let wait = may_wait.then(|| Flow::Wait(WaitReason::Cluster.until_woken()));
+                return wait.ok_or_else(|| ServerError(Redirect::Wait.text()));
             }
         }
         stray_keys::flush_slots(w, locked, &slots);

@@ -1,71 +1,60 @@
-//! Handles commands that cannot run yet, because they are blocked on keys or the client is paused.
+//! Carries out the [`Flow`] of a command, and waits while the command is blocked on keys or cannot run yet.
 //!
-//! Must not know: how output reaches the socket.
+//! Must not know: how output reaches the socket, what a command waits for.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Context;
 use std::time::Duration;
 
 use holdfast_engine::blocking::{self, Waiter};
-use holdfast_engine::client::flag;
-use holdfast_engine::session::{Flow, Wait};
+use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
-use holdfast_resp::OwnedFrame;
 use tokio::time::Sleep;
 
 use super::Connection;
 
+type Timer = Option<Pin<Box<Sleep>>>;
+
 #[derive(Debug)]
 pub(super) enum Waiting {
     Nothing,
+    /// Another thread will finish the command. See [`Flow::Blocked`].
     Keys {
         waiter: Arc<Waiter>,
-        timer: Option<Pin<Box<Sleep>>>,
+        timer: Timer,
     },
-    Pause {
-        frame: OwnedFrame,
-        /// The timer for the next attempt to run the command. Without a timer, the command is retried in every
-        /// iteration of the event loop.
-        timer: Option<Pin<Box<Sleep>>>,
-        /// True if the command is waiting because of a client pause or throttling. False if the command was postponed
-        /// for another reason, and only waits for the timer.
-        held: bool,
+    /// The session will run the command again. See [`Flow::Wait`].
+    Retry {
+        reason: WaitReason,
+        timer: Timer,
     },
 }
 
 impl Waiting {
     pub(super) fn is_for_eviction(&self) -> bool {
-        matches!(self, Self::Pause { timer: None, .. })
+        matches!(self, Self::Retry { reason, .. } if *reason == WaitReason::Eviction)
     }
 }
 
 impl Connection {
-    pub(super) fn wait_for_keys(&mut self, Wait { waiter, timeout_ms }: Wait) {
-        let timer = timeout_ms.map(|ms| Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
-        self.waiting = Waiting::Keys { waiter, timer };
-    }
-
-    pub(super) fn wait_for_unpause(&mut self, frame: OwnedFrame) {
-        let held = std::mem::take(&mut self.session.is_held);
-        let needs_timer = !std::mem::take(&mut self.session.waits_for_eviction);
-        let engine = &self.session.engine;
-        self.session
-            .client
-            .set_flag(flag::BLOCKED, held && engine.is_paused());
-        let ms = match engine.pause_left_ms() {
-            _ if !held => 1,
-            // A throttled client retries periodically, in addition to being woken when throttling ends.
-            0 if engine.throttle.is_on() => engine.throttle.tick_ms(),
-            ms => ms.max(1),
-        };
-        self.waiting = Waiting::Pause {
-            frame,
-            held,
-            timer: needs_timer.then(|| Box::pin(tokio::time::sleep(Duration::from_millis(ms)))),
-        };
+    /// Does what a command has asked of its connection.
+    pub(super) fn follow(&mut self, flow: Flow) {
+        match flow {
+            Flow::Continue => {}
+            Flow::Close => self.close_after_reply(),
+            Flow::Blocked(blocked) => {
+                let (waiter, timer) = (blocked.waiter, start_timer(blocked.timeout_ms));
+                self.waiting = Waiting::Keys { waiter, timer };
+            }
+            Flow::Wait(wait) => {
+                let (reason, timer) = (wait.reason, start_timer(wait.timeout_ms));
+                self.waiting = Waiting::Retry { reason, timer };
+            }
+            Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
+        }
     }
 
     /// Returns `true` if the connection may resume.
@@ -80,7 +69,7 @@ impl Connection {
                     cx.waker().wake_by_ref();
                     return true;
                 }
-                if timer.as_mut().is_some_and(|t| t.as_mut().poll(cx).is_ready()) {
+                if has_expired(timer, cx) {
                     let waiter = Arc::clone(waiter);
                     if blocking::cancel(&self.session.engine, &waiter) {
                         let reply = blocking::timeout_reply(&waiter);
@@ -95,50 +84,40 @@ impl Connection {
                 }
                 false
             }
-            Waiting::Pause { timer, held, .. } => {
-                if (!*held || self.session.engine.is_paused_or_throttled())
-                    && timer.as_mut().is_some_and(|t| t.as_mut().poll(cx).is_pending())
-                {
-                    return false;
-                }
-                self.session.released_at_ms = self.session.engine.steady_ms();
-                // Reset the idle time, because a client that was waiting for the server is not idle.
-                let client = &self.session.client;
-                client
-                    .last_active_ms
-                    .store(self.session.released_at_ms, Ordering::Relaxed);
-                client.set_flag(flag::BLOCKED, false);
-                if let Waiting::Pause { frame, .. } = std::mem::replace(&mut self.waiting, Waiting::Nothing) {
-                    self.run_one(&frame, cx);
-                }
-                if self.waiting.is_for_eviction() {
-                    // Use `yield_now` instead of waking this task directly, so that the runtime polls the other sockets
-                    // before this connection runs again.
-                    let _pending = pin!(tokio::task::yield_now()).poll(cx);
-                } else {
-                    cx.waker().wake_by_ref();
-                }
-                matches!(self.waiting, Waiting::Nothing)
+            Waiting::Retry { reason, timer } => {
+                let has_timed_out = has_expired(timer, cx);
+                (has_timed_out || *reason == WaitReason::Eviction || self.session.poll_retry(cx))
+                    && self.retry(has_timed_out, cx)
             }
         }
     }
 
-    /// Runs a command that had to wait.
-    fn run_one(&mut self, frame: &OwnedFrame, cx: &mut Context<'_>) {
-        let Some(frame) = frame.frame() else { return };
+    /// Runs the waiting command again. Returns `false` if the connection still has to wait.
+    #[cold]
+    fn retry(&mut self, has_timed_out: bool, cx: &mut Context<'_>) -> bool {
+        self.waiting = Waiting::Nothing;
         Worker::with(|w, _| {
             w.begin_batch();
-            w.reply.set_proto(self.session.proto);
-            let flow = self.session.execute(frame, w);
+            let flow = self.session.retry(w, has_timed_out);
             self.send_reply(w, cx);
-            match flow {
-                Flow::Continue => {}
-                Flow::Close => self.close_after_reply(),
-                Flow::Blocked(wait) => self.wait_for_keys(wait),
-                Flow::Paused(frame) => self.wait_for_unpause(frame),
-                Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
-            }
+            self.follow(flow);
             w.end_batch();
         });
+        if self.waiting.is_for_eviction() {
+            // Use `yield_now` instead of waking this task directly, so that the runtime polls the other sockets before
+            // this connection runs again.
+            let _pending = pin!(tokio::task::yield_now()).poll(cx);
+        } else {
+            cx.waker().wake_by_ref();
+        }
+        matches!(self.waiting, Waiting::Nothing)
     }
+}
+
+fn start_timer(timeout_ms: Option<u64>) -> Timer {
+    timeout_ms.map(|ms| Box::pin(tokio::time::sleep(Duration::from_millis(ms))))
+}
+
+fn has_expired(timer: &mut Timer, cx: &mut Context<'_>) -> bool {
+    timer.as_mut().is_some_and(|t| t.as_mut().poll(cx).is_ready())
 }

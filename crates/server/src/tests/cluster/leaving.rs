@@ -177,6 +177,30 @@ fn blocked_client_is_not_served_during_slot_handoff() {
 }
 
 #[test]
+fn the_end_of_a_handoff_wakes_its_writers() {
+    let mut node = Node::new();
+    let (engine, cluster) = (Arc::clone(&node.fixture.server.engine), node.fixture.cluster());
+    let hold = node.slot_pause().hold(&engine.keyspace, SlotSet::from_iter([A]));
+    let mut s = node.fixture.waiting("INCR a");
+    drop(hold);
+    assert_eq!(node.fixture.resume(&mut s), ":1 ");
+
+    cluster.routing.set_sealed(true);
+    let mut s = node.fixture.waiting("INCR a");
+    cluster.routing.set_sealed(false);
+    assert_eq!(node.fixture.resume(&mut s), ":2 ");
+}
+
+#[test]
+fn a_throttled_command_is_redirected_when_its_slot_leaves() {
+    let mut node = Node::new();
+    node.fixture.server.engine.throttle.set(Cause::FullSync, true);
+    let mut s = node.fixture.waiting("INCR a");
+    node.give(A, node.other);
+    assert_eq!(node.fixture.resume(&mut s), "-MOVED 15495 10.0.0.2:7002 ");
+}
+
+#[test]
 fn readonly_client_blocks_on_the_replica() {
     let mut node = Node::new();
     node.follow();

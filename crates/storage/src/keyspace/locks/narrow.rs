@@ -38,11 +38,11 @@ impl Keyspace {
             .filter(|generation| generation % 2 == 1)
     }
 
-    /// Returns `true` if a slow command may be using one of `keys`. This function never blocks. If the shard's
-    /// remainder is locked, it assumes that the keys are in use.
-    pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> bool {
-        let rest = self.remainders[usize::from(shard)].keys.try_lock();
-        rest.is_none_or(|rest| keys.iter().any(|key| rest.reserved.contains(*key)))
+    /// Returns whether a slow command is using one of `keys`, or `None` if another thread has locked the shard's
+    /// remainder. This function never blocks.
+    pub fn is_reserved(&self, shard: u16, keys: &[&[u8]]) -> Option<bool> {
+        let rest = self.remainders[usize::from(shard)].keys.try_lock()?;
+        Some(keys.iter().any(|key| rest.reserved.contains(*key)))
     }
 
     /// Locks `shards`, which must be sorted. Returns `None` if any of them is already locked.
@@ -143,6 +143,7 @@ impl Locked<'_> {
                 shard.join(&mut part, |key| keyspace.table_hash(key));
             }
         }
+        keyspace.slow_commands.notify();
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_cluster::migration::import;
 use holdfast_cluster::{in_sync, stray_keys};
@@ -14,14 +14,12 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
+use holdfast_engine::wait::WaitReason;
 
 use super::super::off;
 use super::error;
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
-
-/// Polling interval for replica acknowledgements while writes are paused.
-const ACK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
@@ -94,14 +92,13 @@ fn replicas(call: &mut Call<'_, '_>, server: &Arc<Server>, time_limit: Duration)
         .request_acks(&server.replication, offset);
     let server = Arc::clone(server);
     call.reply_later(async move {
-        let began = Instant::now();
         let lacking = || {
             let cluster = server.cluster.get();
             cluster.map_or(0, |cluster| in_sync::lacking(cluster, &cluster.view(), offset))
         };
-        while lacking() > 0 && began.elapsed() < time_limit {
-            tokio::time::sleep(ACK_POLL_INTERVAL).await;
-        }
+        let acknowledgements = server.engine.waits.notifier(WaitReason::Replication);
+        let replicated = acknowledgements.until(|| (lacking() == 0).then_some(()));
+        let _timed_out = tokio::time::timeout(time_limit, replicated).await;
         format!(":{}\r\n", lacking()).into_bytes()
     })
 }

@@ -1,0 +1,82 @@
+//! Keeps a command that returned [`Flow::Wait`], and runs it again (ADR 0059).
+//!
+//! Must not know: timers, the conditions that commands wait for.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Context;
+use std::time::Instant;
+
+use holdfast_base_notify::{Notifier, Subscription};
+use holdfast_resp::{Frame, OwnedFrame};
+
+use super::{Flow, Session};
+use crate::client::flag;
+use crate::locking::SlowCommandId;
+use crate::wait::WaitReason;
+use crate::worker::Worker;
+
+/// The state of a waiting command. It lasts from the command's first wait until the command has run or failed.
+#[derive(Debug, Default)]
+pub(super) struct DelayedCommand {
+    /// The command. Shared, so that the session can run it without a copy.
+    frame: Option<Arc<OwnedFrame>>,
+    /// The reason of the latest wait, and the command's place in that reason's queue.
+    place: Option<(WaitReason, Subscription<Arc<Notifier>>)>,
+    /// The slow command of another client that has locked a key that this command needs.
+    pub(super) slow_command: Option<SlowCommandId>,
+    /// When the handler first waited. See [`super::ServerRequest::wait`].
+    pub(super) handler_waits_since: Option<Instant>,
+}
+
+impl Session {
+    /// Returns `true` if the waiting command should run again now. Otherwise the task is woken when it should.
+    pub fn poll_retry(&mut self, cx: &mut Context<'_>) -> bool {
+        let place = self.delayed.as_mut().and_then(|delayed| delayed.place.as_mut());
+        place.is_none_or(|(_, subscription)| subscription.poll_changed(cx).is_ready())
+    }
+
+    /// Runs the waiting command again. `has_timed_out` is true if the timeout of its wait has passed.
+    pub fn retry(&mut self, w: &mut Worker, has_timed_out: bool) -> Flow {
+        if has_timed_out {
+            self.released_at_ms = w.steady_ms;
+        }
+        // Reset the idle time, because a client that was waiting for the server is not idle.
+        self.client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
+        // Keep the flag during a pause, so that CLIENT LIST shows a client as blocked while its wait continues.
+        if !self.engine.is_paused() {
+            self.client.set_flag(flag::BLOCKED, false);
+        }
+        w.reply.set_proto(self.proto);
+        let owned = self.delayed.as_ref().and_then(|delayed| delayed.frame.clone());
+        let flow = match owned.as_ref().and_then(|owned| owned.frame()) {
+            Some(frame) => self.execute(frame, w),
+            None => Flow::Continue,
+        };
+        let ended_flags = match flow {
+            Flow::Wait(_) => return flow,
+            Flow::Blocked(_) => flag::WAITING,
+            Flow::Continue | Flow::Close | Flow::Replica(_) => flag::WAITING | flag::BLOCKED,
+        };
+        self.client.set_flag(ended_flags, false);
+        self.delayed = None;
+        flow
+    }
+
+    /// Keeps a command for [`Self::retry`], and queues it for `reason` unless it is in that queue already.
+    #[cold]
+    pub(super) fn delay(&mut self, frame: &Frame<'_>, reason: WaitReason, w: &mut Worker) {
+        // Only the command's last attempt counts.
+        w.counters.commands = w.counters.commands.saturating_sub(1);
+        self.client.set_flag(flag::WAITING, true);
+        self.client.set_flag(flag::BLOCKED, reason == WaitReason::Pause);
+        let delayed = self.delayed.get_or_insert_default();
+        delayed
+            .frame
+            .get_or_insert_with(|| Arc::new(Frame::to_owned(frame)));
+        if delayed.place.as_ref().is_none_or(|(before, _)| *before != reason) {
+            let notifier = Arc::clone(self.engine.waits.notifier(reason));
+            delayed.place = Some((reason, Subscription::new(notifier)));
+        }
+    }
+}

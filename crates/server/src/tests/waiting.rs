@@ -1,0 +1,82 @@
+//! Tests that each event wakes the commands that wait for it. No timer runs here, so a missing wakeup fails the test.
+
+use std::task::{Context, Waker};
+
+use holdfast_engine::WritePause;
+use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
+
+use super::*;
+
+impl ServerFixture {
+    /// Sends a command that has to wait, and lets it go to sleep.
+    pub(super) fn waiting(&mut self, line: &str) -> Session {
+        let mut s = self.session();
+        assert_eq!(self.run(&mut s, line), "");
+        assert_eq!(self.resume(&mut s), "");
+        s
+    }
+
+    /// Runs the session's waiting command for as long as it is woken. Returns its reply, if any.
+    pub(super) fn resume(&mut self, s: &mut Session) -> String {
+        while s.client.has_flag(flag::WAITING) && s.poll_retry(&mut Context::from_waker(Waker::noop())) {
+            self.w.begin_batch();
+            s.retry(&mut self.w, false);
+            self.w.end_batch();
+        }
+        String::from_utf8_lossy(&self.w.reply.take()).replace("\r\n", " ")
+    }
+}
+
+#[test]
+fn a_paused_command_runs_when_the_last_pause_ends() {
+    let mut fixture = ServerFixture::new();
+    let (engine, mut admin) = (Arc::clone(&fixture.server.engine), fixture.session());
+    fixture.run(&mut admin, "CLIENT PAUSE 100000000 WRITE");
+    engine.set_write_pause(WritePause::Failover, true);
+    let mut s = fixture.waiting("INCR k");
+    fixture.run(&mut admin, "CLIENT UNPAUSE");
+    assert_eq!(fixture.resume(&mut s), "");
+    assert!(s.client.has_flag(flag::BLOCKED));
+    engine.set_write_pause(WritePause::Failover, false);
+    assert_eq!(fixture.resume(&mut s), ":1 ");
+    assert!(!s.client.has_flag(flag::BLOCKED));
+}
+
+#[test]
+fn a_throttled_command_runs_when_the_throttle_ends() {
+    let mut fixture = ServerFixture::new();
+    let throttle = Arc::clone(&fixture.server.engine.throttle);
+    throttle.set(Cause::SnapshotFull, true);
+    let mut s = fixture.waiting("INCR k");
+    throttle.set(Cause::SnapshotFull, false);
+    assert_eq!(fixture.resume(&mut s), ":1 ");
+}
+
+#[test]
+fn a_throttled_command_gets_the_error_of_a_failed_disk_or_a_busy_script() {
+    let mut fixture = ServerFixture::new();
+    let engine = Arc::clone(&fixture.server.engine);
+    engine.throttle.set(Cause::AppendOnlyFile, true);
+    let mut s = fixture.waiting("INCR k");
+    engine.set_aof_error(Some("full".into()));
+    assert_eq!(
+        fixture.resume(&mut s),
+        "-MISCONF Errors writing to the AOF file: full "
+    );
+    engine.set_aof_error(None);
+    let mut s = fixture.waiting("INCR k");
+    engine.scripts.busy.mark_unresponsive(0, ScriptKind::Script);
+    assert_eq!(fixture.resume(&mut s), format!("-{BUSY_SCRIPT} "));
+}
+
+#[test]
+fn a_command_runs_when_the_slow_command_releases_its_key() {
+    let mut fixture = ServerFixture::new();
+    let engine = Arc::clone(&fixture.server.engine);
+    let keyspace = &engine.keyspace;
+    let mut slow = keyspace.lock_one(keyspace.shard_of(keyspace.hash(b"k").slot));
+    slow.narrow([&b"k"[..]].into_iter());
+    let mut s = fixture.waiting("INCR k");
+    drop(slow);
+    assert_eq!(fixture.resume(&mut s), ":1 ");
+}
