@@ -357,8 +357,10 @@ impl Gate {
     /// Returns `false` if the offset is already confirmed or such a failure has already occurred.
     pub fn wait(&self, lane: usize, offset: u64, client: &Arc<Client>) -> bool {
         let lane = &self.lanes[lane];
-        lane.waiting.lock().push((offset, Arc::clone(client)));
+        // Reset `released_in` before the client is in the list. Another thread may then remove the client at once, and
+        // `released_in` is the client's only sign that it must register again.
         let released_in = client.released_in.swap(0, Ordering::Relaxed);
+        lane.waiting.lock().push((offset, Arc::clone(client)));
         if released_in != 0 {
             lane.round.lock().record_write(released_in);
         }
