@@ -34,7 +34,7 @@ thread_local! {
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     match CURRENT.with_borrow(Clone::clone) {
         Some(event_loop) => event_loop.spawn(future),
-        None => drop(tokio::spawn(future)),
+        None => drop(tokio::task::spawn(future)),
     }
 }
 

@@ -1,0 +1,63 @@
+//! The items that the included files need from the rest of their crates.
+
+use std::io;
+use std::thread::JoinHandle;
+
+/// The part of a connection that the reply gate uses.
+#[allow(missing_docs, reason = "see the engine's `client`")]
+pub mod client {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use futures_util::task::AtomicWaker;
+
+    pub mod flag {
+        pub const NO_REPLICATION_ACKS: u32 = 1;
+        pub const KILLED: u32 = 2;
+    }
+
+    #[derive(Debug, Default)]
+    pub struct Client {
+        pub released_in: AtomicU32,
+        pub waker: AtomicWaker,
+        pub flags: AtomicU32,
+    }
+
+    impl Client {
+        pub fn has_flag(&self, bit: u32) -> bool {
+            self.flags.load(Ordering::Relaxed) & bit != 0
+        }
+
+        pub fn kill(&self) {
+            self.flags.fetch_or(flag::KILLED, Ordering::Relaxed);
+            self.waker.wake();
+        }
+    }
+}
+
+/// The models run no blocking jobs.
+pub mod jobs {
+    /// Returns `false`.
+    pub fn is_awaited() -> bool {
+        false
+    }
+}
+
+/// The models do not count memory.
+pub mod memory {
+    /// Does nothing.
+    pub fn publish() {}
+}
+
+/// Starts a thread.
+pub fn spawn(_: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    Ok(shuttle::thread::spawn(run))
+}
+
+/// Starts a thread with shuttle's default stack.
+pub fn spawn_with_stack(
+    name: &str,
+    _: usize,
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    spawn(name, run)
+}
