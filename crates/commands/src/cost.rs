@@ -1,98 +1,66 @@
-//! Predicts which data commands will be slow, so that the engine can lock only their keys instead of whole shards (ADR
-//! 0038). A wrong prediction affects only latency.
+//! The cost of a command. The engine uses it to predict which calls will be slow, and then locks only their keys instead
+//! of whole shards (ADR 0038). A wrong prediction affects only latency.
 //!
-//! Must not know: sessions, threads.
+//! Must not know: sessions, threads, any single command.
 
 use holdfast_storage::value::ValueRef;
 
 use crate::args::Args;
-use crate::spec::Spec;
 
-/// A command that may visit this many elements is treated as slow.
-pub const MIN_SLOW_ELEMENTS: usize = 4096;
+/// A call that may visit this many elements is treated as slow.
+const MIN_SLOW_ELEMENTS: usize = 4096;
 /// For the cost estimate, this many bytes of a string are equivalent to one collection element.
-const STRING_BYTES_PER_ELEMENT: usize = 256;
+pub(crate) const STRING_BYTES_PER_ELEMENT: usize = 256;
 
-/// Which elements of a value a command may visit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traversal {
-    /// The command visits all elements.
-    Whole,
-    /// The command visits the elements in the index range given by arguments 2 and 3.
-    IndexRange,
-    /// The command visits all elements, unless its last arguments are `COUNT n` or `LIMIT offset n`.
-    Limited,
+/// What the running time of a command grows with, apart from the size of a single argument or element.
+///
+/// There is no default, because a slow command that is declared too cheap delays every other key of its shards.
+#[derive(Clone, Copy, Debug)]
+pub enum Cost {
+    /// The time is constant, or logarithmic in the size of a value.
+    Constant,
+    /// The time grows with the number or size of the arguments.
+    Arguments,
+    /// The command may visit every element of its keys' values.
+    Value,
+    /// The arguments determine how many elements the command may visit. The function estimates that number, given the
+    /// number of elements in the keys' values. It must accept invalid arguments, and must not return less for larger
+    /// values.
+    Part(fn(Args<'_>, usize) -> usize),
+    /// The time grows with something other than the command's keys: the keyspace, the clients, an index or a script.
+    Global,
 }
 
-/// The potentially slow commands. The names in a row are separated by spaces.
-pub const TRAVERSALS: &[(Traversal, &str)] = &[
-    (
-        Traversal::Whole,
-        "bitcount bitop bitpos copy dump lcs sort sort_ro hgetall hkeys hvals linsert lpos lrem",
-    ),
-    (
-        Traversal::Whole,
-        "sdiff sdiffstore sinter sintercard sinterstore smembers sunion sunionstore",
-    ),
-    (
-        Traversal::Whole,
-        "zdiff zdiffstore zinter zintercard zinterstore zunion zunionstore zrangestore",
-    ),
-    (
-        Traversal::Whole,
-        "zremrangebylex zremrangebyscore geosearch geosearchstore",
-    ),
-    (Traversal::Whole, "argetrange argrep arop arscan vsim"),
-    // A path can visit the whole document.
-    (
-        Traversal::Whole,
-        "json.get json.mget json.resp json.arrindex json.objkeys json.debug|memory",
-    ),
-    (
-        Traversal::Whole,
-        "json.set json.merge json.del json.forget json.clear",
-    ),
-    (Traversal::IndexRange, "lrange zrange zrevrange zremrangebyrank"),
-    (
-        Traversal::Limited,
-        "zrangebylex zrangebyscore zrevrangebylex zrevrangebyscore xrange xrevrange",
-    ),
-];
+impl Cost {
+    /// Visits the index range given by arguments 2 and 3. With an option such as BYSCORE, it is like [`Self::LIMITED`].
+    pub const INDEX_RANGE: Self = Self::Part(|args, all| {
+        let is_by_index = (4..args.len()).all(|i| args.is(i, "WITHSCORES") || args.is(i, "REV"));
+        match is_by_index {
+            true => index_range(args).unwrap_or(all),
+            false => limit(args).unwrap_or(all),
+        }
+    });
+    /// Visits all elements, unless the arguments include `COUNT n` or `LIMIT offset n`.
+    pub const LIMITED: Self = Self::Part(|args, all| limit(args).unwrap_or(all));
+    /// Visits a few elements, or as many as the option COUNT asks for.
+    pub const COUNT_OPTION: Self = Self::Part(|args, _| option(args, "COUNT", 1).unwrap_or(1));
+    /// Visits one element, or as many as argument 2 asks for.
+    pub const COUNT_ARGUMENT: Self = Self::Part(|args, _| magnitude(args, 2).unwrap_or(1));
 
-impl Traversal {
-    /// Returns which elements the command may visit, or `None` if it is fast even on a large value.
-    pub fn of(spec: &Spec) -> Option<Self> {
-        let row = TRAVERSALS
-            .iter()
-            .find(|(_, names)| names.split(' ').any(|name| name == spec.name));
-        row.map(|(traversal, _)| *traversal)
+    /// Returns `true` if the time depends on the values of the command's keys.
+    pub const fn depends_on_values(self) -> bool {
+        matches!(self, Self::Value | Self::Part(_))
     }
 
-    /// Returns `true` if the arguments limit the command to a few elements.
-    pub fn is_short(self, args: Args<'_>) -> bool {
-        let is_few = |count: i64| count.unsigned_abs() < MIN_SLOW_ELEMENTS as u64;
-        let has_option = |name: &[u8], values: usize| {
-            args.len() > 4 + values && args.get(args.len() - 1 - values).eq_ignore_ascii_case(name)
+    /// Returns `true` if this call may visit many elements of its keys' values. `count_elements` returns how many they
+    /// have, and is called only if the arguments do not already limit the work.
+    pub fn is_slow(self, args: Args<'_>, count_elements: impl FnOnce() -> usize) -> bool {
+        let visits_many = |all: usize| match self {
+            Self::Constant | Self::Arguments | Self::Global => false,
+            Self::Value => all >= MIN_SLOW_ELEMENTS,
+            Self::Part(visited) => all >= MIN_SLOW_ELEMENTS && visited(args, all) >= MIN_SLOW_ELEMENTS,
         };
-        match self {
-            Self::Whole => false,
-            Self::IndexRange
-                if args.from(4).any(|option| {
-                    !option.eq_ignore_ascii_case(b"WITHSCORES") && !option.eq_ignore_ascii_case(b"REV")
-                }) =>
-            {
-                Self::Limited.is_short(args)
-            }
-            Self::IndexRange => {
-                matches!((args.int(2), args.int(3)), (Ok(start), Ok(stop)) if (start < 0) == (stop < 0) && is_few(stop - start))
-            }
-            Self::Limited => {
-                (has_option(b"COUNT", 1) || has_option(b"LIMIT", 2))
-                    && args
-                        .int(args.len() - 1)
-                        .is_ok_and(|count| count >= 0 && is_few(count))
-            }
-        }
+        visits_many(usize::MAX) && visits_many(count_elements())
     }
 }
 
@@ -110,30 +78,96 @@ pub fn elements(value: ValueRef<'_>) -> usize {
     }
 }
 
+/// Returns argument `index` if it is an integer that is not negative.
+pub fn count(args: Args<'_>, index: usize) -> Option<usize> {
+    usize::try_from(integer(args, index)?).ok()
+}
+
+/// Returns the absolute value of argument `index` if it is an integer.
+pub(crate) fn magnitude(args: Args<'_>, index: usize) -> Option<usize> {
+    usize::try_from(integer(args, index)?.unsigned_abs()).ok()
+}
+
+/// Returns the count that stands `offset` arguments after the last occurrence of the keyword `name`.
+pub(crate) fn option(args: Args<'_>, name: &str, offset: usize) -> Option<usize> {
+    count(args, (1..args.len()).rfind(|&i| args.is(i, name))? + offset)
+}
+
+/// Returns the distance between the indexes in arguments 2 and 3, or `None` if it depends on the value's length.
+pub(crate) fn index_range(args: Args<'_>) -> Option<usize> {
+    let (start, stop) = (integer(args, 2)?, integer(args, 3)?);
+    usize::try_from(start.abs_diff(stop))
+        .ok()
+        .filter(|_| (start < 0) == (stop < 0))
+}
+
+fn limit(args: Args<'_>) -> Option<usize> {
+    option(args, "COUNT", 1).or_else(|| option(args, "LIMIT", 2))
+}
+
+fn integer(args: Args<'_>, index: usize) -> Option<i64> {
+    holdfast_resp::parse_i64(args.opt(index)?)
+}
+
 #[cfg(test)]
 mod tests {
     use holdfast_resp::OwnedFrame;
 
     use super::*;
 
+    fn is_slow(line: &str, elements: usize) -> bool {
+        let frame = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
+        let frame = frame.frame().unwrap();
+        let args = Args::new(&frame);
+        let command = crate::all().find(|command| args.is(0, command.spec.name));
+        command.unwrap().cost.is_slow(args, || elements)
+    }
+
     #[test]
-    fn arguments_can_limit_a_traversal() {
-        for (traversal, line, is_short) in [
-            (Traversal::IndexRange, "lrange k 0 99", true),
-            (Traversal::IndexRange, "lrange k -10 -1", true),
-            (Traversal::IndexRange, "lrange k 0 -1", false),
-            (Traversal::IndexRange, "lrange k -9223372036854775808 -1", false),
-            (Traversal::IndexRange, "zrange k 0 9 BYSCORE", false),
-            (Traversal::Limited, "xrange k - + COUNT 10", true),
-            (Traversal::Limited, "zrangebyscore k 0 9 LIMIT 0 -1", false),
-            (Traversal::Limited, "zrangebyscore k 0 9", false),
+    fn a_call_is_slow_if_it_may_visit_much_of_a_large_value() {
+        for line in [
+            "lrange k 0 -1",
+            "lrange k -9223372036854775808 -1",
+            "zrange k 0 9 BYSCORE",
+            "zrangebyscore k 0 9 LIMIT 0 -1",
+            "zrangebyscore k 0 9",
+            "georadius k 0 0 9 km",
+            "sunioncard 1 k",
+            "srandmember k -9000",
+            "hscan k 0 COUNT 9000",
+            "lmpop 1 k LEFT COUNT 9000",
+            "lmovem k l LEFT LEFT EXACTLY 9000 BULK",
+            "lindex k 900000",
+            "ltrim k 0 9",
+            "ltrim k 900000 -1",
+            "xtrim k MAXLEN ~ 9",
+            "xread STREAMS k 0",
+            "getrange k 0 -1",
         ] {
-            let frame = OwnedFrame::from_args(line.split(' ').map(str::as_bytes));
-            assert_eq!(
-                traversal.is_short(Args::new(&frame.frame().unwrap())),
-                is_short,
-                "{line}"
-            );
+            assert!(is_slow(line, 1_000_000), "{line}");
+            assert!(!is_slow(line, 100), "{line}");
+        }
+    }
+
+    #[test]
+    fn arguments_can_limit_the_work() {
+        for line in [
+            "get k",
+            "lrange k 0 99",
+            "lrange k -10 -1",
+            "zrange k 0 9 BYSCORE LIMIT 0 9 WITHSCORES",
+            "xrange k - + COUNT 10",
+            "xread COUNT 10 STREAMS k 0",
+            "lpop k",
+            "hscan k 0",
+            "hscan k 0 COUNT",
+            "lindex k -9000",
+            "ltrim k 0 999998",
+            "ltrim k 1 -1",
+            "xtrim k MAXLEN 999999",
+            "getrange k 0 9000",
+        ] {
+            assert!(!is_slow(line, 1_000_000), "{line}");
         }
     }
 }

@@ -9,6 +9,7 @@ use holdfast_resp::{Proto, Reply, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::error::CmdError;
 use crate::limits::Limits;
 use crate::spec::Spec;
@@ -19,6 +20,8 @@ use crate::working_memory::WorkingMemory;
 pub struct Command {
     /// The command's declaration.
     pub spec: &'static Spec,
+    /// What the running time grows with.
+    pub cost: Cost,
     /// The handler, which is synchronous and deterministic. It writes exactly one reply, returns an error, or blocks.
     pub run: Handler,
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::cost::{self, MIN_SLOW_ELEMENTS, Traversal};
+use holdfast_commands::cost;
 use holdfast_commands::key_positions::{KeyRefs, find_keys, needs_all_shards};
 use holdfast_resp::{Frame, OwnedFrame};
 use holdfast_storage::keyspace::{HashCache, HashedKey, Keyspace, Locked, ShardSet};
@@ -170,23 +170,19 @@ fn must_defer_scan(keyspace: &Keyspace, awaited: &mut Option<SlowCommandId>) -> 
 
 /// If the command is likely to be slow, replaces the shard locks with locks on just the command's keys. Other clients
 /// can then use the other keys in those shards.
-pub(crate) fn narrow_if_slow(
-    locked: &mut Locked<'_>,
-    traversal: Traversal,
-    entry: &CommandEntry,
-    args: Args<'_>,
-    db: u32,
-) {
-    if traversal.is_short(args) {
-        return;
-    }
-    let (keyspace, keys) = (locked.keyspace(), keys_of(entry, &args.frame()));
-    let elements = keys.iter().filter_map(|key| {
-        let hash = keyspace.hash(key);
-        let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
-        Some(cost::elements(table.find_entry(hash.hash, key)?.1.value()))
-    });
-    if elements.sum::<usize>() >= MIN_SLOW_ELEMENTS {
+pub(crate) fn narrow_if_slow(locked: &mut Locked<'_>, entry: &CommandEntry, args: Args<'_>, db: u32) {
+    let mut keys = SmallVec::new();
+    let count_elements = || {
+        keys = keys_of(entry, &args.frame());
+        let keyspace = locked.keyspace();
+        let elements = keys.iter().filter_map(|key| {
+            let hash = keyspace.hash(key);
+            let table = &locked.shard_ref(keyspace.shard_of(hash.slot)).dbs[db as usize].table;
+            Some(cost::elements(table.find_entry(hash.hash, key)?.1.value()))
+        });
+        elements.sum()
+    };
+    if entry.cost.is_slow(args, count_elements) {
         locked.narrow(keys.into_iter());
     }
 }

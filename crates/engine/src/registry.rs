@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-use holdfast_commands::cost::Traversal;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::Handler;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec};
 use holdfast_resp::Frame;
@@ -49,10 +49,12 @@ pub struct CommandEntry {
     pub keys: KeyPlan,
     /// Index of the field or member argument, such as 2 for `HGET key field`. Set only for single-key commands.
     pub element: Option<u8>,
-    /// True if the execution time grows with the size of the data.
+    /// True if the watchdog's report of a stalled thread should name the command's key.
     pub may_take_long: bool,
-    /// How much of a collection the command may scan. Used to predict whether a call will be slow.
-    pub traversal: Option<Traversal>,
+    /// What the running time grows with.
+    pub cost: Cost,
+    /// A copy of [`Cost::depends_on_values`], which is cheaper to test for each command.
+    pub may_narrow: bool,
     /// The command's index in the statistics tables. Ids start at 0 and have no gaps.
     pub id: usize,
     /// Subcommands, sorted by name.
@@ -149,7 +151,7 @@ impl Registry {
 
     /// Builds the process-wide registry from the data commands and `server_commands`. Later calls return the same
     /// registry.
-    pub fn install(server_commands: impl IntoIterator<Item = (&'static Spec, Run)>) -> &'static Self {
+    pub fn install(server_commands: impl IntoIterator<Item = (&'static Spec, Cost, Run)>) -> &'static Self {
         REGISTRY.get_or_init(|| Self::build(server_commands))
     }
 
@@ -180,22 +182,23 @@ impl Registry {
         self.renamed.get().unwrap_or(&self.by_name)
     }
 
-    fn build(server_commands: impl IntoIterator<Item = (&'static Spec, Run)>) -> Self {
-        let mut specs: Vec<(&'static Spec, Run)> = holdfast_commands::all()
-            .map(|c| (c.spec, Run::Data(c.run)))
+    fn build(server_commands: impl IntoIterator<Item = (&'static Spec, Cost, Run)>) -> Self {
+        let mut specs: Vec<(&'static Spec, Cost, Run)> = holdfast_commands::all()
+            .map(|c| (c.spec, c.cost, Run::Data(c.run)))
             .collect();
         specs.extend(server_commands);
-        specs.sort_by_key(|(s, _)| s.name);
+        specs.sort_by_key(|(s, ..)| s.name);
         let mut by_id: Vec<&'static CommandEntry> = Vec::new();
-        let mut entry = |spec: &'static Spec, run, subs| {
+        let mut entry = |spec: &'static Spec, cost: Cost, run, subs| {
             let entry = &*Box::leak(Box::new(CommandEntry {
                 spec,
                 flags: spec.flags,
                 run,
                 keys: key_plan(spec),
                 element: element(spec),
-                traversal: Traversal::of(spec),
-                may_take_long: !spec.flags.has(Flags::FAST) && !spec.complexity.starts_with("O(1)"),
+                cost,
+                may_narrow: cost.depends_on_values(),
+                may_take_long: !spec.flags.has(Flags::FAST) && !matches!(cost, Cost::Constant),
                 id: by_id.len(),
                 subs,
             }));
@@ -204,14 +207,14 @@ impl Registry {
         };
         let mut by_name = Names::default();
         let mut top = Vec::new();
-        for &(spec, run) in specs.iter().filter(|(s, _)| !s.name.contains('|')) {
+        for &(spec, cost, run) in specs.iter().filter(|(s, ..)| !s.name.contains('|')) {
             let prefix = format!("{}|", spec.name);
             let subs = specs
                 .iter()
-                .filter(|(s, _)| s.name.starts_with(&prefix))
-                .map(|&(s, r)| entry(s, r, Vec::new()))
+                .filter(|(s, ..)| s.name.starts_with(&prefix))
+                .map(|&(s, c, r)| entry(s, c, r, Vec::new()))
                 .collect();
-            let e = entry(spec, run, subs);
+            let e = entry(spec, cost, run, subs);
             by_name.insert(spec.name.as_bytes(), e);
             top.push(e);
         }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::spec::Spec;
 use holdfast_engine::session::{ServerRequest, ServerResult};
 
@@ -15,6 +16,8 @@ use crate::SearchService;
 pub struct SearchCommand {
     /// The command's declaration.
     pub spec: &'static Spec,
+    /// What the running time grows with.
+    pub cost: Cost,
     /// The handler, or `None` if the command only groups subcommands.
     pub run: Option<SearchHandler>,
 }

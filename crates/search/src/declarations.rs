@@ -2,6 +2,7 @@
 //!
 //! Source: <https://redis.io/docs/latest/commands/?group=search>.
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
@@ -101,6 +102,7 @@ const CREATE: SearchCommand = SearchCommand {
         args: CREATE_ARGS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -123,6 +125,7 @@ const ALTER: SearchCommand = SearchCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -139,6 +142,7 @@ const DROPINDEX: SearchCommand = SearchCommand {
         args: &[INDEX, Arg::word("dd", "DD").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -159,6 +163,7 @@ const DROP: SearchCommand = SearchCommand {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -175,6 +180,7 @@ const ALIASADD: SearchCommand = SearchCommand {
         args: &[Arg::string("alias"), INDEX],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -184,6 +190,7 @@ const ALIASUPDATE: SearchCommand = SearchCommand {
         "ft.aliasupdate",
         "Creates an alias, or moves it to another index.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -200,6 +207,7 @@ const ALIASDEL: SearchCommand = SearchCommand {
         args: &[Arg::string("alias")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -221,6 +229,7 @@ const SYNUPDATE: SearchCommand = SearchCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -237,6 +246,7 @@ const DICTADD: SearchCommand = SearchCommand {
         args: &[Arg::string("dictionary"), Arg::string("term").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -253,6 +263,7 @@ const DICTDEL: SearchCommand = SearchCommand {
         args: &[Arg::string("dictionary"), Arg::string("term").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -262,6 +273,7 @@ const CREATEIFNX: SearchCommand = SearchCommand {
         "ft._createifnx",
         "Like FT.CREATE, but does nothing if the index exists.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -271,6 +283,7 @@ const ALTERIFNX: SearchCommand = SearchCommand {
         "ft._alterifnx",
         "Like FT.ALTER, but does nothing if a field exists.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -280,6 +293,7 @@ const DROPINDEXIFX: SearchCommand = SearchCommand {
         "ft._dropindexifx",
         "Like FT.DROPINDEX, but does nothing if the index does not exist.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -289,6 +303,7 @@ const DROPIFX: SearchCommand = SearchCommand {
         "ft._dropifx",
         "Like FT.DROP, but does nothing if the index does not exist.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -298,6 +313,7 @@ const ALIASADDIFNX: SearchCommand = SearchCommand {
         "ft._aliasaddifnx",
         "Like FT.ALIASADD, but does nothing if the alias exists.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 
@@ -307,6 +323,7 @@ const ALIASDELIFX: SearchCommand = SearchCommand {
         "ft._aliasdelifx",
         "Like FT.ALIASDEL, but does nothing if the alias does not exist.",
     ),
+    cost: Cost::Global,
     run: Some(execute),
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeyFlags, Spec};
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
@@ -32,6 +33,7 @@ const LIST: SearchCommand = SearchCommand {
 
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(list),
 };
 
@@ -48,6 +50,7 @@ const INFO: SearchCommand = SearchCommand {
         args: &[Arg::string("index")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(info),
 };
 
@@ -64,6 +67,7 @@ const ALIASLIST: SearchCommand = SearchCommand {
         args: &[Arg::string("index")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(alias_list),
 };
 
@@ -80,6 +84,7 @@ const SYNDUMP: SearchCommand = SearchCommand {
         args: &[Arg::string("index")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(synonym_dump),
 };
 
@@ -96,6 +101,7 @@ const DICTDUMP: SearchCommand = SearchCommand {
         args: &[Arg::string("dictionary")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Some(dictionary_dump),
 };
 

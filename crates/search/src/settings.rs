@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
@@ -44,6 +45,7 @@ const CONFIG: SearchCommand = SearchCommand {
 
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: None,
 };
 
@@ -60,6 +62,7 @@ const GET: SearchCommand = SearchCommand {
         args: &[Arg::pattern("option")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Some(get),
 };
 
@@ -76,6 +79,7 @@ const SET: SearchCommand = SearchCommand {
         args: &[Arg::string("option"), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Some(set),
 };
 

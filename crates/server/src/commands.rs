@@ -69,16 +69,17 @@ pub fn registry() -> &'static Registry {
         .iter()
         .copied()
         .flatten()
-        .map(|command| (command.spec, Run::Data(command.run)));
+        .map(|command| (command.spec, command.cost, Run::Data(command.run)));
     let server_commands = (0..).zip(&*TABLE).map(|(number, command)| match command.run {
-        Action::Server(_) => (command.spec, Run::Server(number)),
-        Action::Container => (command.spec, Run::Container),
+        Action::Server(_) => (command.spec, command.cost, Run::Server(number)),
+        Action::Container => (command.spec, command.cost, Run::Container),
     });
     let search_commands = (TABLE.len() as u16..)
         .zip(&*SEARCH_TABLE)
         .map(|(number, command)| {
             (
                 command.spec,
+                command.cost,
                 command.run.map_or(Run::Container, |_| Run::Server(number)),
             )
         });

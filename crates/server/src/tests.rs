@@ -7,7 +7,6 @@ mod clients;
 mod clocks;
 mod cluster;
 mod crowds;
-mod declarations;
 mod expired_keys;
 mod gone_streams;
 mod key_use;
@@ -17,6 +16,7 @@ mod observe;
 mod redact;
 mod roles;
 mod scripting;
+mod slow_commands;
 mod tracking;
 mod waiting;
 

@@ -17,6 +17,7 @@ mod set;
 #[cfg(test)]
 mod tests;
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::Command;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -55,6 +56,14 @@ pub const COMMANDS: &[&Command] = &[
 const KEY: Arg = Arg::key("key", 0);
 const PATH: Arg = Arg::string("path");
 const VALUE: Arg = Arg::string("value");
+
+/// The cost of a command that does little for each node that its path selects. Only a path with a wildcard, a filter, a
+/// slice or a recursive descent can visit many nodes.
+const SELECTED_NODES: Cost = Cost::Part(|args, all| {
+    let path = args.opt(2).unwrap_or_default();
+    let searches = path.iter().any(|byte| b"*?:".contains(byte)) || path.windows(2).any(|pair| pair == b"..");
+    if searches { all } else { 1 }
+});
 
 /// Default `Spec` fields for commands that read the nodes at an optional path.
 const READ: Spec = Spec {

@@ -5,6 +5,7 @@ use holdfast_storage::numeric;
 
 use crate::args::Args;
 use crate::bitmap::EVENT;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -27,6 +28,7 @@ pub(crate) const GETBIT: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("offset")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: getbit,
 };
 
@@ -45,6 +47,7 @@ pub(crate) const SETBIT: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("offset"), Arg::integer("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: setbit,
 };
 

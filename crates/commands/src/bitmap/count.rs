@@ -3,6 +3,7 @@
 use holdfast_storage::bitops::{self, IndexUnit};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -39,6 +40,7 @@ pub(crate) const BITCOUNT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: bitcount,
 };
 
@@ -80,6 +82,7 @@ pub(crate) const BITPOS: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: bitpos,
 };
 

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use crate::args::{ArgCursor, Args};
 use crate::bitmap::EVENT;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -83,6 +84,7 @@ pub(crate) const BITFIELD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: bitfield,
 };
 
@@ -110,6 +112,7 @@ pub(crate) const BITFIELD_RO: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: bitfield_ro,
 };
 

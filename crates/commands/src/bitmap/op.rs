@@ -7,6 +7,7 @@ use holdfast_storage::data::{Expiry, StrRef, raw_string};
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -46,6 +47,7 @@ pub(crate) const BITOP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: bitop,
 };
 

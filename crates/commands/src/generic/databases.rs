@@ -3,6 +3,7 @@
 use holdfast_storage::effects::{Class, Event};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -23,6 +24,7 @@ pub(crate) const MOVE: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("db")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: move_key,
 };
 
@@ -49,6 +51,7 @@ pub(crate) const COPY: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: copy,
 };
 

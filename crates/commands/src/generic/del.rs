@@ -2,6 +2,7 @@
 //! releasing the shard locks.
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -22,6 +23,7 @@ pub(crate) const DEL: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: del,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const UNLINK: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: del,
 };
 

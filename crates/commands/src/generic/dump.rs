@@ -3,6 +3,7 @@
 use holdfast_rdb::payload;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -23,6 +24,7 @@ pub(crate) const DUMP: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: dump,
 };
 

@@ -1,6 +1,7 @@
 //! EXISTS, TOUCH and TYPE: the existence and type of keys. <https://redis.io/commands/exists>
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -21,6 +22,7 @@ pub(crate) const EXISTS: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: exists,
 };
 
@@ -40,6 +42,7 @@ pub(crate) const TOUCH: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: touch,
 };
 
@@ -58,6 +61,7 @@ pub(crate) const TYPE: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: type_of,
 };
 

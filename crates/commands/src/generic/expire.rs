@@ -4,6 +4,7 @@ use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::Event;
 
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -38,6 +39,7 @@ pub(crate) const EXPIRE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: expire,
 };
 
@@ -70,6 +72,7 @@ pub(crate) const PEXPIRE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: pexpire,
 };
 
@@ -102,6 +105,7 @@ pub(crate) const EXPIREAT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: expireat,
 };
 
@@ -134,6 +138,7 @@ pub(crate) const PEXPIREAT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: pexpireat,
 };
 

@@ -2,6 +2,7 @@
 //! tables are freed after the locks are released, even without ASYNC.
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -32,6 +33,7 @@ pub(crate) const FLUSHDB: Command = Command {
         args: MODE,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: flushdb,
 };
 
@@ -50,6 +52,7 @@ pub(crate) const FLUSHALL: Command = Command {
         args: MODE,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: flushall,
 };
 
@@ -67,6 +70,7 @@ pub(crate) const SWAPDB: Command = Command {
         args: &[Arg::integer("index1"), Arg::integer("index2")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: swapdb,
 };
 

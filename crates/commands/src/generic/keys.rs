@@ -8,6 +8,7 @@ use holdfast_storage::glob;
 use rand::RngExt;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, Spec};
@@ -27,6 +28,7 @@ pub(crate) const KEYS: Command = Command {
         args: &[Arg::pattern("pattern")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: keys,
 };
 
@@ -48,6 +50,7 @@ pub(crate) const RANDOMKEY: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: randomkey,
 };
 
@@ -65,6 +68,7 @@ pub(crate) const DBSIZE: Command = Command {
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: dbsize,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::ValueRef;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -21,6 +22,7 @@ pub(crate) const OBJECT: Command = Command {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: object,
 };
 
@@ -40,6 +42,7 @@ pub(crate) const OBJECT_ENCODING: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: encoding,
 };
 
@@ -59,6 +62,7 @@ pub(crate) const OBJECT_FREQ: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: freq,
 };
 
@@ -75,6 +79,7 @@ pub(crate) const OBJECT_HELP: Command = Command {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: help,
 };
 
@@ -94,6 +99,7 @@ pub(crate) const OBJECT_IDLETIME: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: idletime,
 };
 
@@ -113,6 +119,7 @@ pub(crate) const OBJECT_REFCOUNT: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: refcount,
 };
 

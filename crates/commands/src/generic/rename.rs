@@ -3,6 +3,7 @@
 use holdfast_storage::effects::{Class, Event};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -26,6 +27,7 @@ pub(crate) const RENAME: Command = Command {
         args: &[Arg::key("key", 0), Arg::key("newkey", 1)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: rename,
 };
 
@@ -47,6 +49,7 @@ pub(crate) const RENAMENX: Command = Command {
         args: &[Arg::key("key", 0), Arg::key("newkey", 1)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: renamenx,
 };
 

@@ -8,6 +8,7 @@ use holdfast_storage::data::OnExpired;
 use holdfast_storage::effects::{Class, Event};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -38,6 +39,7 @@ pub(crate) const RESTORE: Command = Command {
         args: ARGS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: restore,
 };
 
@@ -56,6 +58,7 @@ pub(crate) const RESTORE_ASKING: Command = Command {
         args: ARGS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: restore,
 };
 

@@ -8,6 +8,7 @@ use holdfast_resp::Reply;
 use holdfast_storage::{glob, numeric};
 
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -38,6 +39,7 @@ pub(crate) const SCAN: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: scan,
 };
 

@@ -20,6 +20,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 use holdfast_storage::value::{Value, ValueRef};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -70,6 +71,7 @@ pub(crate) const SORT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sort,
 };
 
@@ -109,6 +111,7 @@ pub(crate) const SORT_RO: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sort_ro,
 };
 

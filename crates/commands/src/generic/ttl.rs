@@ -3,6 +3,7 @@
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -23,6 +24,7 @@ pub(crate) const TTL: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: ttl,
 };
 
@@ -42,6 +44,7 @@ pub(crate) const PTTL: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: pttl,
 };
 
@@ -60,6 +63,7 @@ pub(crate) const EXPIRETIME: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: expiretime,
 };
 
@@ -78,6 +82,7 @@ pub(crate) const PEXPIRETIME: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: pexpiretime,
 };
 
@@ -96,6 +101,7 @@ pub(crate) const PERSIST: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: persist,
 };
 

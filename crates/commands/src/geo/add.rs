@@ -2,6 +2,7 @@
 
 use super::words;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -38,6 +39,7 @@ pub(crate) const GEOADD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: geoadd,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::types::zset::Zset;
 
 use super::words;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -25,6 +26,7 @@ pub(crate) const GEOPOS: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: geopos,
 };
 
@@ -57,6 +59,7 @@ pub(crate) const GEODIST: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: geodist,
 };
 
@@ -75,6 +78,7 @@ pub(crate) const GEOHASH: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: geohash,
 };
 

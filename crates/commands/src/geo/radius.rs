@@ -6,6 +6,7 @@ use holdfast_storage::types::zset::Zset;
 use super::search::{GeoCommand, GeoQuery, Hit};
 use super::words;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::sorted_set::reply;
@@ -89,6 +90,7 @@ pub(crate) const GEOSEARCH: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: geosearch,
 };
 
@@ -181,6 +183,7 @@ pub(crate) const GEOSEARCHSTORE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: geosearchstore,
 };
 
@@ -253,6 +256,7 @@ pub(crate) const GEORADIUS: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: georadius,
 };
 
@@ -301,6 +305,7 @@ pub(crate) const GEORADIUS_RO: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: georadius_ro,
 };
 
@@ -372,6 +377,7 @@ pub(crate) const GEORADIUSBYMEMBER: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: georadiusbymember,
 };
 
@@ -419,6 +425,7 @@ pub(crate) const GEORADIUSBYMEMBER_RO: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: georadiusbymember_ro,
 };
 

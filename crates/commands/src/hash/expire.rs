@@ -6,6 +6,7 @@ use holdfast_storage::types::hash::Hash;
 
 use super::field_args::{check_type, expiry_ms, field_count, log_expiry, log_removed};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -31,6 +32,7 @@ pub(crate) const HEXPIRE: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("seconds"), CONDITION, FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hexpire,
 };
 
@@ -54,6 +56,7 @@ pub(crate) const HPEXPIRE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hpexpire,
 };
 
@@ -77,6 +80,7 @@ pub(crate) const HEXPIREAT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hexpireat,
 };
 
@@ -100,6 +104,7 @@ pub(crate) const HPEXPIREAT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hpexpireat,
 };
 

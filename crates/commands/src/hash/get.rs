@@ -3,6 +3,7 @@
 use holdfast_storage::types::hash::Hash;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
@@ -23,6 +24,7 @@ pub(crate) const HGET: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hget,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const HMGET: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hmget,
 };
 
@@ -60,6 +63,7 @@ pub(crate) const HGETALL: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: hgetall,
 };
 
@@ -79,6 +83,7 @@ pub(crate) const HKEYS: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: hkeys,
 };
 
@@ -98,6 +103,7 @@ pub(crate) const HVALS: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: hvals,
 };
 

@@ -8,6 +8,7 @@ use holdfast_storage::numeric;
 use holdfast_storage::types::hash::Hash;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -32,6 +33,7 @@ pub(crate) const HINCRBY: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hincrby,
 };
 
@@ -50,6 +52,7 @@ pub(crate) const HINCRBYFLOAT: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field"), Arg::double("increment")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hincrbyfloat,
 };
 

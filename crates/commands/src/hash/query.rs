@@ -3,6 +3,7 @@
 use holdfast_storage::types::hash::Hash;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -22,6 +23,7 @@ pub(crate) const HLEN: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hlen,
 };
 
@@ -40,6 +42,7 @@ pub(crate) const HEXISTS: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hexists,
 };
 
@@ -58,6 +61,7 @@ pub(crate) const HSTRLEN: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hstrlen,
 };
 

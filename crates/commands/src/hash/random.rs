@@ -5,6 +5,7 @@ use holdfast_storage::types::hash::Hash;
 use holdfast_storage::types::hash::Pair;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::draw::{self, Draw};
 use crate::error::CmdError;
@@ -35,6 +36,7 @@ pub(crate) const HRANDFIELD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: hrandfield,
 };
 

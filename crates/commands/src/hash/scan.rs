@@ -4,6 +4,7 @@ use holdfast_resp::Reply;
 use holdfast_storage::types::hash::Hash;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::generic::scan::{ScanOptions, ScanTarget, parse_cursor};
@@ -32,6 +33,7 @@ pub(crate) const HSCAN: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: hscan,
 };
 

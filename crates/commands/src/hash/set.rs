@@ -4,6 +4,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::hash::Hash;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -27,6 +28,7 @@ pub(crate) const HSET: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hset,
 };
 
@@ -52,6 +54,7 @@ pub(crate) const HMSET: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hmset,
 };
 
@@ -70,6 +73,7 @@ pub(crate) const HSETNX: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field"), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: hsetnx,
 };
 
@@ -88,6 +92,7 @@ pub(crate) const HDEL: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("field").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hdel,
 };
 

@@ -8,6 +8,7 @@ use super::expire::{FIELDS, HDEL_EVENT, HEXPIRE_EVENT};
 use super::field_args::{check_type, expiry_ms, field_count, fields, log_expiry, log_persisted, log_removed};
 use super::ttl::HPERSIST_EVENT;
 use crate::args::{self, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -52,6 +53,7 @@ pub(crate) const HSETEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hsetex,
 };
 
@@ -87,6 +89,7 @@ pub(crate) const HGETEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hgetex,
 };
 
@@ -105,6 +108,7 @@ pub(crate) const HGETDEL: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hgetdel,
 };
 

@@ -7,6 +7,7 @@ use holdfast_storage::types::hash::Hash;
 use super::expire::FIELDS;
 use super::field_args::{check_type, fields, log_persisted};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -30,6 +31,7 @@ pub(crate) const HTTL: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: httl,
 };
 
@@ -49,6 +51,7 @@ pub(crate) const HPTTL: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hpttl,
 };
 
@@ -67,6 +70,7 @@ pub(crate) const HEXPIRETIME: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hexpiretime,
 };
 
@@ -85,6 +89,7 @@ pub(crate) const HPEXPIRETIME: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hpexpiretime,
 };
 
@@ -103,6 +108,7 @@ pub(crate) const HPERSIST: Command = Command {
         args: &[Arg::key("key", 0), FIELDS],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: hpersist,
 };
 

@@ -7,6 +7,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::hll::{self, HllError};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -28,6 +29,7 @@ pub(crate) const PFADD: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("element").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: pfadd,
 };
 
@@ -49,6 +51,7 @@ pub(crate) const PFCOUNT: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: pfcount,
 };
 
@@ -70,6 +73,7 @@ pub(crate) const PFMERGE: Command = Command {
         args: &[Arg::key("destkey", 0), Arg::key("sourcekey", 1).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: pfmerge,
 };
 

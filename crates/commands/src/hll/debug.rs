@@ -3,6 +3,7 @@
 use holdfast_storage::hll;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -25,6 +26,7 @@ pub(crate) const PFDEBUG: Command = Command {
         args: &[Arg::string("subcommand"), Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: pfdebug,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const PFSELFTEST: Command = Command {
         complexity: "O(1), but long",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: pfselftest,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{pop_word, popped, write};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -24,6 +25,7 @@ pub(crate) const BLPOP: Command = Command {
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: blpop,
 };
 
@@ -42,6 +44,7 @@ pub(crate) const BRPOP: Command = Command {
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: brpop,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::list::{List, Side};
 
 use crate::args::{self, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -32,6 +33,7 @@ pub(crate) const LINSERT: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: linsert,
 };
 
@@ -50,6 +52,7 @@ pub(crate) const LREM: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count"), Arg::string("element")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: lrem,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::types::list::List;
 
 use super::ends::write;
 use crate::args::{self, Args};
+use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -25,6 +26,7 @@ pub(crate) const LLEN: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: llen,
 };
 
@@ -43,6 +45,7 @@ pub(crate) const LINDEX: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("index")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(steps_to_index),
     run: lindex,
 };
 
@@ -61,8 +64,15 @@ pub(crate) const LSET: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("index"), Arg::string("element")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(steps_to_index),
     run: lset,
 };
+
+/// Estimates the cost of finding an index. The search skips whole nodes.
+fn steps_to_index(args: Args<'_>, _: usize) -> usize {
+    const ELEMENTS_PER_NODE: usize = 64;
+    cost::magnitude(args, 2).unwrap_or(0) / ELEMENTS_PER_NODE
+}
 
 fn llen(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let len = ctx.data.read::<List>(args.get(1))?.map_or(0, List::len);

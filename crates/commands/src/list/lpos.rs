@@ -4,6 +4,7 @@ use holdfast_storage::encoding::listpack::Needle;
 use holdfast_storage::types::list::{List, ListEnd};
 
 use crate::args::{self, ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -30,6 +31,7 @@ pub(crate) const LPOS: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: lpos,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{end_word, popped, pushed, take_end};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
@@ -39,6 +40,7 @@ pub(crate) const LMOVE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: lmove,
 };
 
@@ -64,6 +66,7 @@ pub(crate) const RPOPLPUSH: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: rpoplpush,
 };
 
@@ -97,6 +100,7 @@ pub(crate) const BLMOVE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: blmove,
 };
 
@@ -126,6 +130,7 @@ pub(crate) const BRPOPLPUSH: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: brpoplpush,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 use super::ends::{popped, pushed, take_end};
 use super::mpop::at_least_one;
 use crate::args::{ArgCursor, Args};
+use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, Propagation, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
@@ -35,6 +36,7 @@ pub(crate) const LMOVEM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(moved_elements),
     run: lmovem,
 };
 
@@ -63,6 +65,7 @@ pub(crate) const BLMOVEM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(moved_elements),
     run: blmovem,
 };
 
@@ -120,6 +123,12 @@ impl Move {
         rest.end()?;
         Ok(what)
     }
+}
+
+/// Estimates the cost of a move.
+fn moved_elements(args: Args<'_>, _: usize) -> usize {
+    let count = cost::option(args, "COUNT", 1).or_else(|| cost::option(args, "EXACTLY", 1));
+    count.unwrap_or(1)
 }
 
 fn lmovem(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {

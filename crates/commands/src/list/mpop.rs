@@ -4,6 +4,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{pop_word, popped, take_end, write};
 use crate::args::{self, ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
@@ -30,6 +31,7 @@ pub(crate) const LMPOP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: lmpop,
 };
 
@@ -54,6 +56,7 @@ pub(crate) const BLMPOP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: blmpop,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::{popped, write};
 use crate::args::{self, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -24,6 +25,7 @@ pub(crate) const LPOP: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt().since("6.2.0")],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: lpop,
 };
 
@@ -42,6 +44,7 @@ pub(crate) const RPOP: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt().since("6.2.0")],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: rpop,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::types::list::{List, ListEnd};
 
 use super::ends::pushed;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -23,6 +24,7 @@ pub(crate) const LPUSH: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("element").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: lpush,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const RPUSH: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("element").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: rpush,
 };
 
@@ -59,6 +62,7 @@ pub(crate) const LPUSHX: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("element").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: lpushx,
 };
 
@@ -77,6 +81,7 @@ pub(crate) const RPUSHX: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("element").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: rpushx,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::types::list::List;
 
 use super::ends::write;
 use crate::args::Args;
+use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -24,6 +25,7 @@ pub(crate) const LRANGE: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("start"), Arg::integer("stop")],
         ..Spec::DEFAULT
     },
+    cost: Cost::INDEX_RANGE,
     run: lrange,
 };
 
@@ -42,8 +44,22 @@ pub(crate) const LTRIM: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("start"), Arg::integer("stop")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(trimmed_elements),
     run: ltrim,
 };
+
+/// Estimates the cost of LTRIM on a list of `all` elements.
+fn trimmed_elements(args: Args<'_>, all: usize) -> usize {
+    match (
+        cost::index_range(args),
+        cost::count(args, 2),
+        cost::magnitude(args, 3),
+    ) {
+        (Some(kept), ..) => all.saturating_sub(kept),
+        (None, Some(at_head), Some(at_tail)) => at_head.saturating_add(at_tail),
+        (None, ..) => all,
+    }
+}
 
 fn lrange(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let (start, stop) = (args.int(2)?, args.int(3)?);

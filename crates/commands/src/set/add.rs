@@ -4,6 +4,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::set::Set;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -23,6 +24,7 @@ pub(crate) const SADD: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: sadd,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const SREM: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: srem,
 };
 

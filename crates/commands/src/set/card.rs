@@ -8,6 +8,7 @@ use holdfast_storage::types::set::Set;
 use super::combine;
 use super::diff::Operands;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -32,6 +33,7 @@ pub(crate) const SDIFFCARD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sdiffcard,
 };
 
@@ -55,6 +57,7 @@ pub(crate) const SUNIONCARD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sunioncard,
 };
 

@@ -8,6 +8,7 @@ use holdfast_storage::types::set::Set;
 use holdfast_storage::types::set::SetLimits;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
@@ -29,6 +30,7 @@ pub(crate) const SDIFF: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sdiff,
 };
 
@@ -50,6 +52,7 @@ pub(crate) const SDIFFSTORE: Command = Command {
         args: &[Arg::key("destination", 0), Arg::key("key", 1).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sdiffstore,
 };
 

@@ -9,6 +9,7 @@ use holdfast_storage::types::set::Set;
 use holdfast_storage::types::set::SetLimits;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
@@ -30,6 +31,7 @@ pub(crate) const SINTER: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sinter,
 };
 
@@ -51,6 +53,7 @@ pub(crate) const SINTERSTORE: Command = Command {
         args: &[Arg::key("destination", 0), Arg::key("key", 1).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sinterstore,
 };
 
@@ -73,6 +76,7 @@ pub(crate) const SINTERCARD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sintercard,
 };
 

@@ -9,6 +9,7 @@ use holdfast_storage::types::set::SetLimits;
 use rand::rngs::SmallRng;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::Propagation;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::draw;
@@ -33,6 +34,7 @@ pub(crate) const SPOP: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt().since("3.2.0")],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: spop,
 };
 

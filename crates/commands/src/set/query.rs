@@ -3,6 +3,7 @@
 use holdfast_storage::types::set::Set;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::items;
@@ -23,6 +24,7 @@ pub(crate) const SCARD: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: scard,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const SISMEMBER: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: sismember,
 };
 
@@ -59,6 +62,7 @@ pub(crate) const SMISMEMBER: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: smismember,
 };
 
@@ -78,6 +82,7 @@ pub(crate) const SMEMBERS: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: smembers,
 };
 

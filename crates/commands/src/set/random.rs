@@ -3,6 +3,7 @@
 use holdfast_storage::types::set::Set;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::draw::{self, Draw};
 use crate::error::CmdError;
@@ -26,6 +27,7 @@ pub(crate) const SRANDMEMBER: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt().since("2.6.0")],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: srandmember,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::effects::{Class, Event};
 use holdfast_storage::types::set::Set;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -30,6 +31,7 @@ pub(crate) const SMOVE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: smove,
 };
 

@@ -4,6 +4,7 @@ use super::combine;
 use holdfast_storage::types::set::Set;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -24,6 +25,7 @@ pub(crate) const SUNION: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sunion,
 };
 
@@ -45,6 +47,7 @@ pub(crate) const SUNIONSTORE: Command = Command {
         args: &[Arg::key("destination", 0), Arg::key("key", 1).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: sunionstore,
 };
 

@@ -7,6 +7,7 @@ use holdfast_storage::types::zset::{self, Zset};
 use smallvec::SmallVec;
 
 use crate::args::{self, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -38,6 +39,7 @@ pub(crate) const ZADD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: zadd,
 };
 
@@ -60,6 +62,7 @@ pub(crate) const ZINCRBY: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zincrby,
 };
 

@@ -7,6 +7,7 @@ use super::reply;
 use super::sources::{self, Aggregate, CombineInput, Members};
 use super::store::store;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -43,6 +44,7 @@ pub(crate) const ZUNION: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zunion,
 };
 
@@ -80,6 +82,7 @@ pub(crate) const ZUNIONSTORE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zunionstore,
 };
 
@@ -114,6 +117,7 @@ pub(crate) const ZINTER: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zinter,
 };
 
@@ -151,6 +155,7 @@ pub(crate) const ZINTERSTORE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zinterstore,
 };
 
@@ -173,6 +178,7 @@ pub(crate) const ZDIFF: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zdiff,
 };
 
@@ -198,6 +204,7 @@ pub(crate) const ZDIFFSTORE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zdiffstore,
 };
 
@@ -220,6 +227,7 @@ pub(crate) const ZINTERCARD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zintercard,
 };
 

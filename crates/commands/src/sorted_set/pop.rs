@@ -8,6 +8,7 @@ use holdfast_storage::types::zset::Zset;
 
 use super::reply;
 use crate::args::{self, ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
@@ -29,6 +30,7 @@ pub(crate) const ZPOPMIN: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: zpopmin,
 };
 
@@ -47,6 +49,7 @@ pub(crate) const ZPOPMAX: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("count").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: zpopmax,
 };
 
@@ -65,6 +68,7 @@ pub(crate) const BZPOPMIN: Command = Command {
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: bzpopmin,
 };
 
@@ -83,6 +87,7 @@ pub(crate) const BZPOPMAX: Command = Command {
         args: &[Arg::key("key", 0).multi(), Arg::double("timeout")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: bzpopmax,
 };
 
@@ -106,6 +111,7 @@ pub(crate) const ZMPOP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: zmpop,
 };
 
@@ -130,6 +136,7 @@ pub(crate) const BZMPOP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: bzmpop,
 };
 

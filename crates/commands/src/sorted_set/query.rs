@@ -4,6 +4,7 @@ use holdfast_storage::types::zset::Zset;
 
 use super::bounds;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -24,6 +25,7 @@ pub(crate) const ZCARD: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zcard,
 };
 
@@ -42,6 +44,7 @@ pub(crate) const ZSCORE: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zscore,
 };
 
@@ -60,6 +63,7 @@ pub(crate) const ZMSCORE: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: zmscore,
 };
 
@@ -82,6 +86,7 @@ pub(crate) const ZRANK: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zrank,
 };
 
@@ -104,6 +109,7 @@ pub(crate) const ZREVRANK: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zrevrank,
 };
 
@@ -122,6 +128,7 @@ pub(crate) const ZCOUNT: Command = Command {
         args: &[Arg::key("key", 0), Arg::double("min"), Arg::double("max")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zcount,
 };
 
@@ -140,6 +147,7 @@ pub(crate) const ZLEXCOUNT: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("min"), Arg::string("max")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: zlexcount,
 };
 

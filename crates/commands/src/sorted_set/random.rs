@@ -6,6 +6,7 @@ use rand::rngs::SmallRng;
 
 use super::reply;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -34,6 +35,7 @@ pub(crate) const ZRANDMEMBER: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: zrandmember,
 };
 

@@ -7,6 +7,7 @@ use holdfast_storage::types::zset::{LexBound, ScoreRange, Zset};
 use super::store::store;
 use super::{bounds, reply};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -43,6 +44,7 @@ pub(crate) const ZRANGE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::INDEX_RANGE,
     run: zrange,
 };
 
@@ -78,6 +80,7 @@ pub(crate) const ZRANGESTORE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zrangestore,
 };
 
@@ -108,6 +111,7 @@ pub(crate) const ZRANGEBYSCORE: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: zrangebyscore,
 };
 
@@ -137,6 +141,7 @@ pub(crate) const ZRANGEBYLEX: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: zrangebylex,
 };
 
@@ -164,6 +169,7 @@ pub(crate) const ZREVRANGE: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::INDEX_RANGE,
     run: zrevrange,
 };
 
@@ -194,6 +200,7 @@ pub(crate) const ZREVRANGEBYSCORE: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: zrevrangebyscore,
 };
 
@@ -223,6 +230,7 @@ pub(crate) const ZREVRANGEBYLEX: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: zrevrangebylex,
 };
 

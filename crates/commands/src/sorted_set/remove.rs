@@ -7,6 +7,7 @@ use holdfast_storage::types::zset::Zset;
 
 use super::bounds;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -26,6 +27,7 @@ pub(crate) const ZREM: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("member").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: zrem,
 };
 
@@ -44,6 +46,7 @@ pub(crate) const ZREMRANGEBYRANK: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("start"), Arg::integer("stop")],
         ..Spec::DEFAULT
     },
+    cost: Cost::INDEX_RANGE,
     run: zremrangebyrank,
 };
 
@@ -62,6 +65,7 @@ pub(crate) const ZREMRANGEBYSCORE: Command = Command {
         args: &[Arg::key("key", 0), Arg::double("min"), Arg::double("max")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zremrangebyscore,
 };
 
@@ -80,6 +84,7 @@ pub(crate) const ZREMRANGEBYLEX: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("min"), Arg::string("max")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: zremrangebylex,
 };
 

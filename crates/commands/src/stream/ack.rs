@@ -6,6 +6,7 @@ use super::del::{self, all_missing, counted_ids, outcome, references_and_ids};
 use super::logged::Removals;
 use super::{events, id};
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -30,6 +31,7 @@ pub(crate) const XACK: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xack,
 };
 
@@ -61,6 +63,7 @@ pub(crate) const XACKDEL: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xackdel,
 };
 
@@ -93,6 +96,7 @@ pub(crate) const XNACK: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xnack,
 };
 

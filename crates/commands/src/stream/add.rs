@@ -7,6 +7,7 @@ use super::idempotence::{IdempotencyKey, arrival_ms};
 use super::trim_args::{ExactBound, TrimArgs};
 use super::{events, id};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
@@ -86,6 +87,7 @@ pub(crate) const XADD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xadd,
 };
 

@@ -7,6 +7,7 @@ use super::id::{self, IntervalEnd};
 use super::logged::{LoggedDelivery, StreamGroupName};
 use super::{events, reply};
 use crate::args::{self, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -40,6 +41,7 @@ pub(crate) const XCLAIM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xclaim,
 };
 
@@ -67,6 +69,7 @@ pub(crate) const XAUTOCLAIM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::COUNT_OPTION,
     run: xautoclaim,
 };
 

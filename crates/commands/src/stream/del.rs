@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use super::logged::Removals;
 use super::{events, id};
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
@@ -27,6 +28,7 @@ pub(crate) const XDEL: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("id").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xdel,
 };
 
@@ -57,6 +59,7 @@ pub(crate) const XDELEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: xdelex,
 };
 

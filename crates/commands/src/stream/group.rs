@@ -6,6 +6,7 @@ use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId};
 use super::events;
 use super::id::{self, IntervalEnd};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -22,6 +23,7 @@ pub(crate) const XGROUP: Command = Command {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xgroup,
 };
 
@@ -46,6 +48,7 @@ pub(crate) const XGROUP_CREATE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: create,
 };
 
@@ -68,6 +71,7 @@ pub(crate) const XGROUP_CREATECONSUMER: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: create_consumer,
 };
 
@@ -90,6 +94,7 @@ pub(crate) const XGROUP_DELCONSUMER: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: delete_consumer,
 };
 
@@ -108,6 +113,7 @@ pub(crate) const XGROUP_DESTROY: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("groupname")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: destroy,
 };
 
@@ -124,6 +130,7 @@ pub(crate) const XGROUP_HELP: Command = Command {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: help,
 };
 
@@ -147,6 +154,7 @@ pub(crate) const XGROUP_SETID: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: set_id,
 };
 

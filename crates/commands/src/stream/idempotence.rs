@@ -8,6 +8,7 @@ use twox_hash::XxHash3_128;
 
 use super::id;
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -32,6 +33,7 @@ pub(crate) const XCFGSET: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xcfgset,
 };
 
@@ -55,6 +57,7 @@ pub(crate) const XIDMPRECORD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xidmprecord,
 };
 

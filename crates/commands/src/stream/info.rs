@@ -6,6 +6,7 @@ use holdfast_storage::types::stream::{Consumer, ConsumerGroup, Dedup, Stream};
 use super::group::{options_error, unknown_subcommand};
 use super::{events, id, reply};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -22,6 +23,7 @@ pub(crate) const XINFO: Command = Command {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xinfo,
 };
 
@@ -41,6 +43,7 @@ pub(crate) const XINFO_CONSUMERS: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("groupname")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: consumers,
 };
 
@@ -59,6 +62,7 @@ pub(crate) const XINFO_GROUPS: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: groups,
 };
 
@@ -75,6 +79,7 @@ pub(crate) const XINFO_HELP: Command = Command {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: help,
 };
 
@@ -98,6 +103,7 @@ pub(crate) const XINFO_STREAM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: stream,
 };
 

@@ -5,6 +5,7 @@ use holdfast_storage::types::stream::{ConsumerGroup, Stream, StreamId};
 use super::events;
 use super::id::{self, IntervalEnd};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -40,6 +41,7 @@ pub(crate) const XPENDING: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: xpending,
 };
 

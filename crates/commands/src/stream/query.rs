@@ -5,6 +5,7 @@ use holdfast_storage::types::stream::Stream;
 use super::id::{self, IntervalEnd};
 use super::reply;
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -25,6 +26,7 @@ pub(crate) const XLEN: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xlen,
 };
 
@@ -48,6 +50,7 @@ pub(crate) const XRANGE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: xrange,
 };
 
@@ -71,6 +74,7 @@ pub(crate) const XREVRANGE: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: xrevrange,
 };
 

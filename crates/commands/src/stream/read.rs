@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use super::read_args::{ReadArgs, StreamReplyBudget, Which};
 use super::{id, reply};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, KeyWait, Outcome, TimeoutReply};
 use crate::error::CmdError;
 use crate::flags;
@@ -45,6 +46,7 @@ pub(crate) const XREAD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: xread,
 };
 

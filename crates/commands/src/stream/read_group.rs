@@ -10,6 +10,7 @@ use super::read::{begin_stream, finish_streams, nothing};
 use super::read_args::{ReadArgs, StreamReplyBudget, Which};
 use super::{events, id, reply};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
@@ -54,6 +55,7 @@ pub(crate) const XREADGROUP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::LIMITED,
     run: xreadgroup,
 };
 

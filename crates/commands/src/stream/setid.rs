@@ -4,6 +4,7 @@ use holdfast_storage::types::stream::Stream;
 
 use super::{events, id};
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -35,6 +36,7 @@ pub(crate) const XSETID: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: xsetid,
 };
 

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use super::events;
 use super::trim_args::TrimArgs;
 use crate::args::Args;
+use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -58,8 +59,15 @@ pub(crate) const XTRIM: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(trimmed_entries),
     run: xtrim,
 };
+
+/// Estimates the cost of XTRIM on a stream of `all` entries. The threshold may follow `=` or `~`.
+fn trimmed_entries(args: Args<'_>, all: usize) -> usize {
+    let kept = cost::option(args, "MAXLEN", 1).or_else(|| cost::option(args, "MAXLEN", 2));
+    all.saturating_sub(kept.unwrap_or(0))
+}
 
 fn xtrim(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let is_replaying = ctx.is_replaying();

@@ -4,6 +4,7 @@ use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::{Class, Event};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -25,6 +26,7 @@ pub(crate) const APPEND: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: append,
 };
 
@@ -43,6 +45,7 @@ pub(crate) const STRLEN: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: strlen,
 };
 

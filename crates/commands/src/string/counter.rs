@@ -7,6 +7,7 @@ use holdfast_storage::numeric;
 use holdfast_storage::value::Value;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -27,6 +28,7 @@ pub(crate) const INCR: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: incr,
 };
 
@@ -45,6 +47,7 @@ pub(crate) const DECR: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: decr,
 };
 
@@ -63,6 +66,7 @@ pub(crate) const INCRBY: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("increment")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: incrby,
 };
 
@@ -81,6 +85,7 @@ pub(crate) const DECRBY: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("decrement")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: decrby,
 };
 
@@ -99,6 +104,7 @@ pub(crate) const INCRBYFLOAT: Command = Command {
         args: &[Arg::key("key", 0), Arg::double("increment")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: incrbyfloat,
 };
 

@@ -2,6 +2,7 @@
 //! <https://valkey.io/commands/delifeq>.
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -35,6 +36,7 @@ pub(crate) const DELEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: delex,
 };
 
@@ -53,6 +55,7 @@ pub(crate) const DELIFEQ: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: delifeq,
 };
 
@@ -71,6 +74,7 @@ pub(crate) const DIGEST: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: show_digest,
 };
 

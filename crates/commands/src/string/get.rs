@@ -3,6 +3,7 @@
 use holdfast_storage::data::{StrRef, WrongType};
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -20,6 +21,7 @@ pub(crate) const GET: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: get,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -31,6 +32,7 @@ pub(crate) const GETSET: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: getset,
 };
 
@@ -49,6 +51,7 @@ pub(crate) const GETDEL: Command = Command {
         args: &[Arg::key("key", 0)],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: getdel,
 };
 
@@ -83,6 +86,7 @@ pub(crate) const GETEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: getex,
 };
 

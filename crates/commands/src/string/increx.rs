@@ -10,6 +10,7 @@ use holdfast_storage::numeric;
 use holdfast_storage::value::Value;
 
 use crate::args::{self, ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -56,6 +57,7 @@ pub(crate) const INCREX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: increx,
 };
 

@@ -19,6 +19,7 @@ use holdfast_storage::data::StrRef;
 use holdfast_storage::value::Kind;
 
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -46,6 +47,7 @@ pub(crate) const LCS: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: lcs,
 };
 

@@ -4,6 +4,7 @@ use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
@@ -51,6 +52,7 @@ pub(crate) const MSETEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: msetex,
 };
 

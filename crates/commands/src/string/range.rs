@@ -3,6 +3,7 @@
 use holdfast_storage::effects::{Class, Event};
 
 use crate::args::Args;
+use crate::cost::{self, Cost};
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -24,6 +25,7 @@ pub(crate) const GETRANGE: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("start"), Arg::integer("end")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(copied_elements),
     run: getrange,
 };
 
@@ -46,6 +48,7 @@ pub(crate) const SUBSTR: Command = Command {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Part(copied_elements),
     run: substr,
 };
 
@@ -64,8 +67,14 @@ pub(crate) const SETRANGE: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("offset"), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: setrange,
 };
+
+/// Estimates the cost of GETRANGE, in the unit of [`cost::elements`].
+fn copied_elements(args: Args<'_>, all: usize) -> usize {
+    cost::index_range(args).map_or(all, |bytes| bytes / cost::STRING_BYTES_PER_ELEMENT)
+}
 
 fn getrange(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     part(ctx, args)

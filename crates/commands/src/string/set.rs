@@ -7,6 +7,7 @@ use holdfast_storage::effects::Event;
 use smallvec::SmallVec;
 
 use crate::args::{ArgCursor, Args};
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -62,6 +63,7 @@ pub(crate) const SET: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: set,
 };
 

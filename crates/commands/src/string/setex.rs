@@ -4,6 +4,7 @@ use holdfast_storage::data::Expiry;
 use holdfast_storage::effects::Event;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::flags;
 use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -25,6 +26,7 @@ pub(crate) const SETNX: Command = Command {
         args: &[Arg::key("key", 0), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: setnx,
 };
 
@@ -43,6 +45,7 @@ pub(crate) const SETEX: Command = Command {
         args: &[Arg::key("key", 0), Arg::integer("seconds"), Arg::string("value")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: setex,
 };
 
@@ -65,6 +68,7 @@ pub(crate) const PSETEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: psetex,
 };
 

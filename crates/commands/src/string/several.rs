@@ -5,6 +5,7 @@ use holdfast_storage::effects::Event;
 use holdfast_storage::value::ValueRef;
 
 use crate::args::Args;
+use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
@@ -27,6 +28,7 @@ pub(crate) const MGET: Command = Command {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: mget,
 };
 
@@ -46,6 +48,7 @@ pub(crate) const MSET: Command = Command {
         args: &[Arg::block("key_value", &[Arg::key("key", 0), Arg::string("value")]).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: mset,
 };
 
@@ -64,6 +67,7 @@ pub(crate) const MSETNX: Command = Command {
         args: &[Arg::block("key_value", &[Arg::key("key", 0), Arg::string("value")]).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: msetnx,
 };
 

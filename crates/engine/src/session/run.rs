@@ -256,8 +256,8 @@ impl Session {
                 drop(locked);
                 return self.deny(entry, denial, w).into_interruption();
             }
-            if let Some(traversal) = entry.traversal {
-                locking::narrow_if_slow(&mut locked, traversal, entry, args, self.db);
+            if entry.may_narrow {
+                locking::narrow_if_slow(&mut locked, entry, args, self.db);
             }
             let caller = Caller {
                 db: self.db,

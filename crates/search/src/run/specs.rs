@@ -3,6 +3,7 @@
 //!
 //! Must not know: how the commands run.
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 
@@ -187,6 +188,7 @@ const SEARCH: SearchCommand = SearchCommand {
         ],
         ..QUERY_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -211,6 +213,7 @@ const AGGREGATE: SearchCommand = SearchCommand {
         ],
         ..CURSOR_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -285,6 +288,7 @@ const HYBRID: SearchCommand = SearchCommand {
         ],
         ..QUERY_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -310,6 +314,7 @@ const PROFILE: SearchCommand = SearchCommand {
         ],
         ..QUERY_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -323,6 +328,7 @@ const EXPLAIN_SPEC: Spec = Spec {
 
 const EXPLAIN: SearchCommand = SearchCommand {
     spec: &EXPLAIN_SPEC,
+    cost: Cost::Arguments,
     run: Some(handlers::explain_as_text),
 };
 
@@ -332,6 +338,7 @@ const EXPLAINCLI: SearchCommand = SearchCommand {
         summary: "Returns the parsed form of a query as an array of lines.",
         ..EXPLAIN_SPEC
     },
+    cost: Cost::Arguments,
     run: Some(handlers::explain_as_lines),
 };
 
@@ -344,6 +351,7 @@ const TAGVALS: SearchCommand = SearchCommand {
         args: &[INDEX, Arg::string("field")],
         ..QUERY_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -373,6 +381,7 @@ const SPELLCHECK: SearchCommand = SearchCommand {
         ],
         ..QUERY_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::query),
 };
 
@@ -385,6 +394,7 @@ const CURSOR: SearchCommand = SearchCommand {
         tips: &[],
         ..CURSOR_SPEC
     },
+    cost: Cost::Constant,
     run: None,
 };
 
@@ -397,6 +407,7 @@ const CURSOR_READ: SearchCommand = SearchCommand {
         args: &[INDEX, CURSOR_ID, PAGE_ROWS, MAX_IDLE],
         ..CURSOR_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::read_cursor),
 };
 
@@ -409,5 +420,6 @@ const CURSOR_DEL: SearchCommand = SearchCommand {
         args: &[INDEX, CURSOR_ID],
         ..CURSOR_SPEC
     },
+    cost: Cost::Global,
     run: Some(handlers::delete_cursor),
 };

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_engine::client::flag;
@@ -31,6 +32,7 @@ const AUTH: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(auth),
 };
 
@@ -60,6 +62,7 @@ const HELLO: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(hello),
 };
 
@@ -75,6 +78,7 @@ const RESET: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(reset),
 };
 
@@ -93,6 +97,7 @@ const QUIT: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(quit),
 };
 

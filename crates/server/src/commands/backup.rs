@@ -2,6 +2,7 @@
 
 use holdfast_backup::{BackupError, BackupJob};
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::flag;
@@ -34,6 +35,7 @@ const BACKUP: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..SUBCOMMAND
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -43,6 +45,7 @@ const ABORT: ServerCommand = ServerCommand {
         summary: "Stops the running backup or verification.",
         ..SUBCOMMAND
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.server.backups.abort().map_err(error)?;
         call.ok()
@@ -68,6 +71,7 @@ const HELP: ServerCommand = ServerCommand {
         summary: "Lists the subcommands of BACKUP.",
         ..SUBCOMMAND
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         let lines = [
             ("START [WAIT]", START.spec.summary),
@@ -89,6 +93,7 @@ const LIST: ServerCommand = ServerCommand {
         complexity: "O(N), N: number of backups",
         ..SUBCOMMAND
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| wait_for(call, call.server.backups.list().map_err(error)?)),
 };
 
@@ -100,6 +105,7 @@ const NODE: ServerCommand = ServerCommand {
         args: &[Arg::string("request")],
         ..SUBCOMMAND
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| {
         let report = call.server.backups.handle_node_request(args.get(2));
         call.w.reply.bulk(&report.map_err(error)?);
@@ -116,6 +122,7 @@ const START: ServerCommand = ServerCommand {
         args: &[Arg::word("wait", "WAIT").opt()],
         ..SUBCOMMAND
     },
+    cost: Cost::Global,
     run: Action::Server(start),
 };
 
@@ -125,6 +132,7 @@ const STATUS: ServerCommand = ServerCommand {
         summary: "Shows the progress or result of the latest backup or verification.",
         ..SUBCOMMAND
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.server.backups.report().write(&mut call.w.reply);
         Ok(Flow::Continue)
@@ -140,6 +148,7 @@ const VERIFY: ServerCommand = ServerCommand {
         args: &[Arg::string("name").opt()],
         ..SUBCOMMAND
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| {
         if args.len() > 3 {
             return Err(wrong_subcommand(call.entry, args));

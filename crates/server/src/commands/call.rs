@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::spec::{Flags, Spec};
 use holdfast_engine::blocking::Waiter;
 use holdfast_engine::execute;
@@ -22,6 +23,8 @@ use crate::server::Server;
 pub struct ServerCommand {
     /// The command's declaration.
     pub spec: &'static Spec,
+    /// What the running time grows with.
+    pub cost: Cost,
     /// The command's implementation.
     pub run: Action,
 }

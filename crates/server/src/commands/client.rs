@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -40,6 +41,7 @@ const CLIENT: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -56,6 +58,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
         args: &[Arg::string("capability").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(capa),
 };
 
@@ -71,6 +74,7 @@ const CLIENT_GETNAME: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(getname),
 };
 
@@ -86,6 +90,7 @@ const CLIENT_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| help(call, "CLIENT", HELP)),
 };
 
@@ -101,6 +106,7 @@ const CLIENT_ID: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.w.reply.int(call.session.client.id as i64);
         Ok(Flow::Continue)
@@ -123,6 +129,7 @@ const CLIENT_IMPORT_SOURCE: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(import_source),
 };
 
@@ -142,6 +149,7 @@ const CLIENT_NO_EVICT: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, args| switch(call, args, flag::NO_EVICT)),
 };
 
@@ -161,6 +169,7 @@ const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, args| switch(call, args, flag::NO_TOUCH)),
 };
 
@@ -180,6 +189,7 @@ const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(replication_acks),
 };
 
@@ -203,6 +213,7 @@ const CLIENT_REPLY: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(reply),
 };
 
@@ -226,6 +237,7 @@ const CLIENT_SETINFO: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(setinfo),
 };
 
@@ -243,6 +255,7 @@ const CLIENT_SETNAME: ServerCommand = ServerCommand {
         args: &[Arg::string("connection-name")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(setname),
 };
 

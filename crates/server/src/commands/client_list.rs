@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::client::{Client, write_client_line};
@@ -29,6 +30,7 @@ const CLIENT_INFO: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(info),
 };
 
@@ -46,6 +48,7 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
         args: FILTER_ARGS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(list),
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -34,6 +35,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(pause),
 };
 
@@ -57,6 +59,7 @@ const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(unblock),
 };
 
@@ -72,6 +75,7 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
         complexity: "O(N), N: paused clients",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| {
         call.server.engine.unpause();
         call.ok()

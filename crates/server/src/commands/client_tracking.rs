@@ -2,6 +2,7 @@
 //! implemented in [`holdfast_engine::tracking`].
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -37,6 +38,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(caching),
 };
 
@@ -52,6 +54,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         let id = call.session.client.reported_redirect_id();
         call.w.reply.int(id);
@@ -80,6 +83,7 @@ const CLIENT_TRACKING: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(tracking),
 };
 
@@ -95,6 +99,7 @@ const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(trackinginfo),
 };
 

@@ -21,6 +21,7 @@ mod trim;
 pub use job::{run_queue, takes};
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::client::flag;
@@ -50,6 +51,7 @@ const ASKING: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(asking),
 };
 
@@ -63,6 +65,7 @@ const CLUSTER: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -77,6 +80,7 @@ const CLUSTER_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -92,6 +96,7 @@ const CLUSTER_INFO: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -107,6 +112,7 @@ const READONLY: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| set_readonly(call, true)),
 };
 
@@ -122,6 +128,7 @@ const READWRITE: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| set_readonly(call, false)),
 };
 

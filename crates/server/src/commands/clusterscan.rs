@@ -22,6 +22,7 @@ use std::sync::{Arc, OnceLock};
 use holdfast_cluster_state::SLOTS;
 use holdfast_cluster_state::state::{Route, View};
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_commands::{ScanOptions, flags};
 use holdfast_engine::admission::slots;
@@ -61,6 +62,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(scan),
 };
 

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::introspect::command::{Catalogue, HELP};
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -36,6 +37,7 @@ const COMMAND: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output_order"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| {
         catalogue().all(&mut call.w.reply);
         Ok(Flow::Continue)
@@ -54,6 +56,7 @@ const COMMAND_COUNT: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         catalogue().count(&mut call.w.reply);
         Ok(Flow::Continue)
@@ -74,6 +77,7 @@ const COMMAND_DOCS: ServerCommand = ServerCommand {
         args: &[Arg::string("command-name").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| {
         catalogue().docs(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)
@@ -92,6 +96,7 @@ const COMMAND_GETKEYS: ServerCommand = ServerCommand {
         complexity: "O(N), N: arguments of the command",
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| {
         catalogue().keys(&mut call.w.reply, &args.frame(), false);
         Ok(Flow::Continue)
@@ -110,6 +115,7 @@ const COMMAND_GETKEYSANDFLAGS: ServerCommand = ServerCommand {
         complexity: "O(N), N: arguments of the command",
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| {
         catalogue().keys(&mut call.w.reply, &args.frame(), true);
         Ok(Flow::Continue)
@@ -128,6 +134,7 @@ const COMMAND_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.w.reply.array(HELP.len());
         HELP.iter().for_each(|line| call.w.reply.simple(line));
@@ -149,6 +156,7 @@ const COMMAND_INFO: ServerCommand = ServerCommand {
         args: &[Arg::string("command-name").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| {
         catalogue().info(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)
@@ -178,6 +186,7 @@ const COMMAND_LIST: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| {
         catalogue().list(&mut call.w.reply, &args.frame());
         Ok(Flow::Continue)

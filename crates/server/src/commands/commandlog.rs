@@ -1,6 +1,7 @@
 //! COMMANDLOG: <https://valkey.io/commands/commandlog-get>. The `slow` log is shared with SLOWLOG.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::command_log::{CommandLog, LogKind};
@@ -38,6 +39,7 @@ const COMMANDLOG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -54,6 +56,7 @@ const COMMANDLOG_GET: ServerCommand = ServerCommand {
         args: &[Arg::integer("count"), TYPE],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| {
         let count = count(args.get(2))?;
         let entries = log(call, args, 3)?.newest(count);
@@ -73,6 +76,7 @@ const COMMANDLOG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -109,6 +113,7 @@ const COMMANDLOG_LEN: ServerCommand = ServerCommand {
         args: &[TYPE],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, args| {
         let len = log(call, args, 2)?.len();
         call.w.reply.int(len as i64);
@@ -129,6 +134,7 @@ const COMMANDLOG_RESET: ServerCommand = ServerCommand {
         args: &[TYPE],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| {
         log(call, args, 2)?.clear();
         call.ok()

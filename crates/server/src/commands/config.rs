@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_acl::Account;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -37,6 +38,7 @@ const CONFIG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -52,6 +54,7 @@ const CONFIG_GET: ServerCommand = ServerCommand {
         args: &[Arg::block("parameter", &[Arg::string("parameter")]).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(get),
 };
 
@@ -72,6 +75,7 @@ const CONFIG_SET: ServerCommand = ServerCommand {
         .multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(set),
 };
 
@@ -87,6 +91,7 @@ const CONFIG_REWRITE: ServerCommand = ServerCommand {
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(rewrite),
 };
 
@@ -102,6 +107,7 @@ const CONFIG_RESETSTAT: ServerCommand = ServerCommand {
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| {
         call.server.reset_stats();
         call.ok()
@@ -119,6 +125,7 @@ const CONFIG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,

@@ -1,6 +1,7 @@
 //! PING, ECHO, SELECT.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -26,6 +27,7 @@ const PING: ServerCommand = ServerCommand {
         args: &[Arg::string("message").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(ping),
 };
 
@@ -41,6 +43,7 @@ const ECHO: ServerCommand = ServerCommand {
         args: &[Arg::string("message")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(echo),
 };
 
@@ -56,6 +59,7 @@ const SELECT: ServerCommand = ServerCommand {
         args: &[Arg::integer("index")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(select),
 };
 

@@ -9,6 +9,7 @@ mod reload;
 mod tables;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -30,6 +31,7 @@ const DEBUG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(debug),
 };
 

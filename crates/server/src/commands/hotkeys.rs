@@ -4,6 +4,7 @@ mod options;
 
 use holdfast_cluster_state::SLOTS;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::cpu_ms;
@@ -35,6 +36,7 @@ const HOTKEYS: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -54,6 +56,7 @@ const HOTKEYS_GET: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(get),
 };
 
@@ -68,6 +71,7 @@ const HOTKEYS_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -97,6 +101,7 @@ const HOTKEYS_RESET: ServerCommand = ServerCommand {
         tips: &["request_policy:special"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         if !call.server.engine.observe.hot_keys.reset(cpu_ms()) {
             return Err(ServerError::new(
@@ -136,6 +141,7 @@ const HOTKEYS_START: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(start),
 };
 
@@ -151,6 +157,7 @@ const HOTKEYS_STOP: ServerCommand = ServerCommand {
         tips: &["request_policy:special"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         let observe = &call.server.engine.observe;
         if !observe.hot_keys.stop(cpu_ms()) {

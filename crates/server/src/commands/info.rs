@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -32,6 +33,7 @@ const INFO: ServerCommand = ServerCommand {
         args: &[Arg::string("section").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(info),
 };
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::histogram::Distribution;
@@ -38,6 +39,7 @@ const LATENCY: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -59,6 +61,7 @@ const LATENCY_DOCTOR: ServerCommand = ServerCommand {
         tips: TIPS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(doctor),
 };
 
@@ -75,6 +78,7 @@ const LATENCY_GRAPH: ServerCommand = ServerCommand {
         args: &[Arg::string("event")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(draw),
 };
 
@@ -89,6 +93,7 @@ const LATENCY_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -124,6 +129,7 @@ const LATENCY_HISTOGRAM: ServerCommand = ServerCommand {
         args: &[Arg::string("command").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(histogram),
 };
 
@@ -140,6 +146,7 @@ const LATENCY_HISTORY: ServerCommand = ServerCommand {
         args: &[Arg::string("event")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(history),
 };
 
@@ -155,6 +162,7 @@ const LATENCY_LATEST: ServerCommand = ServerCommand {
         tips: TIPS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(latest),
 };
 
@@ -171,6 +179,7 @@ const LATENCY_RESET: ServerCommand = ServerCommand {
         args: &[Arg::string("event").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(reset),
 };
 

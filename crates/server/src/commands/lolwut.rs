@@ -2,6 +2,7 @@
 //! holdfast.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -27,6 +28,7 @@ const LOLWUT: ServerCommand = ServerCommand {
         args: &[Arg::integer("version").token("VERSION").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(lolwut),
 };
 

@@ -5,6 +5,7 @@ mod diagnosis;
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
@@ -38,6 +39,7 @@ const MEMORY: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -56,6 +58,7 @@ const MEMORY_DOCTOR: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(doctor),
 };
 
@@ -70,6 +73,7 @@ const MEMORY_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -103,6 +107,7 @@ const MEMORY_MALLOC_STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(malloc_stats),
 };
 
@@ -117,6 +122,7 @@ const MEMORY_PURGE: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| {
         if memory::purge() {
             call.ok()
@@ -141,6 +147,7 @@ const MEMORY_STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(stats),
 };
 
@@ -157,6 +164,7 @@ const MEMORY_USAGE: ServerCommand = ServerCommand {
         args: &[Arg::key("key", 0), Arg::integer("count").token("SAMPLES").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: Action::Server(usage),
 };
 

@@ -19,6 +19,7 @@ use holdfast_base_net::bind;
 use holdfast_cluster::KeyMoves;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
@@ -95,6 +96,7 @@ const MIGRATE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Value,
     run: Action::Server(migrate),
 };
 

@@ -1,6 +1,7 @@
 //! MODULE. It lists the built-in features that Redis implements as modules. Loading a module always fails.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -30,6 +31,7 @@ const MODULE: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -44,6 +46,7 @@ const MODULE_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -73,6 +76,7 @@ const MODULE_LIST: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output_order"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         write_list(&mut call.w.reply);
         Ok(Flow::Continue)
@@ -91,6 +95,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("path"), Arg::string("arg").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(load),
 };
 
@@ -116,6 +121,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(load),
 };
 
@@ -131,6 +137,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("name")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|_, args| {
         let is_built_in = MODULES.iter().any(|(name, _)| args.is(2, name));
         Err(ServerError::new(if is_built_in {

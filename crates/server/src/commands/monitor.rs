@@ -2,6 +2,7 @@
 //! their output.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -23,6 +24,7 @@ const MONITOR: ServerCommand = ServerCommand {
         complexity: "O(1); from then on each command costs O(M), M: clients that watch",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(monitor),
 };
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::Cluster;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -39,6 +40,7 @@ const PSYNC: ServerCommand = ServerCommand {
         args: &[Arg::string("replicationid"), Arg::integer("offset")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(psync),
 };
 
@@ -53,6 +55,7 @@ const SYNC: ServerCommand = ServerCommand {
         complexity: "O(N) in the background for a snapshot of N keys",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(sync),
 };
 
@@ -67,6 +70,7 @@ const REPLCONF: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(replconf),
 };
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::client::{Client, flag};
@@ -43,6 +44,7 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| subscribe(call, args, &CHANNELS)),
 };
 
@@ -58,6 +60,7 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::block("pattern", &[Arg::pattern("pattern")]).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| subscribe(call, args, &PATTERNS)),
 };
 
@@ -73,6 +76,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| unsubscribe(call, args, &CHANNELS)),
 };
 
@@ -88,6 +92,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| unsubscribe(call, args, &PATTERNS)),
 };
 
@@ -103,6 +108,7 @@ const PUBLISH: ServerCommand = ServerCommand {
         args: &[Arg::string("channel"), Arg::string("message")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(publish),
 };
 
@@ -116,6 +122,7 @@ const PUBSUB: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -131,6 +138,7 @@ const PUBSUB_CHANNELS: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(channels),
 };
 
@@ -146,6 +154,7 @@ const PUBSUB_NUMSUB: ServerCommand = ServerCommand {
         args: &[Arg::string("channel").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(numsub),
 };
 
@@ -160,6 +169,7 @@ const PUBSUB_NUMPAT: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         let n = call.server.engine.pubsub.pattern_count();
         call.w.reply.int(n as i64);
@@ -178,6 +188,7 @@ const PUBSUB_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::react;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
 use holdfast_engine::pubsub::PubSub;
@@ -39,6 +40,7 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| {
         if call.locked.is_some() {
             // As in Redis, SSUBSCRIBE is not allowed in a transaction, although SUBSCRIBE and PSUBSCRIBE are.
@@ -69,6 +71,7 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| unsubscribe(call, args, &SHARD_CHANNELS)),
 };
 
@@ -85,6 +88,7 @@ const SPUBLISH: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel"), Arg::string("message")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(spublish),
 };
 
@@ -100,6 +104,7 @@ const PUBSUB_SHARDCHANNELS: ServerCommand = ServerCommand {
         args: &[Arg::pattern("pattern").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, args| show_channels(call, args, PubSub::shard_channels)),
 };
 
@@ -115,6 +120,7 @@ const PUBSUB_SHARDNUMSUB: ServerCommand = ServerCommand {
         args: &[Arg::string("shardchannel").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(|call, args| reply_subscriber_counts(call, args, PubSub::shard_subscriber_count)),
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_engine::client::{ClientClass, client_line};
@@ -38,6 +39,7 @@ const REPLICAOF: ServerCommand = ServerCommand {
         args: ARGS,
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(replicaof),
 };
 
@@ -58,6 +60,7 @@ const SLAVEOF: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(replicaof),
 };
 

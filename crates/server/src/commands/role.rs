@@ -1,6 +1,7 @@
 //! ROLE: <https://redis.io/commands/role>.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -26,6 +27,7 @@ const ROLE: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(role),
 };
 

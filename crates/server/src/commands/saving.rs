@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -35,6 +36,7 @@ const BGREWRITEAOF: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(bgrewriteaof),
 };
 
@@ -49,6 +51,7 @@ const SAVE: ServerCommand = ServerCommand {
         complexity: "O(N), N: number of keys of all databases",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(save),
 };
 
@@ -71,6 +74,7 @@ const BGSAVE: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(bgsave),
 };
 
@@ -87,6 +91,7 @@ const LASTSAVE: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(lastsave),
 };
 

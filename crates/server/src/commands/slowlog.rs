@@ -2,6 +2,7 @@
 //! [`holdfast_engine::observe::command_log`].
 
 use holdfast_commands::args::{self, Args};
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::observe::command_log::{LogEntry, LogKind};
@@ -30,6 +31,7 @@ const SLOWLOG: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -46,6 +48,7 @@ const SLOWLOG_GET: ServerCommand = ServerCommand {
         args: &[Arg::integer("count").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(get),
 };
 
@@ -60,6 +63,7 @@ const SLOWLOG_HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         help(
             call,
@@ -92,6 +96,7 @@ const SLOWLOG_LEN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         let len = call.server.engine.observe.logs.of(LogKind::Slow).len();
         call.w.reply.int(len as i64);
@@ -111,6 +116,7 @@ const SLOWLOG_RESET: ServerCommand = ServerCommand {
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(|call, _| {
         call.server.engine.observe.logs.of(LogKind::Slow).clear();
         call.ok()

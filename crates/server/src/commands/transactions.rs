@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, Spec};
 use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
@@ -36,6 +37,7 @@ const MULTI: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(multi),
 };
 
@@ -51,6 +53,7 @@ const EXEC: ServerCommand = ServerCommand {
         complexity: "Depends on the queued commands",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(exec),
 };
 
@@ -66,6 +69,7 @@ const DISCARD: ServerCommand = ServerCommand {
         complexity: "O(N), N: queued commands",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(discard),
 };
 
@@ -83,6 +87,7 @@ const WATCH: ServerCommand = ServerCommand {
         args: &[Arg::key("key", 0).multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(watch),
 };
 
@@ -98,6 +103,7 @@ const UNWATCH: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(unwatch),
 };
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
@@ -32,6 +33,7 @@ const WAIT: ServerCommand = ServerCommand {
         args: &[Arg::integer("numreplicas"), Arg::integer("timeout")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(wait),
 };
 
@@ -53,6 +55,7 @@ const WAITAOF: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(waitaof),
 };
 

@@ -1,6 +1,7 @@
 //! AROP. Arithmetic uses 80-bit long doubles, as Redis does on x86-64. It skips values that are not numbers.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -40,6 +41,7 @@ pub(super) const AROP: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: arop,
 };
 

@@ -1,6 +1,7 @@
 //! ARINSERT, ARRING, ARSEEK, ARNEXT and ARLASTITEMS: the commands that use an array's cursor.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -22,6 +23,7 @@ pub(super) const ARINSERT: Command = Command {
         args: &[KEY, Arg::string("value").multi()],
         ..UPDATE
     },
+    cost: Cost::Arguments,
     run: arinsert,
 };
 
@@ -36,6 +38,7 @@ pub(super) const ARRING: Command = Command {
         args: &[KEY, Arg::integer("size"), Arg::string("value").multi()],
         ..UPDATE
     },
+    cost: Cost::Arguments,
     run: arring,
 };
 
@@ -50,6 +53,7 @@ pub(super) const ARSEEK: Command = Command {
         args: &[KEY, Arg::integer("index")],
         ..UPDATE
     },
+    cost: Cost::Constant,
     run: arseek,
 };
 
@@ -64,6 +68,7 @@ pub(super) const ARNEXT: Command = Command {
         args: &[KEY],
         ..READ
     },
+    cost: Cost::Constant,
     run: arnext,
 };
 
@@ -78,6 +83,7 @@ pub(super) const ARLASTITEMS: Command = Command {
         args: &[KEY, Arg::integer("count"), Arg::word("rev", "REV").opt()],
         ..READ
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: arlastitems,
 };
 

@@ -1,6 +1,7 @@
 //! ARDEL and ARDELRANGE. The remaining elements keep their indexes.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -21,6 +22,7 @@ pub(super) const ARDEL: Command = Command {
         args: &[KEY, Arg::integer("index").multi()],
         ..DELETE
     },
+    cost: Cost::Arguments,
     run: ardel,
 };
 
@@ -38,6 +40,7 @@ pub(super) const ARDELRANGE: Command = Command {
         ],
         ..DELETE
     },
+    cost: Cost::Value,
     run: ardelrange,
 };
 

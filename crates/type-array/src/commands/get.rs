@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -26,6 +27,7 @@ pub(super) const ARGET: Command = Command {
         args: &[KEY, Arg::integer("index")],
         ..READ
     },
+    cost: Cost::Constant,
     run: arget,
 };
 
@@ -40,6 +42,7 @@ pub(super) const ARMGET: Command = Command {
         args: &[KEY, Arg::integer("index").multi()],
         ..READ
     },
+    cost: Cost::Arguments,
     run: armget,
 };
 
@@ -54,6 +57,7 @@ pub(super) const ARGETRANGE: Command = Command {
         args: &[KEY, Arg::integer("start"), Arg::integer("end")],
         ..READ
     },
+    cost: Cost::Value,
     run: argetrange,
 };
 
@@ -73,6 +77,7 @@ pub(super) const ARSCAN: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: arscan,
 };
 

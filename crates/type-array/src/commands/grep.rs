@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -62,6 +63,7 @@ pub(super) const ARGREP: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: argrep,
 };
 

@@ -1,6 +1,7 @@
 //! ARCOUNT, ARLEN and ARINFO.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -21,6 +22,7 @@ pub(super) const ARCOUNT: Command = Command {
         args: &[KEY],
         ..READ
     },
+    cost: Cost::Constant,
     run: arcount,
 };
 
@@ -35,6 +37,7 @@ pub(super) const ARLEN: Command = Command {
         args: &[KEY],
         ..READ
     },
+    cost: Cost::Constant,
     run: arlen,
 };
 
@@ -49,6 +52,7 @@ pub(super) const ARINFO: Command = Command {
         args: &[KEY, Arg::word("full", "FULL").opt()],
         ..READ
     },
+    cost: Cost::Value,
     run: arinfo,
 };
 

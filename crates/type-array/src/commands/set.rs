@@ -1,6 +1,7 @@
 //! ARSET and ARMSET.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -21,6 +22,7 @@ pub(super) const ARSET: Command = Command {
         args: &[KEY, Arg::integer("index"), Arg::string("value").multi()],
         ..UPDATE
     },
+    cost: Cost::Arguments,
     run: arset,
 };
 
@@ -38,6 +40,7 @@ pub(super) const ARMSET: Command = Command {
         ],
         ..UPDATE
     },
+    cost: Cost::Arguments,
     run: armset,
 };
 

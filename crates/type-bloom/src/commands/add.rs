@@ -1,6 +1,7 @@
 //! The commands that create a filter or add items to it.
 
 use holdfast_commands::args::{self, ArgCursor, Args};
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
@@ -25,6 +26,7 @@ pub(super) const ADD: Command = Command {
         args: &[KEY, ITEM],
         ..WRITE
     },
+    cost: Cost::Constant,
     run: |ctx, args| {
         let was_added = add_items(ctx, args, 2, &BloomOptions::default())?.remove(0)?;
         ctx.reply.bool(was_added);
@@ -40,6 +42,7 @@ pub(super) const MADD: Command = Command {
         args: &[KEY, ITEM.multi()],
         ..WRITE
     },
+    cost: Cost::Arguments,
     run: |ctx, args| add_items_as_array(ctx, args, 2, &BloomOptions::default()),
 };
 
@@ -62,6 +65,7 @@ pub(super) const INSERT: Command = Command {
         ],
         ..WRITE
     },
+    cost: Cost::Arguments,
     run: insert,
 };
 
@@ -79,6 +83,7 @@ pub(super) const RESERVE: Command = Command {
         ],
         ..WRITE
     },
+    cost: Cost::Arguments,
     run: reserve,
 };
 
@@ -90,6 +95,7 @@ pub(super) const LOAD: Command = Command {
         args: &[KEY, Arg::string("dump")],
         ..WRITE
     },
+    cost: Cost::Arguments,
     run: load,
 };
 

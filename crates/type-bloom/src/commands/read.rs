@@ -1,6 +1,7 @@
 //! The commands that read a filter.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
@@ -18,6 +19,7 @@ pub(super) const CARD: Command = Command {
         args: &[KEY],
         ..READ
     },
+    cost: Cost::Constant,
     run: |ctx, args| {
         let items = ctx.data.read(args.get(1))?.map_or(0, BloomFilter::items);
         ctx.done_int(items as i64)
@@ -32,6 +34,7 @@ pub(super) const EXISTS: Command = Command {
         args: &[KEY, ITEM],
         ..READ
     },
+    cost: Cost::Constant,
     run: exists,
 };
 
@@ -43,6 +46,7 @@ pub(super) const MEXISTS: Command = Command {
         args: &[KEY, ITEM.multi()],
         ..READ
     },
+    cost: Cost::Arguments,
     run: |ctx, args| {
         ctx.reply.array(args.len() - 2);
         exists(ctx, args)
@@ -73,6 +77,7 @@ pub(super) const INFO: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Constant,
     run: info,
 };
 

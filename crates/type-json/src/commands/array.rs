@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use holdfast_commands::args::{self, Args};
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
@@ -12,7 +13,7 @@ use super::access::{JsonTarget, NodeUpdate, change_document};
 use super::error::missing_key;
 use super::inspect::describe;
 use super::limits::ArgumentBudget;
-use super::{GROW, KEY, PATH, READ, VALUE, WRITE};
+use super::{GROW, KEY, PATH, READ, SELECTED_NODES, VALUE, WRITE};
 use crate::document::{ChangePlan, NodeChange};
 use crate::value::{JsonNode, JsonValue};
 
@@ -29,6 +30,7 @@ pub(super) const JSON_ARRAPPEND: Command = Command {
         args: &[KEY, PATH, VALUE.multi()],
         ..GROW
     },
+    cost: SELECTED_NODES,
     run: |ctx, args| insert(ctx, args, "json.arrappend", None),
 };
 
@@ -42,6 +44,7 @@ pub(super) const JSON_ARRINSERT: Command = Command {
         args: &[KEY, PATH, Arg::integer("index"), VALUE.multi()],
         ..GROW
     },
+    cost: Cost::Value,
     run: |ctx, args| insert(ctx, args, "json.arrinsert", Some(args.int(3)?)),
 };
 
@@ -57,6 +60,7 @@ pub(super) const JSON_ARRPOP: Command = Command {
         ],
         ..WRITE
     },
+    cost: Cost::Value,
     run: arrpop,
 };
 
@@ -70,6 +74,7 @@ pub(super) const JSON_ARRTRIM: Command = Command {
         args: &[KEY, PATH, Arg::integer("start"), Arg::integer("stop")],
         ..WRITE
     },
+    cost: Cost::Value,
     run: arrtrim,
 };
 
@@ -88,6 +93,7 @@ pub(super) const JSON_ARRINDEX: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: arrindex,
 };
 

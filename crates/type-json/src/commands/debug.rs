@@ -1,6 +1,7 @@
 //! JSON.DEBUG.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -21,6 +22,7 @@ pub(super) const JSON_DEBUG: Command = Command {
         args: &[],
         ..READ
     },
+    cost: Cost::Constant,
     run: |_, _| Err(CmdError::Arity("json.debug")),
 };
 
@@ -35,6 +37,7 @@ pub(super) const JSON_DEBUG_HELP: Command = Command {
         args: &[],
         ..READ
     },
+    cost: Cost::Constant,
     run: help,
 };
 
@@ -48,6 +51,7 @@ pub(super) const JSON_DEBUG_MEMORY: Command = Command {
         complexity: "O(N) for the size N of the selected nodes",
         ..READ
     },
+    cost: Cost::Value,
     run: memory,
 };
 

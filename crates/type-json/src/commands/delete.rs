@@ -1,6 +1,7 @@
 //! JSON.DEL, JSON.FORGET and JSON.CLEAR.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::flags;
 use holdfast_commands::spec::{KeySpec, Spec};
@@ -25,6 +26,7 @@ pub(super) const JSON_DEL: Command = Command {
         summary: "Deletes the selected nodes. Deleting the root deletes the key.",
         ..DELETE
     },
+    cost: Cost::Value,
     run: |ctx, args| delete(ctx, &JsonTarget::parse(args, "json.del", 3)?),
 };
 
@@ -35,6 +37,7 @@ pub(super) const JSON_FORGET: Command = Command {
         summary: "Deletes the selected nodes, like JSON.DEL.",
         ..DELETE
     },
+    cost: Cost::Value,
     run: |ctx, args| delete(ctx, &JsonTarget::parse(args, "json.forget", 3)?),
 };
 
@@ -47,6 +50,7 @@ pub(super) const JSON_CLEAR: Command = Command {
         complexity: "O(N) for the size N of the removed values",
         ..WRITE
     },
+    cost: Cost::Value,
     run: clear,
 };
 

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -37,6 +38,7 @@ pub(super) const JSON_GET: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: get,
 };
 
@@ -51,6 +53,7 @@ pub(super) const JSON_MGET: Command = Command {
         args: &[KEY.multi(), PATH],
         ..READ
     },
+    cost: Cost::Value,
     run: mget,
 };
 
@@ -62,6 +65,7 @@ pub(super) const JSON_RESP: Command = Command {
         complexity: "O(N) for the size N of the reply",
         ..READ
     },
+    cost: Cost::Value,
     run: resp,
 };
 

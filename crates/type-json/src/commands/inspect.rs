@@ -1,13 +1,14 @@
 //! JSON.TYPE, JSON.STRLEN, JSON.ARRLEN, JSON.OBJLEN and JSON.OBJKEYS.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::Spec;
 
-use super::READ;
 use super::access::{JsonReply, JsonTarget};
 use super::error::{missing_key, wrong_node_type};
+use super::{READ, SELECTED_NODES};
 use crate::value::JsonNode;
 
 /// `JSON.TYPE key [path]`
@@ -17,6 +18,7 @@ pub(super) const JSON_TYPE: Command = Command {
         summary: "Returns the types of the selected nodes.",
         ..READ
     },
+    cost: SELECTED_NODES,
     run: node_type,
 };
 
@@ -27,6 +29,7 @@ pub(super) const JSON_STRLEN: Command = Command {
         summary: "Returns the lengths of the selected strings in bytes.",
         ..READ
     },
+    cost: SELECTED_NODES,
     run: strlen,
 };
 
@@ -37,6 +40,7 @@ pub(super) const JSON_ARRLEN: Command = Command {
         summary: "Returns the lengths of the selected arrays.",
         ..READ
     },
+    cost: SELECTED_NODES,
     run: arrlen,
 };
 
@@ -47,6 +51,7 @@ pub(super) const JSON_OBJLEN: Command = Command {
         summary: "Counts the members of each selected object.",
         ..READ
     },
+    cost: SELECTED_NODES,
     run: objlen,
 };
 
@@ -58,6 +63,7 @@ pub(super) const JSON_OBJKEYS: Command = Command {
         complexity: "O(N) for the number N of members",
         ..READ
     },
+    cost: Cost::Value,
     run: objkeys,
 };
 

@@ -10,7 +10,7 @@ use super::access::{JsonReply, JsonTarget, NodeUpdate};
 use super::error::wrong_node_type;
 use super::get::write_resp;
 use super::limits::ArgumentBudget;
-use super::{GROW, KEY, PATH, VALUE, WRITE};
+use super::{GROW, KEY, PATH, SELECTED_NODES, VALUE, WRITE};
 use crate::document::NodeChange;
 use crate::value::{JsonArray, JsonNode, JsonNumber, JsonValue};
 
@@ -27,6 +27,7 @@ pub(super) const JSON_NUMINCRBY: Command = Command {
         summary: "Adds a value to the selected numbers.",
         ..ARITHMETIC
     },
+    cost: SELECTED_NODES,
     run: |ctx, args| calculate(ctx, args, "json.numincrby", i128::checked_add, |a, b| a + b),
 };
 
@@ -37,6 +38,7 @@ pub(super) const JSON_NUMMULTBY: Command = Command {
         summary: "Multiplies the selected numbers by a value.",
         ..ARITHMETIC
     },
+    cost: SELECTED_NODES,
     run: |ctx, args| calculate(ctx, args, "json.nummultby", i128::checked_mul, |a, b| a * b),
 };
 
@@ -47,6 +49,7 @@ pub(super) const JSON_NUMPOWBY: Command = Command {
         summary: "Raises the selected numbers to a power.",
         ..ARITHMETIC
     },
+    cost: SELECTED_NODES,
     run: |ctx, args| {
         calculate(
             ctx,
@@ -68,6 +71,7 @@ pub(super) const JSON_STRAPPEND: Command = Command {
         args: &[KEY, PATH.opt(), VALUE],
         ..GROW
     },
+    cost: SELECTED_NODES,
     run: strappend,
 };
 
@@ -79,6 +83,7 @@ pub(super) const JSON_TOGGLE: Command = Command {
         summary: "Inverts the selected booleans.",
         ..WRITE
     },
+    cost: SELECTED_NODES,
     run: toggle,
 };
 

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -45,6 +46,7 @@ pub(super) const JSON_SET: Command = Command {
         ],
         ..GROW
     },
+    cost: Cost::Value,
     run: set,
 };
 
@@ -60,6 +62,7 @@ pub(super) const JSON_MSET: Command = Command {
         args: &[Arg::block("triplet", &[KEY, PATH, VALUE]).multi()],
         ..GROW
     },
+    cost: Cost::Value,
     run: mset,
 };
 
@@ -74,6 +77,7 @@ pub(super) const JSON_MERGE: Command = Command {
         args: &[KEY, PATH, VALUE],
         ..GROW
     },
+    cost: Cost::Value,
     run: merge,
 };
 

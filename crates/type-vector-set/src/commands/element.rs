@@ -2,6 +2,7 @@
 
 use holdfast_base_hnsw::Quantization;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
@@ -20,6 +21,7 @@ pub(super) const VEMB: Command = Command {
         args: &[KEY, ELEMENT, Arg::word("raw", "RAW").opt()],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: vemb,
 };
 
@@ -31,6 +33,7 @@ pub(super) const VGETATTR: Command = Command {
         args: &[KEY, ELEMENT],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: |ctx, args| read_element(ctx, args, write_attributes),
 };
 
@@ -43,6 +46,7 @@ pub(super) const VISMEMBER: Command = Command {
         args: &[KEY, ELEMENT],
         ..READ
     },
+    cost: Cost::Constant,
     run: vismember,
 };
 
@@ -54,6 +58,7 @@ pub(super) const VLINKS: Command = Command {
         args: &[KEY, ELEMENT, Arg::word("withscores", "WITHSCORES").opt()],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: vlinks,
 };
 
@@ -65,6 +70,7 @@ pub(super) const VREM: Command = Command {
         args: &[KEY, ELEMENT],
         ..WRITE
     },
+    cost: Cost::Constant,
     run: |ctx, args| edit_element(ctx, args, VectorSet::remove),
 };
 
@@ -77,6 +83,7 @@ pub(super) const VSETATTR: Command = Command {
         args: &[KEY, ELEMENT, Arg::string("json")],
         ..WRITE
     },
+    cost: Cost::Constant,
     run: |ctx, args| edit_element(ctx, args, |set, id| set.members.set_attributes(id, args.get(3))),
 };
 

@@ -2,6 +2,7 @@
 
 use holdfast_base_hnsw::Quantization;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::Spec;
@@ -17,6 +18,7 @@ pub(super) const VCARD: Command = Command {
         args: &[KEY],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: vcard,
 };
 
@@ -28,6 +30,7 @@ pub(super) const VDIM: Command = Command {
         args: &[KEY],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: vdim,
 };
 
@@ -39,6 +42,7 @@ pub(super) const VINFO: Command = Command {
         args: &[KEY],
         ..FAST_READ
     },
+    cost: Cost::Constant,
     run: vinfo,
 };
 

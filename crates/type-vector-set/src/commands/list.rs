@@ -3,6 +3,7 @@
 use std::ops::{Bound, RangeBounds};
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::{self, Cost};
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::draw;
 use holdfast_commands::error::CmdError;
@@ -21,6 +22,7 @@ pub(super) const VRANDMEMBER: Command = Command {
         args: &[KEY, Arg::integer("count").opt()],
         ..READ
     },
+    cost: Cost::COUNT_ARGUMENT,
     run: vrandmember,
 };
 
@@ -38,6 +40,7 @@ pub(super) const VRANGE: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Part(|args, all| cost::count(args, 4).unwrap_or(all)),
     run: vrange,
 };
 

@@ -2,6 +2,7 @@
 
 use holdfast_base_hnsw::{GraphFilter, Neighbor};
 use holdfast_commands::args::{ArgCursor, Args};
+use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx, Outcome};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
@@ -44,6 +45,7 @@ pub(super) const VSIM: Command = Command {
         ],
         ..READ
     },
+    cost: Cost::Value,
     run: vsim,
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{CommandGroup, Spec};
 use holdfast_engine::acl;
@@ -22,6 +23,7 @@ pub(super) const ACL_LOAD: ServerCommand = ServerCommand {
         complexity: "O(N), N: users in the file and connections",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(load),
 };
 
@@ -37,6 +39,7 @@ pub(super) const ACL_SAVE: ServerCommand = ServerCommand {
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(save),
 };
 

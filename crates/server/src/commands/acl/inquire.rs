@@ -2,6 +2,7 @@
 
 use holdfast_acl::{Catalog, Denied};
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Acl, Arg, CommandGroup, Spec};
 use holdfast_engine::acl::catalog;
@@ -25,6 +26,7 @@ pub(super) const ACL_CAT: ServerCommand = ServerCommand {
         args: &[Arg::string("categoryname").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(categories),
 };
 
@@ -44,6 +46,7 @@ pub(super) const ACL_DRYRUN: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(dry_run),
 };
 
@@ -59,6 +62,7 @@ pub(super) const ACL_GENPASS: ServerCommand = ServerCommand {
         args: &[Arg::integer("bits").opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(generate_password),
 };
 
@@ -73,6 +77,7 @@ pub(super) const ACL_WHOAMI: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.w.reply.bulk(call.session.login.account().name());
         Ok(Flow::Continue)

@@ -1,6 +1,7 @@
 //! ACL LOG: <https://redis.io/commands/acl-log>.
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::session::Flow;
@@ -20,6 +21,7 @@ pub(super) const ACL_LOG: ServerCommand = ServerCommand {
         args: &[Arg::one_of("operation", &[Arg::integer("count"), Arg::word("reset", "RESET")]).opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(log),
 };
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_acl::Selector;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acl::{self, defaults};
@@ -25,6 +26,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username"), Arg::string("rule").opt().multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(set_user),
 };
 
@@ -40,6 +42,7 @@ pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(get_user),
 };
 
@@ -56,6 +59,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
         args: &[Arg::string("username").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(delete_users),
 };
 
@@ -70,6 +74,7 @@ pub(super) const ACL_LIST: ServerCommand = ServerCommand {
         complexity: "O(N), N: users",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(list),
 };
 
@@ -84,6 +89,7 @@ pub(super) const ACL_USERS: ServerCommand = ServerCommand {
         complexity: "O(N), N: users",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(users),
 };
 

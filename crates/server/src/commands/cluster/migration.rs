@@ -14,6 +14,7 @@ use std::sync::Arc;
 use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
 use holdfast_cluster_state::{MigrationId, NodeId, SlotSet};
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::routing::plane::PlaneError;
@@ -49,6 +50,7 @@ const CLUSTER_CANCELSLOTMIGRATIONS: ServerCommand = ServerCommand {
         complexity: "O(N), N: migrations cancelled",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -63,6 +65,7 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
         complexity: "O(N), N: migrations",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -90,6 +93,7 @@ const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
         .multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -122,6 +126,7 @@ const CLUSTER_MIGRATION: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 

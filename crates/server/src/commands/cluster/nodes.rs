@@ -1,5 +1,6 @@
 //! CLUSTER subcommands about nodes.
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
@@ -37,6 +38,7 @@ const CLUSTER_BUMPEPOCH: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -53,6 +55,7 @@ const CLUSTER_COUNT_FAILURE_REPORTS: ServerCommand = ServerCommand {
         args: &[Arg::string("node-id")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -72,6 +75,7 @@ const CLUSTER_FAILOVER: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -87,6 +91,7 @@ const CLUSTER_FORGET: ServerCommand = ServerCommand {
         args: &[Arg::string("node-id")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -102,6 +107,7 @@ const CLUSTER_LINKS: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -121,6 +127,7 @@ const CLUSTER_MEET: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -135,6 +142,7 @@ const CLUSTER_MYID: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -150,6 +158,7 @@ const CLUSTER_MYSHARDID: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -165,6 +174,7 @@ const CLUSTER_NODES: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -181,6 +191,7 @@ const CLUSTER_REPLICAS: ServerCommand = ServerCommand {
         args: &[Arg::string("node-id")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -196,6 +207,7 @@ const CLUSTER_REPLICATE: ServerCommand = ServerCommand {
         args: &[Arg::string("node-id")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -215,6 +227,7 @@ const CLUSTER_RESET: ServerCommand = ServerCommand {
         .opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -229,6 +242,7 @@ const CLUSTER_SAVECONFIG: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -244,6 +258,7 @@ const CLUSTER_SET_CONFIG_EPOCH: ServerCommand = ServerCommand {
         args: &[Arg::integer("config-epoch")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -264,5 +279,6 @@ const CLUSTER_SLAVES: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };

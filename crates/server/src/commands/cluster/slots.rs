@@ -1,5 +1,6 @@
 //! CLUSTER subcommands about hash slots.
 
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
@@ -36,6 +37,7 @@ const CLUSTER_ADDSLOTS: ServerCommand = ServerCommand {
         args: &[Arg::integer("slot").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: RUN,
 };
 
@@ -55,6 +57,7 @@ const CLUSTER_ADDSLOTSRANGE: ServerCommand = ServerCommand {
         .multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: RUN,
 };
 
@@ -70,6 +73,7 @@ const CLUSTER_COUNTKEYSINSLOT: ServerCommand = ServerCommand {
         args: &[Arg::integer("slot")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: RUN,
 };
 
@@ -85,6 +89,7 @@ const CLUSTER_DELSLOTS: ServerCommand = ServerCommand {
         args: &[Arg::integer("slot").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: RUN,
 };
 
@@ -104,6 +109,7 @@ const CLUSTER_DELSLOTSRANGE: ServerCommand = ServerCommand {
         .multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: RUN,
 };
 
@@ -127,6 +133,7 @@ const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(super::keys::flush_slot),
 };
 
@@ -141,6 +148,7 @@ const CLUSTER_FLUSHSLOTS: ServerCommand = ServerCommand {
         complexity: "O(N), N: slots of this node",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -157,6 +165,7 @@ const CLUSTER_GETKEYSINSLOT: ServerCommand = ServerCommand {
         args: &[Arg::integer("slot"), Arg::integer("count")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -172,6 +181,7 @@ const CLUSTER_KEYSLOT: ServerCommand = ServerCommand {
         args: &[Arg::string("key")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: RUN,
 };
 
@@ -199,6 +209,7 @@ const CLUSTER_SETSLOT: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -214,6 +225,7 @@ const CLUSTER_SHARDS: ServerCommand = ServerCommand {
         tips: &["nondeterministic_output"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -233,6 +245,7 @@ const CLUSTER_SLOTS: ServerCommand = ServerCommand {
         }),
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };
 
@@ -267,5 +280,6 @@ const CLUSTER_SLOT_STATS: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: RUN,
 };

@@ -7,6 +7,7 @@ use holdfast_cluster::stray_keys;
 use holdfast_cluster_state::SlotSet;
 use holdfast_cluster_state::state::Route;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::READONLY;
@@ -38,6 +39,7 @@ pub(super) const TRIMSLOTS: ServerCommand = ServerCommand {
         .token("RANGES")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(trim_slots),
 };
 

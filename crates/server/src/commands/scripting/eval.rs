@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
 use holdfast_engine::scripting::busy::ScriptKind;
@@ -47,6 +48,7 @@ const EVAL: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(eval),
 };
 
@@ -78,6 +80,7 @@ const EVAL_RO: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(eval_ro),
 };
 
@@ -100,6 +103,7 @@ const EVALSHA: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(evalsha),
 };
 
@@ -122,6 +126,7 @@ const EVALSHA_RO: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(evalsha_ro),
 };
 

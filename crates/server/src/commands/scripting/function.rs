@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::scripting::busy::{BUSY_SCRIPT, ScriptKind};
@@ -34,6 +35,7 @@ const FUNCTION: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -51,6 +53,7 @@ const DELETE: ServerCommand = ServerCommand {
         args: &[Arg::string("library-name")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(delete),
 };
 
@@ -68,6 +71,7 @@ const FLUSH: ServerCommand = ServerCommand {
         args: &[Arg::one_of("async", &[Arg::word("async", "ASYNC"), Arg::word("sync", "SYNC")]).opt()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(flush),
 };
 
@@ -83,6 +87,7 @@ const HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(show_help),
 };
 
@@ -99,6 +104,7 @@ const KILL: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(kill),
 };
 
@@ -119,6 +125,7 @@ const LIST: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(list),
 };
 
@@ -139,6 +146,7 @@ const LOAD: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(load),
 };
 
@@ -159,6 +167,7 @@ const STATS: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(stats),
 };
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::execute;
@@ -39,6 +40,7 @@ const DUMP: ServerCommand = ServerCommand {
         complexity: "O(N), N: functions",
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(dump),
 };
 
@@ -67,6 +69,7 @@ const RESTORE: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(restore),
 };
 

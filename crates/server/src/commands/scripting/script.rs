@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::scripting::busy::{BUSY_FUNCTION, BUSY_SCRIPT, ScriptKind, Unkillable};
@@ -26,6 +27,7 @@ const SCRIPT: ServerCommand = ServerCommand {
         complexity: "Depends on the subcommand",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Container,
 };
 
@@ -49,6 +51,7 @@ const DEBUG: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(debug),
 };
 
@@ -66,6 +69,7 @@ const EXISTS: ServerCommand = ServerCommand {
         args: &[Arg::string("sha1").multi()],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(exists),
 };
 
@@ -87,6 +91,7 @@ const FLUSH: ServerCommand = ServerCommand {
         ],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(flush),
 };
 
@@ -102,6 +107,7 @@ const HELP: ServerCommand = ServerCommand {
         complexity: "O(1)",
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(show_help),
 };
 
@@ -118,6 +124,7 @@ const KILL: ServerCommand = ServerCommand {
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(kill),
 };
 
@@ -135,6 +142,7 @@ const LOAD: ServerCommand = ServerCommand {
         args: &[Arg::string("script")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Arguments,
     run: Action::Server(load),
 };
 
@@ -151,6 +159,7 @@ const SHOW: ServerCommand = ServerCommand {
         args: &[Arg::string("sha1")],
         ..Spec::DEFAULT
     },
+    cost: Cost::Constant,
     run: Action::Server(show),
 };
 

@@ -10,6 +10,7 @@ use holdfast_cluster::migration::import;
 use holdfast_cluster::{in_sync, stray_keys};
 use holdfast_cluster_state::MigrationId;
 use holdfast_commands::args::Args;
+use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_engine::acl::Acl;
@@ -42,6 +43,7 @@ pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
         )],
         ..Spec::DEFAULT
     },
+    cost: Cost::Global,
     run: Action::Server(sync_slots),
 };
 
