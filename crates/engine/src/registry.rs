@@ -10,6 +10,27 @@ use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec}
 use holdfast_resp::Frame;
 use holdfast_storage::encoding::table::keys_equal;
 
+/// The declaration of a server command. Unlike a data command, it needs more than its keys: the session, and the state
+/// of a service such as search. `H` is the type of that service's handlers.
+#[derive(Debug)]
+pub struct ServiceCommand<H> {
+    /// The command's name, arguments and flags.
+    pub spec: &'static Spec,
+    /// What the running time grows with.
+    pub cost: Cost,
+    /// The command's implementation.
+    pub run: Action<H>,
+}
+
+/// Tells whether a server command has its own handler or only has subcommands.
+#[derive(Clone, Copy, Debug)]
+pub enum Action<H> {
+    /// The command has this handler. It writes exactly one reply.
+    Server(H),
+    /// The command only groups subcommands.
+    Container,
+}
+
 /// How a command is run.
 #[derive(Clone, Copy, Debug)]
 pub enum Run {

@@ -5,9 +5,10 @@
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
+use holdfast_engine::registry::Action;
 
-use crate::command::SearchCommand;
 use crate::define::execute;
+use crate::service::SearchCommand;
 
 /// The commands declared in this module.
 pub(crate) const COMMANDS: &[&SearchCommand] = &[
@@ -103,7 +104,7 @@ const CREATE: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALTER: SearchCommand = SearchCommand {
@@ -126,7 +127,7 @@ const ALTER: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DROPINDEX: SearchCommand = SearchCommand {
@@ -143,7 +144,7 @@ const DROPINDEX: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DROP: SearchCommand = SearchCommand {
@@ -164,7 +165,7 @@ const DROP: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALIASADD: SearchCommand = SearchCommand {
@@ -181,7 +182,7 @@ const ALIASADD: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALIASUPDATE: SearchCommand = SearchCommand {
@@ -191,7 +192,7 @@ const ALIASUPDATE: SearchCommand = SearchCommand {
         "Creates an alias, or moves it to another index.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALIASDEL: SearchCommand = SearchCommand {
@@ -208,7 +209,7 @@ const ALIASDEL: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const SYNUPDATE: SearchCommand = SearchCommand {
@@ -230,7 +231,7 @@ const SYNUPDATE: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DICTADD: SearchCommand = SearchCommand {
@@ -247,7 +248,7 @@ const DICTADD: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DICTDEL: SearchCommand = SearchCommand {
@@ -264,7 +265,7 @@ const DICTDEL: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const CREATEIFNX: SearchCommand = SearchCommand {
@@ -274,7 +275,7 @@ const CREATEIFNX: SearchCommand = SearchCommand {
         "Like FT.CREATE, but does nothing if the index exists.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALTERIFNX: SearchCommand = SearchCommand {
@@ -284,7 +285,7 @@ const ALTERIFNX: SearchCommand = SearchCommand {
         "Like FT.ALTER, but does nothing if a field exists.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DROPINDEXIFX: SearchCommand = SearchCommand {
@@ -294,7 +295,7 @@ const DROPINDEXIFX: SearchCommand = SearchCommand {
         "Like FT.DROPINDEX, but does nothing if the index does not exist.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const DROPIFX: SearchCommand = SearchCommand {
@@ -304,7 +305,7 @@ const DROPIFX: SearchCommand = SearchCommand {
         "Like FT.DROP, but does nothing if the index does not exist.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALIASADDIFNX: SearchCommand = SearchCommand {
@@ -314,7 +315,7 @@ const ALIASADDIFNX: SearchCommand = SearchCommand {
         "Like FT.ALIASADD, but does nothing if the alias exists.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 const ALIASDELIFX: SearchCommand = SearchCommand {
@@ -324,7 +325,7 @@ const ALIASDELIFX: SearchCommand = SearchCommand {
         "Like FT.ALIASDEL, but does nothing if the alias does not exist.",
     ),
     cost: Cost::Global,
-    run: Some(execute),
+    run: Action::Server(execute),
 };
 
 /// Declares a command that has the arguments and flags of `other`.

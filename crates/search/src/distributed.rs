@@ -25,9 +25,9 @@ use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::Reply;
 
-use crate::command::SearchHandler;
 use crate::draft::ChangeOutcome;
 use crate::entries::CatalogEntries;
+use crate::service::SearchHandler;
 use crate::service::SearchService;
 pub use tasks::{ExcludedSlots, NodeRefusal, NodeScope};
 

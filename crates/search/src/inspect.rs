@@ -6,15 +6,16 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeyFlags, Spec};
+use holdfast_engine::registry::Action;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_resp::Reply;
 
 use crate::catalog::SearchCatalog;
-use crate::command::SearchCommand;
 use crate::distributed::queries;
 use crate::entries::CatalogError;
 use crate::live::LiveIndex;
 use crate::report::IndexReport;
+use crate::service::SearchCommand;
 use crate::service::{SearchService, permit, report_earlier_changes};
 
 /// The commands declared in this module.
@@ -34,7 +35,7 @@ const LIST: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(list),
+    run: Action::Server(list),
 };
 
 const INFO: SearchCommand = SearchCommand {
@@ -51,7 +52,7 @@ const INFO: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(info),
+    run: Action::Server(info),
 };
 
 const ALIASLIST: SearchCommand = SearchCommand {
@@ -68,7 +69,7 @@ const ALIASLIST: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(alias_list),
+    run: Action::Server(alias_list),
 };
 
 const SYNDUMP: SearchCommand = SearchCommand {
@@ -85,7 +86,7 @@ const SYNDUMP: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(synonym_dump),
+    run: Action::Server(synonym_dump),
 };
 
 const DICTDUMP: SearchCommand = SearchCommand {
@@ -102,7 +103,7 @@ const DICTDUMP: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Some(dictionary_dump),
+    run: Action::Server(dictionary_dump),
 };
 
 fn list(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, _: Args<'_>) -> ServerResult {

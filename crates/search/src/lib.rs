@@ -16,7 +16,6 @@
 mod backfill;
 mod catalog;
 mod change;
-mod command;
 mod contents;
 mod declarations;
 mod define;
@@ -39,7 +38,6 @@ mod settings;
 
 pub use catalog::SearchCatalog;
 pub use change::{CatalogChange, CatalogOperation};
-pub use command::{SearchCommand, SearchHandler};
 pub use deletion::DeletionInterrupted;
 pub use distributed::{CatalogEdit, ClusterFuture, ExcludedSlots, NodeRefusal, NodeScope, SearchCluster};
 pub use draft::{ChangeOutcome, EntryEdit};
@@ -53,7 +51,7 @@ pub use run::{
 pub use service::SearchService;
 
 /// The FT commands, grouped by family.
-pub static COMMANDS: &[&[&SearchCommand]] = &[
+pub static COMMANDS: &[&[&service::SearchCommand]] = &[
     declarations::COMMANDS,
     inspect::COMMANDS,
     run::COMMANDS,

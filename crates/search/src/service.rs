@@ -9,7 +9,8 @@ use std::time::Duration;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
 use holdfast_engine::memory::MemoryPool;
-use holdfast_engine::session::{Flow, ServerError, ServerRequest};
+use holdfast_engine::registry::ServiceCommand;
+use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, acl, execute};
@@ -33,6 +34,12 @@ pub(crate) const CATALOG_SHARD: u16 = 0;
 
 /// The changes that are queued behind one query may take `search-total-memory-limit` divided by this number.
 const QUEUE_LIMIT_DIVISOR: u64 = 8;
+
+/// The declaration of an FT command or subcommand.
+pub(crate) type SearchCommand = ServiceCommand<SearchHandler>;
+
+/// The handler of an FT command. [`SearchService::run`] calls it.
+pub(crate) type SearchHandler = fn(&Arc<SearchService>, &mut ServerRequest<'_, '_>, Args<'_>) -> ServerResult;
 
 /// The search indexes of one server.
 pub struct SearchService {

@@ -8,11 +8,12 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
 use holdfast_config::Param;
 use holdfast_engine::reconfigure;
+use holdfast_engine::registry::Action;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_resp::Proto;
 use holdfast_storage::glob;
 
-use crate::command::SearchCommand;
+use crate::service::SearchCommand;
 use crate::service::SearchService;
 
 /// The commands declared in this module.
@@ -46,7 +47,7 @@ const CONFIG: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: None,
+    run: Action::Container,
 };
 
 const GET: SearchCommand = SearchCommand {
@@ -63,7 +64,7 @@ const GET: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: Some(get),
+    run: Action::Server(get),
 };
 
 const SET: SearchCommand = SearchCommand {
@@ -80,7 +81,7 @@ const SET: SearchCommand = SearchCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: Some(set),
+    run: Action::Server(set),
 };
 
 fn get(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {

@@ -44,23 +44,34 @@ mod wait;
 use std::sync::{Arc, LazyLock};
 
 use holdfast_commands::args::Args;
-use holdfast_engine::registry::{Registry, Run};
+use holdfast_commands::cost::Cost;
+use holdfast_commands::spec::Spec;
+use holdfast_engine::registry::{Registry, Run, ServiceCommand};
 use holdfast_engine::session::{CommandRunner, ServerCommands, ServerRequest};
-use holdfast_search::SearchCommand;
 
 use crate::extensions;
 use crate::server::Server;
 
-pub(crate) use call::{Action, Call, ServerCommand, ServerHandler, help, help_lines, wrong_subcommand};
+pub(crate) use call::{Call, ServerCommand, ServerHandler, help, help_lines, wrong_subcommand};
 
+pub(crate) use holdfast_engine::registry::Action;
 pub(crate) use holdfast_engine::session::ServerError;
 pub(crate) use holdfast_engine::session::ServerResult;
 
-/// The server commands, indexed by the handler number stored in the registry.
-static TABLE: LazyLock<Vec<&ServerCommand>> = LazyLock::new(|| all().collect());
-
-/// The FT commands. Their handler numbers start after the last entry of [`TABLE`].
-static SEARCH_TABLE: LazyLock<Vec<&SearchCommand>> = LazyLock::new(|| holdfast_search::COMMANDS.concat());
+/// The commands of every service. Each service has its own type of handler, and a function that calls such a handler.
+static SERVICES: LazyLock<Services> = LazyLock::new(|| {
+    let mut services = Services::default();
+    services.add(COMMANDS, |server, handler, request, args| {
+        handler(&mut Call::new(server, request), args)
+    });
+    services.add(cluster::SUBCOMMANDS, |server, handler, request, args| {
+        cluster::run(&mut Call::new(server, request), handler, args)
+    });
+    services.add(holdfast_search::COMMANDS, |server, handler, mut request, args| {
+        server.search.run(handler, &mut request, args)
+    });
+    services
+});
 
 /// Registers the server commands with the engine, once, and returns the registry of all commands.
 pub fn registry() -> &'static Registry {
@@ -70,20 +81,39 @@ pub fn registry() -> &'static Registry {
         .copied()
         .flatten()
         .map(|command| (command.spec, command.cost, Run::Data(command.run)));
-    let server_commands = (0..).zip(&*TABLE).map(|(number, command)| match command.run {
-        Action::Server(_) => (command.spec, command.cost, Run::Server(number)),
-        Action::Container => (command.spec, command.cost, Run::Container),
-    });
-    let search_commands = (TABLE.len() as u16..)
-        .zip(&*SEARCH_TABLE)
-        .map(|(number, command)| {
-            (
-                command.spec,
-                command.cost,
-                command.run.map_or(Run::Container, |_| Run::Server(number)),
-            )
-        });
-    Registry::install(data_commands.chain(server_commands).chain(search_commands))
+    Registry::install(data_commands.chain(SERVICES.declarations.iter().copied()))
+}
+
+/// A handler of any service, together with the function that calls it.
+type BoundHandler = Box<dyn Fn(&Arc<Server>, ServerRequest<'_, '_>, Args<'_>) -> ServerResult + Send + Sync>;
+
+#[derive(Default)]
+struct Services {
+    declarations: Vec<(&'static Spec, Cost, Run)>,
+    /// Indexed by the number in [`Run::Server`].
+    handlers: Vec<BoundHandler>,
+}
+
+impl Services {
+    fn add<H: Copy + Send + Sync + 'static>(
+        &mut self,
+        families: &[&[&ServiceCommand<H>]],
+        call: fn(&Arc<Server>, H, ServerRequest<'_, '_>, Args<'_>) -> ServerResult,
+    ) {
+        for command in families.iter().copied().flatten() {
+            let run = match command.run {
+                Action::Server(handler) => {
+                    let number = self.handlers.len() as u16;
+                    self.handlers.push(Box::new(move |server, request, args| {
+                        call(server, handler, request, args)
+                    }));
+                    Run::Server(number)
+                }
+                Action::Container => Run::Container,
+            };
+            self.declarations.push((command.spec, command.cost, run));
+        }
+    }
 }
 
 impl ServerCommands for Server {
@@ -97,82 +127,50 @@ impl ServerCommands for Server {
 struct LocalServer(Arc<Server>);
 
 impl CommandRunner for LocalServer {
-    fn run(&self, handler: u16, mut request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
-        if let Some(number) = usize::from(handler).checked_sub(TABLE.len()) {
-            let run = SEARCH_TABLE[number]
-                .run
-                .ok_or_else(|| wrong_subcommand(request.entry, args))?;
-            return self.0.search.run(run, &mut request, args);
-        }
-        let ServerRequest {
-            session,
-            w,
-            entry,
-            locked,
-        } = request;
-        match TABLE[usize::from(handler)].run {
-            Action::Server(handler) => handler(
-                &mut Call {
-                    server: &self.0,
-                    session,
-                    w,
-                    entry,
-                    locked,
-                },
-                args,
-            ),
-            Action::Container => Err(wrong_subcommand(entry, args)),
-        }
+    fn run(&self, handler: u16, request: ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
+        SERVICES.handlers[usize::from(handler)](&self.0, request, args)
     }
 }
 
-/// Returns all server commands, grouped by family.
-fn all() -> impl Iterator<Item = &'static ServerCommand> {
-    [
-        acl::COMMANDS,
-        auth::COMMANDS,
-        backup::COMMANDS,
-        client::COMMANDS,
-        client_kill::COMMANDS,
-        client_list::COMMANDS,
-        client_pause::COMMANDS,
-        client_tracking::COMMANDS,
-        cluster::COMMANDS,
-        cluster::nodes::COMMANDS,
-        cluster::migration::COMMANDS,
-        cluster::slots::COMMANDS,
-        clusterscan::COMMANDS,
-        command::COMMANDS,
-        commandlog::COMMANDS,
-        config::COMMANDS,
-        connection::COMMANDS,
-        debug::COMMANDS,
-        failover::COMMANDS,
-        hotkeys::COMMANDS,
-        info::COMMANDS,
-        latency::COMMANDS,
-        lolwut::COMMANDS,
-        memory::COMMANDS,
-        migrate::COMMANDS,
-        monitor::COMMANDS,
-        module::COMMANDS,
-        process::COMMANDS,
-        psync::COMMANDS,
-        pubsub::COMMANDS,
-        pubsub_sharded::COMMANDS,
-        replicaof::COMMANDS,
-        role::COMMANDS,
-        saving::COMMANDS,
-        scripting::eval::COMMANDS,
-        scripting::fcall::COMMANDS,
-        scripting::function::COMMANDS,
-        scripting::function_dump::COMMANDS,
-        scripting::script::COMMANDS,
-        slowlog::COMMANDS,
-        transactions::COMMANDS,
-        wait::COMMANDS,
-    ]
-    .into_iter()
-    .flatten()
-    .copied()
-}
+/// The commands whose handlers receive a [`Call`], grouped by family.
+const COMMANDS: &[&[&ServerCommand]] = &[
+    acl::COMMANDS,
+    auth::COMMANDS,
+    backup::COMMANDS,
+    client::COMMANDS,
+    client_kill::COMMANDS,
+    client_list::COMMANDS,
+    client_pause::COMMANDS,
+    client_tracking::COMMANDS,
+    cluster::COMMANDS,
+    clusterscan::COMMANDS,
+    command::COMMANDS,
+    commandlog::COMMANDS,
+    config::COMMANDS,
+    connection::COMMANDS,
+    debug::COMMANDS,
+    failover::COMMANDS,
+    hotkeys::COMMANDS,
+    info::COMMANDS,
+    latency::COMMANDS,
+    lolwut::COMMANDS,
+    memory::COMMANDS,
+    migrate::COMMANDS,
+    monitor::COMMANDS,
+    module::COMMANDS,
+    process::COMMANDS,
+    psync::COMMANDS,
+    pubsub::COMMANDS,
+    pubsub_sharded::COMMANDS,
+    replicaof::COMMANDS,
+    role::COMMANDS,
+    saving::COMMANDS,
+    scripting::eval::COMMANDS,
+    scripting::fcall::COMMANDS,
+    scripting::function::COMMANDS,
+    scripting::function_dump::COMMANDS,
+    scripting::script::COMMANDS,
+    slowlog::COMMANDS,
+    transactions::COMMANDS,
+    wait::COMMANDS,
+];

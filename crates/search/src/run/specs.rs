@@ -6,9 +6,10 @@
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_engine::registry::Action;
 
 use super::handlers;
-use crate::SearchCommand;
+use crate::service::SearchCommand;
 
 /// The query commands.
 pub(crate) const COMMANDS: &[&SearchCommand] = &[
@@ -189,7 +190,7 @@ const SEARCH: SearchCommand = SearchCommand {
         ..QUERY_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const AGGREGATE: SearchCommand = SearchCommand {
@@ -214,7 +215,7 @@ const AGGREGATE: SearchCommand = SearchCommand {
         ..CURSOR_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const VECTOR_METHOD: Arg = Arg::one_of(
@@ -289,7 +290,7 @@ const HYBRID: SearchCommand = SearchCommand {
         ..QUERY_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const PROFILE: SearchCommand = SearchCommand {
@@ -315,7 +316,7 @@ const PROFILE: SearchCommand = SearchCommand {
         ..QUERY_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const EXPLAIN_SPEC: Spec = Spec {
@@ -329,7 +330,7 @@ const EXPLAIN_SPEC: Spec = Spec {
 const EXPLAIN: SearchCommand = SearchCommand {
     spec: &EXPLAIN_SPEC,
     cost: Cost::Arguments,
-    run: Some(handlers::explain_as_text),
+    run: Action::Server(handlers::explain_as_text),
 };
 
 const EXPLAINCLI: SearchCommand = SearchCommand {
@@ -339,7 +340,7 @@ const EXPLAINCLI: SearchCommand = SearchCommand {
         ..EXPLAIN_SPEC
     },
     cost: Cost::Arguments,
-    run: Some(handlers::explain_as_lines),
+    run: Action::Server(handlers::explain_as_lines),
 };
 
 const TAGVALS: SearchCommand = SearchCommand {
@@ -352,7 +353,7 @@ const TAGVALS: SearchCommand = SearchCommand {
         ..QUERY_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const SPELLCHECK: SearchCommand = SearchCommand {
@@ -382,7 +383,7 @@ const SPELLCHECK: SearchCommand = SearchCommand {
         ..QUERY_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::query),
+    run: Action::Server(handlers::query),
 };
 
 const CURSOR: SearchCommand = SearchCommand {
@@ -395,7 +396,7 @@ const CURSOR: SearchCommand = SearchCommand {
         ..CURSOR_SPEC
     },
     cost: Cost::Constant,
-    run: None,
+    run: Action::Container,
 };
 
 const CURSOR_READ: SearchCommand = SearchCommand {
@@ -408,7 +409,7 @@ const CURSOR_READ: SearchCommand = SearchCommand {
         ..CURSOR_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::read_cursor),
+    run: Action::Server(handlers::read_cursor),
 };
 
 const CURSOR_DEL: SearchCommand = SearchCommand {
@@ -421,5 +422,5 @@ const CURSOR_DEL: SearchCommand = SearchCommand {
         ..CURSOR_SPEC
     },
     cost: Cost::Global,
-    run: Some(handlers::delete_cursor),
+    run: Action::Server(handlers::delete_cursor),
 };

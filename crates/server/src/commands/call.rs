@@ -5,11 +5,10 @@
 use std::sync::Arc;
 
 use holdfast_commands::args::Args;
-use holdfast_commands::cost::Cost;
-use holdfast_commands::spec::{Flags, Spec};
+use holdfast_commands::spec::Flags;
 use holdfast_engine::blocking::Waiter;
 use holdfast_engine::execute;
-use holdfast_engine::registry::CommandEntry;
+use holdfast_engine::registry::{CommandEntry, ServiceCommand};
 use holdfast_engine::session::{Flow, Replies, ServerError, ServerRequest, ServerResult, Session};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
@@ -18,25 +17,8 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use crate::server::Server;
 
-/// A server command: its declaration and its implementation.
-#[derive(Debug)]
-pub struct ServerCommand {
-    /// The command's declaration.
-    pub spec: &'static Spec,
-    /// What the running time grows with.
-    pub cost: Cost,
-    /// The command's implementation.
-    pub run: Action,
-}
-
-/// Tells whether a server command has its own handler or only has subcommands.
-#[derive(Clone, Copy, Debug)]
-pub enum Action {
-    /// The command has this handler.
-    Server(ServerHandler),
-    /// The command only groups subcommands.
-    Container,
-}
+/// The declaration of a command whose handler receives a [`Call`].
+pub type ServerCommand = ServiceCommand<ServerHandler>;
 
 /// The context passed to a server command handler.
 #[derive(Debug)]
@@ -56,7 +38,18 @@ pub struct Call<'a, 'k> {
 /// A server command handler. It writes exactly one reply and returns what the connection should do next.
 pub type ServerHandler = fn(&mut Call<'_, '_>, Args<'_>) -> ServerResult;
 
-impl<'k> Call<'_, 'k> {
+impl<'a, 'k> Call<'a, 'k> {
+    /// Adds the server to the engine's request.
+    pub fn new(server: &'a Arc<Server>, request: ServerRequest<'a, 'k>) -> Self {
+        Self {
+            server,
+            session: request.session,
+            w: request.w,
+            entry: request.entry,
+            locked: request.locked,
+        }
+    }
+
     /// See [`ServerRequest::wait_for_job`].
     pub fn wait_for_job(&mut self) -> (Arc<Waiter>, Flow) {
         self.request().wait_for_job()

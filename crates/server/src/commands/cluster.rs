@@ -11,14 +11,14 @@
 mod admin;
 mod job;
 mod keys;
-pub mod migration;
-pub mod nodes;
+mod migration;
+mod nodes;
 mod setslot;
 mod show;
-pub mod slots;
+mod slots;
 mod trim;
 
-pub use job::{run_queue, takes};
+pub use job::{run, run_queue, takes};
 
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
@@ -28,15 +28,25 @@ use holdfast_engine::client::flag;
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
 use crate::commands::Action;
+use job::{ClusterCommand, reads};
 
-/// The commands declared in this file. Submodules have their own lists.
+/// The commands that need the session or the shards.
 pub const COMMANDS: &[&ServerCommand] = &[
     &ASKING,
     &CLUSTER,
-    &CLUSTER_HELP,
-    &CLUSTER_INFO,
     &READONLY,
     &READWRITE,
+    &migration::CLUSTER_SYNCSLOTS,
+    &slots::CLUSTER_FLUSHSLOT,
+    &trim::TRIMSLOTS,
+];
+
+/// The subcommands whose handlers [`run`] calls, grouped by family.
+pub const SUBCOMMANDS: &[&[&ClusterCommand]] = &[
+    &[&CLUSTER_HELP, &CLUSTER_INFO],
+    migration::COMMANDS,
+    nodes::COMMANDS,
+    slots::COMMANDS,
 ];
 
 const ASKING: ServerCommand = ServerCommand {
@@ -69,7 +79,7 @@ const CLUSTER: ServerCommand = ServerCommand {
     run: Action::Container,
 };
 
-const CLUSTER_HELP: ServerCommand = ServerCommand {
+const CLUSTER_HELP: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|help",
         arity: 2,
@@ -81,10 +91,10 @@ const CLUSTER_HELP: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: reads(show::help),
 };
 
-const CLUSTER_INFO: ServerCommand = ServerCommand {
+const CLUSTER_INFO: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|info",
         arity: 2,
@@ -97,7 +107,7 @@ const CLUSTER_INFO: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::info),
 };
 
 const READONLY: ServerCommand = ServerCommand {
@@ -131,9 +141,6 @@ const READWRITE: ServerCommand = ServerCommand {
     cost: Cost::Constant,
     run: Action::Server(|call, _| set_readonly(call, false)),
 };
-
-/// The entry point shared by the CLUSTER subcommands.
-const RUN: Action = Action::Server(job::run);
 
 /// Returns the error for when cluster mode is disabled.
 fn off() -> ServerError {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use holdfast_cluster::Cluster;
 use holdfast_cluster_state::state::View;
 use holdfast_commands::args::Args;
-use holdfast_engine::registry::CommandEntry;
+use holdfast_commands::spec::CommandGroup;
+use holdfast_engine::registry::{Action, CommandEntry, ServiceCommand};
 use holdfast_engine::routing::endpoint::ClientNetwork;
 use holdfast_engine::routing::plane::Pending;
 use holdfast_engine::session::Flow;
@@ -19,7 +20,7 @@ use holdfast_resp::{OwnedFrame, Proto, Reply};
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::super::{Call, ServerError, ServerResult};
-use super::{admin, keys, migration, setslot, show};
+use super::admin;
 use crate::commands::cluster_wide::follow;
 use crate::server::Server;
 
@@ -71,69 +72,39 @@ impl ClusterReply {
 /// A subcommand handler.
 pub type Handler = fn(&mut ClusterCall<'_, '_>) -> Result<ClusterReply, ServerError>;
 
-/// Subcommands that change the cluster or this node.
-const ADMINISTRATIVE: &[(&str, Handler)] = &[
-    ("addslots", admin::add_slots),
-    ("addslotsrange", admin::add_slots_range),
-    ("bumpepoch", admin::bump_epoch),
-    ("cancelslotmigrations", migration::cancel_slot_migrations),
-    ("delslots", admin::delete_slots),
-    ("delslotsrange", admin::delete_slots_range),
-    ("failover", admin::failover),
-    ("flushslots", admin::flush_slots),
-    ("forget", admin::forget),
-    ("meet", admin::meet),
-    ("migrateslots", migration::migrate_slots),
-    ("migration", migration::migration),
-    ("replicate", admin::replicate),
-    ("reset", admin::reset),
-    ("saveconfig", admin::save_config),
-    ("set-config-epoch", admin::set_config_epoch),
-    ("setslot", setslot::set_slot),
-];
+/// The declaration of a subcommand that runs through this module.
+pub type ClusterCommand = ServiceCommand<ClusterHandler>;
 
-/// Read-only subcommands.
-const READ_ONLY_SUBCOMMANDS: &[(&str, Handler)] = &[
-    ("count-failure-reports", show::count_failure_reports),
-    ("countkeysinslot", keys::count_keys),
-    ("getkeysinslot", keys::get_keys),
-    ("getslotmigrations", migration::get_slot_migrations),
-    ("help", show::help),
-    ("info", show::info),
-    ("keyslot", keys::key_slot),
-    ("links", show::links),
-    ("myid", show::my_id),
-    ("myshardid", show::my_shard_id),
-    ("nodes", show::nodes),
-    ("replicas", show::replicas),
-    ("shards", show::shards),
-    ("slaves", show::replicas),
-    ("slot-stats", keys::slot_stats),
-    ("slots", show::slots),
-];
-
-fn handler(entry: &CommandEntry) -> Option<Handler> {
-    let name = entry.short_name();
-    let found = ADMINISTRATIVE
-        .iter()
-        .chain(READ_ONLY_SUBCOMMANDS)
-        .find(|(known, _)| *known == name);
-    found.map(|(_, handler)| *handler)
+/// A subcommand's handler, and what it may do.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterHandler {
+    run: Handler,
+    changes_cluster: bool,
 }
 
-fn is_administrative(entry: &CommandEntry) -> bool {
-    entry.spec.name.starts_with("cluster|")
-        && ADMINISTRATIVE.iter().any(|(name, _)| *name == entry.short_name())
+/// Declares the handler of a read-only subcommand.
+pub const fn reads(run: Handler) -> Action<ClusterHandler> {
+    Action::Server(ClusterHandler {
+        run,
+        changes_cluster: false,
+    })
+}
+
+/// Declares the handler of a subcommand that changes the cluster or this node.
+pub const fn changes(run: Handler) -> Action<ClusterHandler> {
+    Action::Server(ClusterHandler {
+        run,
+        changes_cluster: true,
+    })
 }
 
 /// Runs any subcommand of CLUSTER.
-pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
+pub fn run(call: &mut Call<'_, '_>, handler: ClusterHandler, args: Args<'_>) -> ServerResult {
     let server = Arc::clone(call.server);
     let Some(cluster) = server.cluster.get() else {
         return Err(super::off());
     };
-    let handler = handler(call.entry).ok_or_else(|| ServerError::new("ERR unknown subcommand"))?;
-    if call.locked.is_some() && is_administrative(call.entry) {
+    if call.locked.is_some() && handler.changes_cluster {
         return Err(ServerError::new(
             "ERR a transaction that changes the cluster may contain only CLUSTER subcommands",
         ));
@@ -149,7 +120,7 @@ pub fn run(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         locked: call.locked.as_deref(),
         reply: &mut call.w.reply,
     };
-    let Some(pending) = handler(&mut ask)?.pending() else {
+    let Some(pending) = (handler.run)(&mut ask)?.pending() else {
         return Ok(Flow::Continue);
     };
     let proto = call.session.proto;
@@ -173,18 +144,22 @@ fn refuse(reply: &mut Reply, text: &str) {
 /// Returns `true` if EXEC must run the transaction as one background job. That is the case if all queued commands are
 /// CLUSTER subcommands, and at least one of them changes the cluster.
 pub fn takes(server: &Server, queue: &[(&'static CommandEntry, OwnedFrame)]) -> bool {
+    let mut handlers = queue.iter().map(|(entry, _)| handler_of(entry));
     server.cluster.get().is_some()
-        && queue.iter().any(|(entry, _)| is_administrative(entry))
-        && queue.iter().all(|(entry, _)| handler_of(entry).is_some())
+        && handlers.clone().all(|handler| handler.is_some())
+        && handlers.any(|handler| handler.is_some_and(|handler| handler.changes_cluster))
 }
 
-fn handler_of(entry: &CommandEntry) -> Option<Handler> {
-    entry
-        .spec
-        .name
-        .starts_with("cluster|")
-        .then(|| handler(entry))
-        .flatten()
+/// Returns the handler of a queued command, or `None` if the command does not run through this module.
+fn handler_of(entry: &CommandEntry) -> Option<ClusterHandler> {
+    if entry.spec.group != CommandGroup::Cluster {
+        return None;
+    }
+    let mut declared = super::SUBCOMMANDS.iter().copied().flatten();
+    match declared.find(|command| command.spec.name == entry.spec.name)?.run {
+        Action::Server(handler) => Some(handler),
+        Action::Container => None,
+    }
 }
 
 /// Runs the queued subcommands of a transaction in order. [`takes`] must have returned `true` for the queue.
@@ -209,7 +184,7 @@ pub fn run_queue(call: &mut Call<'_, '_>, queue: Vec<(&'static CommandEntry, Own
             let is_taken = i > 0 && starts_with_slot_takeover(&queue[i - 1..]);
             let handler = is_taken
                 .then_some(admin::take_slots as Handler)
-                .or(handler_of(entry));
+                .or(handler_of(entry).map(|handler| handler.run));
             let reply = run_queued_subcommand(&server, (entry, handler, frame), db, network, proto).await;
             replies.raw(&reply);
         }

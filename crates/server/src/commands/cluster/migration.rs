@@ -7,7 +7,7 @@
 mod report;
 mod sync;
 
-pub use report::get_slot_migrations;
+pub(super) use sync::CLUSTER_SYNCSLOTS;
 
 use std::sync::Arc;
 
@@ -21,25 +21,22 @@ use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
 use rand::RngExt;
 
-use super::super::{ServerCommand, ServerError};
-use super::RUN;
-use super::job::{ClusterCall, ClusterReply};
+use super::super::ServerError;
+use super::job::{ClusterCall, ClusterCommand, ClusterReply, changes, reads};
 use crate::server::Server;
-use report::status;
-use sync::CLUSTER_SYNCSLOTS;
+use report::{get_slot_migrations, status};
 
 type Outcome = Result<ClusterReply, ServerError>;
 
 /// The commands declared in this module.
-pub const COMMANDS: &[&ServerCommand] = &[
+pub const COMMANDS: &[&ClusterCommand] = &[
     &CLUSTER_CANCELSLOTMIGRATIONS,
     &CLUSTER_GETSLOTMIGRATIONS,
     &CLUSTER_MIGRATESLOTS,
     &CLUSTER_MIGRATION,
-    &CLUSTER_SYNCSLOTS,
 ];
 
-const CLUSTER_CANCELSLOTMIGRATIONS: ServerCommand = ServerCommand {
+const CLUSTER_CANCELSLOTMIGRATIONS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|cancelslotmigrations",
         arity: 2,
@@ -51,10 +48,10 @@ const CLUSTER_CANCELSLOTMIGRATIONS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(cancel_slot_migrations),
 };
 
-const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
+const CLUSTER_GETSLOTMIGRATIONS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|getslotmigrations",
         arity: 2,
@@ -66,10 +63,10 @@ const CLUSTER_GETSLOTMIGRATIONS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(get_slot_migrations),
 };
 
-const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
+const CLUSTER_MIGRATESLOTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|migrateslots",
         arity: -4,
@@ -94,10 +91,10 @@ const CLUSTER_MIGRATESLOTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(migrate_slots),
 };
 
-const CLUSTER_MIGRATION: ServerCommand = ServerCommand {
+const CLUSTER_MIGRATION: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|migration",
         arity: -4,
@@ -127,7 +124,7 @@ const CLUSTER_MIGRATION: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(migration),
 };
 
 fn error(text: impl std::fmt::Display) -> ServerError {

@@ -4,11 +4,11 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
-use super::RUN;
-use crate::commands::ServerCommand;
+use super::job::{ClusterCommand, changes, reads};
+use super::{admin, show};
 
 /// The commands declared in this module.
-pub const COMMANDS: &[&ServerCommand] = &[
+pub const COMMANDS: &[&ClusterCommand] = &[
     &CLUSTER_BUMPEPOCH,
     &CLUSTER_COUNT_FAILURE_REPORTS,
     &CLUSTER_FAILOVER,
@@ -26,7 +26,7 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_SLAVES,
 ];
 
-const CLUSTER_BUMPEPOCH: ServerCommand = ServerCommand {
+const CLUSTER_BUMPEPOCH: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|bumpepoch",
         arity: 2,
@@ -39,10 +39,10 @@ const CLUSTER_BUMPEPOCH: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: changes(admin::bump_epoch),
 };
 
-const CLUSTER_COUNT_FAILURE_REPORTS: ServerCommand = ServerCommand {
+const CLUSTER_COUNT_FAILURE_REPORTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|count-failure-reports",
         arity: 3,
@@ -56,10 +56,10 @@ const CLUSTER_COUNT_FAILURE_REPORTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::count_failure_reports),
 };
 
-const CLUSTER_FAILOVER: ServerCommand = ServerCommand {
+const CLUSTER_FAILOVER: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|failover",
         arity: -2,
@@ -76,10 +76,10 @@ const CLUSTER_FAILOVER: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(admin::failover),
 };
 
-const CLUSTER_FORGET: ServerCommand = ServerCommand {
+const CLUSTER_FORGET: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|forget",
         arity: 3,
@@ -92,10 +92,10 @@ const CLUSTER_FORGET: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: changes(admin::forget),
 };
 
-const CLUSTER_LINKS: ServerCommand = ServerCommand {
+const CLUSTER_LINKS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|links",
         arity: 2,
@@ -108,10 +108,10 @@ const CLUSTER_LINKS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::links),
 };
 
-const CLUSTER_MEET: ServerCommand = ServerCommand {
+const CLUSTER_MEET: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|meet",
         arity: -4,
@@ -128,10 +128,10 @@ const CLUSTER_MEET: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: changes(admin::meet),
 };
 
-const CLUSTER_MYID: ServerCommand = ServerCommand {
+const CLUSTER_MYID: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|myid",
         arity: 2,
@@ -143,10 +143,10 @@ const CLUSTER_MYID: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: reads(show::my_id),
 };
 
-const CLUSTER_MYSHARDID: ServerCommand = ServerCommand {
+const CLUSTER_MYSHARDID: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|myshardid",
         arity: 2,
@@ -159,10 +159,10 @@ const CLUSTER_MYSHARDID: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: reads(show::my_shard_id),
 };
 
-const CLUSTER_NODES: ServerCommand = ServerCommand {
+const CLUSTER_NODES: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|nodes",
         arity: 2,
@@ -175,10 +175,10 @@ const CLUSTER_NODES: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::nodes),
 };
 
-const CLUSTER_REPLICAS: ServerCommand = ServerCommand {
+const CLUSTER_REPLICAS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|replicas",
         arity: 3,
@@ -192,10 +192,10 @@ const CLUSTER_REPLICAS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::replicas),
 };
 
-const CLUSTER_REPLICATE: ServerCommand = ServerCommand {
+const CLUSTER_REPLICATE: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|replicate",
         arity: -3,
@@ -208,10 +208,10 @@ const CLUSTER_REPLICATE: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(admin::replicate),
 };
 
-const CLUSTER_RESET: ServerCommand = ServerCommand {
+const CLUSTER_RESET: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|reset",
         arity: -2,
@@ -228,10 +228,10 @@ const CLUSTER_RESET: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(admin::reset),
 };
 
-const CLUSTER_SAVECONFIG: ServerCommand = ServerCommand {
+const CLUSTER_SAVECONFIG: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|saveconfig",
         arity: 2,
@@ -243,10 +243,10 @@ const CLUSTER_SAVECONFIG: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: changes(admin::save_config),
 };
 
-const CLUSTER_SET_CONFIG_EPOCH: ServerCommand = ServerCommand {
+const CLUSTER_SET_CONFIG_EPOCH: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|set-config-epoch",
         arity: 3,
@@ -259,10 +259,10 @@ const CLUSTER_SET_CONFIG_EPOCH: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: changes(admin::set_config_epoch),
 };
 
-const CLUSTER_SLAVES: ServerCommand = ServerCommand {
+const CLUSTER_SLAVES: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|slaves",
         arity: 3,
@@ -280,5 +280,5 @@ const CLUSTER_SLAVES: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::replicas),
 };

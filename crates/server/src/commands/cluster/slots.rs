@@ -4,17 +4,17 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 
-use super::RUN;
+use super::job::{ClusterCommand, changes, reads};
+use super::{admin, keys, setslot, show};
 use crate::commands::{Action, ServerCommand};
 
 /// The commands declared in this module.
-pub const COMMANDS: &[&ServerCommand] = &[
+pub const COMMANDS: &[&ClusterCommand] = &[
     &CLUSTER_ADDSLOTS,
     &CLUSTER_ADDSLOTSRANGE,
     &CLUSTER_COUNTKEYSINSLOT,
     &CLUSTER_DELSLOTS,
     &CLUSTER_DELSLOTSRANGE,
-    &CLUSTER_FLUSHSLOT,
     &CLUSTER_FLUSHSLOTS,
     &CLUSTER_GETKEYSINSLOT,
     &CLUSTER_KEYSLOT,
@@ -22,10 +22,9 @@ pub const COMMANDS: &[&ServerCommand] = &[
     &CLUSTER_SHARDS,
     &CLUSTER_SLOTS,
     &CLUSTER_SLOT_STATS,
-    &super::trim::TRIMSLOTS,
 ];
 
-const CLUSTER_ADDSLOTS: ServerCommand = ServerCommand {
+const CLUSTER_ADDSLOTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|addslots",
         arity: -3,
@@ -38,10 +37,10 @@ const CLUSTER_ADDSLOTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: RUN,
+    run: changes(admin::add_slots),
 };
 
-const CLUSTER_ADDSLOTSRANGE: ServerCommand = ServerCommand {
+const CLUSTER_ADDSLOTSRANGE: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|addslotsrange",
         arity: -4,
@@ -58,10 +57,10 @@ const CLUSTER_ADDSLOTSRANGE: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: RUN,
+    run: changes(admin::add_slots_range),
 };
 
-const CLUSTER_COUNTKEYSINSLOT: ServerCommand = ServerCommand {
+const CLUSTER_COUNTKEYSINSLOT: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|countkeysinslot",
         arity: 3,
@@ -74,10 +73,10 @@ const CLUSTER_COUNTKEYSINSLOT: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Constant,
-    run: RUN,
+    run: reads(keys::count_keys),
 };
 
-const CLUSTER_DELSLOTS: ServerCommand = ServerCommand {
+const CLUSTER_DELSLOTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|delslots",
         arity: -3,
@@ -90,10 +89,10 @@ const CLUSTER_DELSLOTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: RUN,
+    run: changes(admin::delete_slots),
 };
 
-const CLUSTER_DELSLOTSRANGE: ServerCommand = ServerCommand {
+const CLUSTER_DELSLOTSRANGE: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|delslotsrange",
         arity: -4,
@@ -110,10 +109,10 @@ const CLUSTER_DELSLOTSRANGE: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: RUN,
+    run: changes(admin::delete_slots_range),
 };
 
-const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
+pub(super) const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|flushslot",
         arity: -3,
@@ -134,10 +133,10 @@ const CLUSTER_FLUSHSLOT: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: Action::Server(super::keys::flush_slot),
+    run: Action::Server(keys::flush_slot),
 };
 
-const CLUSTER_FLUSHSLOTS: ServerCommand = ServerCommand {
+const CLUSTER_FLUSHSLOTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|flushslots",
         arity: 2,
@@ -149,10 +148,10 @@ const CLUSTER_FLUSHSLOTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(admin::flush_slots),
 };
 
-const CLUSTER_GETKEYSINSLOT: ServerCommand = ServerCommand {
+const CLUSTER_GETKEYSINSLOT: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|getkeysinslot",
         arity: 4,
@@ -166,10 +165,10 @@ const CLUSTER_GETKEYSINSLOT: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(keys::get_keys),
 };
 
-const CLUSTER_KEYSLOT: ServerCommand = ServerCommand {
+const CLUSTER_KEYSLOT: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|keyslot",
         arity: 3,
@@ -182,10 +181,10 @@ const CLUSTER_KEYSLOT: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Arguments,
-    run: RUN,
+    run: reads(keys::key_slot),
 };
 
-const CLUSTER_SETSLOT: ServerCommand = ServerCommand {
+const CLUSTER_SETSLOT: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|setslot",
         arity: -4,
@@ -210,10 +209,10 @@ const CLUSTER_SETSLOT: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: changes(setslot::set_slot),
 };
 
-const CLUSTER_SHARDS: ServerCommand = ServerCommand {
+const CLUSTER_SHARDS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|shards",
         arity: 2,
@@ -226,10 +225,10 @@ const CLUSTER_SHARDS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::shards),
 };
 
-const CLUSTER_SLOTS: ServerCommand = ServerCommand {
+const CLUSTER_SLOTS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|slots",
         arity: 2,
@@ -246,10 +245,10 @@ const CLUSTER_SLOTS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(show::slots),
 };
 
-const CLUSTER_SLOT_STATS: ServerCommand = ServerCommand {
+const CLUSTER_SLOT_STATS: ClusterCommand = ClusterCommand {
     spec: &Spec {
         name: "cluster|slot-stats",
         arity: -4,
@@ -281,5 +280,5 @@ const CLUSTER_SLOT_STATS: ServerCommand = ServerCommand {
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
-    run: RUN,
+    run: reads(keys::slot_stats),
 };

@@ -22,7 +22,7 @@ use super::error;
 use crate::commands::{Action, Call, ServerCommand, ServerError, ServerResult};
 use crate::server::Server;
 
-pub(super) const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
+pub const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "cluster|syncslots",
         // The arity allows extra arguments, because a log from Valkey can contain SYNCSLOTS commands with more
