@@ -5,7 +5,7 @@
 
 use holdfast_commands::flags;
 use holdfast_commands::key_positions::{Argv, KeyRef, KeyRefs, find_keys};
-use holdfast_commands::spec::{CommandGroup, Flags, KeyFlags, Spec};
+use holdfast_commands::spec::{ChannelArgs, DatabaseArgs, Flags, KeyFlags, Spec};
 use holdfast_resp::parse_i64;
 use holdfast_storage::glob;
 
@@ -164,7 +164,7 @@ impl Selector {
                 return Err(Denied::Key(key.index as usize));
             }
         }
-        if !self.all_channels && spec.group == CommandGroup::Pubsub {
+        if !self.all_channels {
             let (places, is_pattern) = channels(spec, argv);
             for place in places {
                 if !self.allows_channel(argv.arg(place), is_pattern) {
@@ -185,13 +185,12 @@ impl Selector {
         };
         let on_data = flags!(Acl: KEYSPACE, READ, WRITE);
         let here = (!spec.keys.is_empty() || spec.acl_categories().any(on_data)).then_some(db);
-        let named = match spec.name {
-            "select" => [number(1), None],
-            "swapdb" => [number(1), number(2)],
-            "move" => [here, number(2)],
-            "copy" => [here, copy_target(argv).and_then(number)],
-            "flushall" => return Err(Denied::Database(db)),
-            _ => [here, None],
+        let named = match spec.databases {
+            DatabaseArgs::Selected => [here, None],
+            DatabaseArgs::Named => [number(1), number(2)],
+            DatabaseArgs::SelectedAndTarget => [here, number(2)],
+            DatabaseArgs::SelectedAndOption => [here, copy_target(argv).and_then(number)],
+            DatabaseArgs::All => return Err(Denied::Database(db)),
         };
         match named.into_iter().flatten().find(|&db| !self.allows_database(db)) {
             None => Ok(()),
@@ -257,14 +256,13 @@ impl Selector {
     }
 }
 
-/// Returns the range of arguments that are channel names, and a flag that is true if the names are patterns. Only
-/// subscribe and publish commands are covered, because unsubscribing needs no permission.
+/// Returns the range of arguments that are channel names, and a flag that is true if the names are patterns.
 fn channels<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> (std::ops::Range<usize>, bool) {
-    match spec.name {
-        "subscribe" | "ssubscribe" => (1..argv.argc(), false),
-        "psubscribe" => (1..argv.argc(), true),
-        "publish" | "spublish" => (1..2.min(argv.argc()), false),
-        _ => (0..0, false),
+    match spec.channels {
+        ChannelArgs::None => (0..0, false),
+        ChannelArgs::First => (1..2.min(argv.argc()), false),
+        ChannelArgs::All => (1..argv.argc(), false),
+        ChannelArgs::Patterns => (1..argv.argc(), true),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use holdfast_commands::flags;
-use holdfast_commands::spec::{CommandGroup, Flags, KeySpec, Spec};
+use holdfast_commands::spec::{ChannelArgs, CommandGroup, DatabaseArgs, Flags, KeyGrammar, KeySpec, Spec};
 
 use crate::catalog::{Catalog, Defaults};
 use crate::user::User;
@@ -18,8 +18,9 @@ const fn command(name: &'static str, arity: i16, flags: Flags, keys: &'static [K
     }
 }
 
-const fn pubsub(name: &'static str) -> Spec {
+const fn pubsub(name: &'static str, channels: ChannelArgs) -> Spec {
     Spec {
+        channels,
         group: CommandGroup::Pubsub,
         ..command(name, -2, Flags::PUBSUB, &[])
     }
@@ -32,45 +33,54 @@ pub const SPECS: &[Spec] = &[
         flags!(Flags: READONLY, FAST),
         &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
     ),
-    command(
-        "set",
-        -3,
-        flags!(Flags: WRITE),
-        &[KeySpec::one(
-            1,
-            flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS),
-        )],
-    ),
+    Spec {
+        key_grammar: KeyGrammar::Set,
+        ..command(
+            "set",
+            -3,
+            flags!(Flags: WRITE),
+            &[KeySpec::one(
+                1,
+                flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS),
+            )],
+        )
+    },
     command(
         "exists",
         -2,
         flags!(Flags: READONLY, FAST),
         &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RO))],
     ),
-    command(
-        "copy",
-        -3,
-        flags!(Flags: WRITE),
-        &[
-            KeySpec::one(1, flags!(KeyFlags: RO, ACCESS)),
-            KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
-        ],
-    ),
+    Spec {
+        databases: DatabaseArgs::SelectedAndOption,
+        ..command(
+            "copy",
+            -3,
+            flags!(Flags: WRITE),
+            &[
+                KeySpec::one(1, flags!(KeyFlags: RO, ACCESS)),
+                KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
+            ],
+        )
+    },
     command(
         "sort",
         -2,
         flags!(Flags: WRITE),
         &[KeySpec::one(1, flags!(KeyFlags: RO, ACCESS))],
     ),
-    command("select", 2, flags!(Flags: FAST), &[]),
+    Spec {
+        databases: DatabaseArgs::Named,
+        ..command("select", 2, flags!(Flags: FAST), &[])
+    },
     command("auth", -2, flags!(Flags: FAST, NO_AUTH), &[]),
     command("config", -2, Flags::NONE, &[]),
     command("config|get", -3, flags!(Flags: ADMIN), &[]),
     command("config|set", -4, flags!(Flags: ADMIN), &[]),
-    pubsub("subscribe"),
-    pubsub("psubscribe"),
-    pubsub("unsubscribe"),
-    pubsub("publish"),
+    pubsub("subscribe", ChannelArgs::All),
+    pubsub("psubscribe", ChannelArgs::Patterns),
+    pubsub("unsubscribe", ChannelArgs::None),
+    pubsub("publish", ChannelArgs::First),
 ];
 
 pub fn defaults() -> Defaults<'static> {

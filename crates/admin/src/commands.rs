@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_acl::Account;
 use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
-use holdfast_engine::registry::{CommandEntry, Registry};
+use holdfast_commands::spec::{Flags, LogRole};
+use holdfast_engine::registry::Registry;
 use holdfast_resp::{OwnedFrame, encode_command};
 use hyper::StatusCode;
 use hyper::body::Incoming;
@@ -27,31 +28,6 @@ const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// Maximum time that a batch waits in the queue before it starts.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const RUN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Commands that switch the connection to another user. They are refused, because a client could use them to bypass the
-/// login limit and protected mode.
-const LOGIN_COMMANDS: &[&str] = &["auth", "hello", "reset"];
-/// Commands that break the rule of one reply per command. For example, MONITOR starts an endless series of replies.
-const STREAMING_COMMANDS: &[&str] = &[
-    "client|reply",
-    "cluster|syncslots",
-    "monitor",
-    "psubscribe",
-    "psync",
-    "punsubscribe",
-    "quit",
-    "replconf",
-    "ssubscribe",
-    "subscribe",
-    "sunsubscribe",
-    "sync",
-    "unsubscribe",
-];
-
-/// Returns `true` if the command can be used over HTTP.
-pub fn is_supported(entry: &CommandEntry) -> bool {
-    !LOGIN_COMMANDS.contains(&entry.spec.name) && !STREAMING_COMMANDS.contains(&entry.spec.name)
-}
 
 /// Runs a limited number of batches at a time.
 pub struct BatchRunner {
@@ -148,8 +124,8 @@ impl EncodedBatch {
                 .frame()
                 .ok_or_else(|| HttpError::bad_request("A command is empty."))?;
             let entry = Registry::get().resolve(&frame).ok();
-            has_transaction |= entry.is_some_and(|entry| entry.spec.name == "multi");
-            let refusal = entry.filter(|entry| !is_supported(entry)).map(|entry| {
+            has_transaction |= entry.is_some_and(|entry| entry.spec.log_role == LogRole::Multi);
+            let refusal = entry.filter(|entry| entry.is(Flags::NO_CONSOLE)).map(|entry| {
                 format!(
                     "ERR '{}' is not available in the console. Use redis-cli.",
                     entry.spec.name

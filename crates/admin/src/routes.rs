@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use holdfast_commands::spec::Flags;
 use holdfast_engine::Engine;
 use holdfast_engine::registry::Registry;
 use hyper::body::Incoming;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use crate::auth::{HttpAuth, HttpUser};
 use crate::backend::{AdminBackend, HttpPeer};
-use crate::commands::{self, BatchRunner};
+use crate::commands::BatchRunner;
 use crate::history::LoadHistory;
 use crate::http::{HttpError, HttpResponse, HttpResult, header, read_json, respond_json, respond_text};
 use crate::metrics::MetricsCache;
@@ -214,7 +215,7 @@ fn describe_session(user: &HttpUser) -> HttpResponse {
     let rules = user.account.user();
     let commands: Vec<_> = Registry::get()
         .offered()
-        .filter(|entry| rules.may_run(entry.id) && commands::is_supported(entry))
+        .filter(|entry| rules.may_run(entry.id) && !entry.is(Flags::NO_CONSOLE))
         .map(|entry| entry.spec.name)
         .collect();
     respond_json(&json!({

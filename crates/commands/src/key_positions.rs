@@ -9,7 +9,7 @@ use holdfast_resp::{Frame, parse_i64};
 use smallvec::SmallVec;
 
 use crate::flags;
-use crate::spec::{BeginSearch, Find, Flags, KeyFlags, KeySpec, Spec};
+use crate::spec::{BeginSearch, Find, Flags, KeyFlags, KeyGrammar, KeySpec, Spec};
 
 /// Read access to a command's arguments, however they are stored. The command and subcommand names count as arguments.
 pub trait Argv {
@@ -99,11 +99,7 @@ pub fn find_keys<V: Argv + ?Sized>(spec: &Spec, argv: &V, keys: &mut KeyRefs) ->
 /// Returns `true` if the command must lock all shards. This is necessary when [`find_keys`] cannot determine all of the
 /// command's keys in advance.
 pub fn needs_all_shards<V: Argv + ?Sized>(spec: &Spec, argv: &V) -> bool {
-    spec.flags.has(Flags::ALL_SHARDS) || (is_sort(spec) && sort_reads_other_keys(argv))
-}
-
-fn is_sort(spec: &Spec) -> bool {
-    matches!(spec.name, "sort" | "sort_ro")
+    spec.flags.has(Flags::ALL_SHARDS) || (spec.key_grammar.has_patterns() && sort_reads_other_keys(argv))
 }
 
 fn find_by_specs_or_grammar<V: Argv + ?Sized>(
@@ -112,13 +108,16 @@ fn find_by_specs_or_grammar<V: Argv + ?Sized>(
     argv: &V,
     keys: &mut KeyRefs,
 ) -> Result<(), KeysError> {
-    match spec.name {
-        "sort" => sort_keys(specs, argv, keys),
-        "migrate" => migrate_keys(specs, argv, keys),
-        "xread" | "xreadgroup" => stream_keys(specs, argv, keys),
-        "georadius" => georadius_keys(specs, argv, 6, keys),
-        "georadiusbymember" => georadius_keys(specs, argv, 5, keys),
-        _ => {
+    match spec.key_grammar {
+        KeyGrammar::Sort => sort_keys(specs, argv, keys),
+        KeyGrammar::Migrate => migrate_keys(specs, argv, keys),
+        KeyGrammar::Streams => stream_keys(specs, argv, keys),
+        KeyGrammar::Georadius(options) => georadius_keys(specs, argv, options.into(), keys),
+        KeyGrammar::Specs
+        | KeyGrammar::Set
+        | KeyGrammar::Delex
+        | KeyGrammar::Bitfield
+        | KeyGrammar::SortReadOnly => {
             let mut result = Ok(());
             for key_spec in specs {
                 result = result.and(find_by_spec(spec, key_spec, argv, keys));
@@ -242,8 +241,8 @@ fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> K
         return flags;
     }
     let read_write = flags!(KeyFlags: RW, ACCESS, UPDATE);
-    match spec.name {
-        "set" => {
+    match spec.key_grammar {
+        KeyGrammar::Set => {
             let gets = (3..argv.argc()).any(|i| argv.arg(i).eq_ignore_ascii_case(b"get"));
             if gets {
                 read_write
@@ -251,16 +250,21 @@ fn variable_flags<V: Argv + ?Sized>(spec: &Spec, flags: KeyFlags, argv: &V) -> K
                 flags!(KeyFlags: OW, UPDATE)
             }
         }
-        "delex" if argv.argc() == 2 => flags!(KeyFlags: RM, DELETE),
-        "delex" => flags!(KeyFlags: RW, DELETE),
-        "bitfield" => {
+        KeyGrammar::Delex if argv.argc() == 2 => flags!(KeyFlags: RM, DELETE),
+        KeyGrammar::Delex => flags!(KeyFlags: RW, DELETE),
+        KeyGrammar::Bitfield => {
             if bitfield_only_reads(argv) {
                 flags!(KeyFlags: RO, ACCESS)
             } else {
                 read_write
             }
         }
-        _ => flags,
+        KeyGrammar::Specs
+        | KeyGrammar::Sort
+        | KeyGrammar::SortReadOnly
+        | KeyGrammar::Migrate
+        | KeyGrammar::Streams
+        | KeyGrammar::Georadius(_) => flags,
     }
 }
 

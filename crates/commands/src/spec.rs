@@ -3,7 +3,11 @@
 //!
 //! Must not know: handlers, sessions, data.
 
+mod roles;
+
 use std::fmt;
+
+pub use roles::{ChannelArgs, DatabaseArgs, KeyGrammar, LogRole, SecretArgs};
 
 /// The declaration of a command or subcommand. As in Redis, a subcommand's name has the form `container|sub`.
 #[derive(Debug)]
@@ -18,6 +22,18 @@ pub struct Spec {
     pub acl: Acl,
     /// Positions of the keys in the arguments.
     pub keys: &'static [KeySpec],
+    /// The syntax that determines the keys where `keys` cannot.
+    pub key_grammar: KeyGrammar,
+    /// The likely index of the first field or member, such as 2 for `HGET key field`. A pipeline prefetches it.
+    pub element: Option<u8>,
+    /// The arguments that are secret.
+    pub secrets: SecretArgs,
+    /// The arguments that are Pub/Sub channels.
+    pub channels: ChannelArgs,
+    /// The databases that the command uses.
+    pub databases: DatabaseArgs,
+    /// What the command means in the AOF and the replication stream.
+    pub log_role: LogRole,
     /// The group shown by COMMAND DOCS.
     pub group: CommandGroup,
     /// First Redis version with this command.
@@ -160,6 +176,33 @@ bit_set! {
         /// The command is used for health checks. When writes are refused because of a disk error or data loss, this
         /// command fails too, so that monitoring notices the problem.
         HEALTH_CHECK = 36, "";
+        /// This server command uses no data. A transaction or script locks all shards for any other server command.
+        NO_SHARDS = 37, "";
+        /// The command moves keys to another node, so it runs locally while its slot is migrating or importing.
+        MIGRATES_KEYS = 38, "";
+        /// The key argument is a cursor that only selects a slot. Routing does not check whether such a key exists.
+        SLOT_CURSOR = 39, "";
+        /// In a cluster, this write is committed through Raft and applies to all nodes, so a replica accepts it too.
+        CLUSTER_WIDE = 40, "";
+        /// `enable-debug-command` decides who may run this administrative command.
+        DEBUG_GUARD = 41, "";
+        /// `enable-module-command` decides who may run this administrative command.
+        MODULE_GUARD = 42, "";
+        /// Allowed while a restore is incomplete, because an operator needs it to inspect or abandon the restore.
+        ALLOW_RESTORING = 43, "";
+        /// An earlier ASKING stays in effect for the next command.
+        KEEPS_ASKING = 44, "";
+        /// An earlier CLIENT CACHING stays in effect for the next command.
+        KEEPS_CACHING = 45, "";
+        /// The command controls a slot import. On the import's connection, only such a command gets a reply.
+        IMPORT_CONTROL = 46, "";
+        /// The command only deletes its keys, each independently of the others.
+        DELETES_KEYS = 47, "";
+        /// The script that this command runs is a function of a library.
+        CALLS_FUNCTION = 48, "";
+        /// Refused over HTTP. The command either breaks the rule of one reply per command, or switches the user, which
+        /// would bypass the login limit and protected mode.
+        NO_CONSOLE = 49, "";
     }
 }
 
@@ -553,6 +596,12 @@ impl Spec {
         flags: Flags::NONE,
         acl: Acl::NONE,
         keys: &[],
+        key_grammar: KeyGrammar::Specs,
+        element: None,
+        secrets: SecretArgs::None,
+        channels: ChannelArgs::None,
+        databases: DatabaseArgs::Selected,
+        log_role: LogRole::Ordinary,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "",

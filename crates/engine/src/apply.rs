@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_acl::Login;
 use holdfast_commands::args::Args;
-use holdfast_commands::spec::Flags;
+use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_resp::{Frame, OwnedFrame, Proto, parse_i64};
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 use holdfast_storage::user_data;
@@ -254,34 +254,34 @@ impl Applier {
         frame: Frame<'_>,
         raw: &[u8],
     ) -> Result<(), ApplyError> {
-        match entry.spec.name {
-            "multi" => self.multi(raw),
-            "exec" => self.exec(raw),
-            "discard" => {
+        match entry.spec.log_role {
+            LogRole::Multi => self.multi(raw),
+            LogRole::Exec => self.exec(raw),
+            LogRole::Discard => {
                 // A discarded transaction changes no data, but its bytes still count toward the replication offset.
                 let mut all = self.queue.take().unwrap_or_default().raw;
                 all.extend_from_slice(raw);
                 self.aside(&all);
                 Ok(())
             }
-            "ping" | "replconf" => {
+            LogRole::Link => {
                 self.aside(raw);
                 Ok(())
             }
-            _ if !entry.may_be_logged() => self.skip(entry, raw),
-            _ if self.queue.is_some() => self.enqueue(entry, frame, raw),
-            "select" => {
+            LogRole::Ordinary if !entry.may_be_logged() => self.skip(entry, raw),
+            LogRole::Ordinary | LogRole::Select if self.queue.is_some() => self.enqueue(entry, frame, raw),
+            LogRole::Select => {
                 let db = parse_i64(frame.arg(1)).and_then(|db| u32::try_from(db).ok());
                 let result = self.select(db.unwrap_or(u32::MAX));
                 self.log_without_applying(raw);
                 result
             }
-            "publish" | "spublish" => {
+            LogRole::Ordinary if entry.is(Flags::PUBLISHES) => {
                 let result = self.serve(entry, frame, None);
                 self.aside(raw);
                 result
             }
-            _ => match entry.run {
+            LogRole::Ordinary => match entry.run {
                 Run::Data(_) => self.run_data(entry, frame, raw),
                 Run::Server(_) => self.run_server(entry, frame, raw),
                 Run::Container => self.skip_command(wrong_arity(entry), raw),

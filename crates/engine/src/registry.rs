@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use holdfast_commands::cost::Cost;
 use holdfast_commands::ctx::Handler;
-use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, Flags, Spec};
+use holdfast_commands::spec::{BeginSearch, Find, Flags, Spec};
 use holdfast_resp::Frame;
 use holdfast_storage::encoding::table::keys_equal;
 
@@ -68,7 +68,7 @@ pub struct CommandEntry {
     pub run: Run,
     /// How to find the shards that the command must lock.
     pub keys: KeyPlan,
-    /// Index of the field or member argument, such as 2 for `HGET key field`. Set only for single-key commands.
+    /// A copy of `spec.element`.
     pub element: Option<u8>,
     /// True if the watchdog's report of a stalled thread should name the command's key.
     pub may_take_long: bool,
@@ -216,7 +216,7 @@ impl Registry {
                 flags: spec.flags,
                 run,
                 keys: key_plan(spec),
-                element: element(spec),
+                element: spec.element,
                 cost,
                 may_narrow: cost.depends_on_values(),
                 may_take_long: !spec.flags.has(Flags::FAST) && !matches!(cost, Cost::Constant),
@@ -381,34 +381,6 @@ fn find_sub(container: &'static CommandEntry, name: &[u8]) -> Option<&'static Co
         .find(|e| e.short_name().as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// Returns the index of the command's first field or member argument. The index is derived from the argument names in
-/// `spec`.
-fn element(spec: &Spec) -> Option<u8> {
-    let collection = matches!(
-        spec.group,
-        CommandGroup::Hash | CommandGroup::Set | CommandGroup::SortedSet
-    );
-    let at = |args: &[Arg], names: &[&str]| match args {
-        [_, Arg { name, .. }, ..] if names.contains(name) => Some(2),
-        [
-            _,
-            Arg {
-                name,
-                args: [Arg { name: first, .. }, ..],
-                ..
-            },
-            ..,
-        ] if *name == "field_value" && names.contains(first) => Some(2),
-        _ => None,
-    };
-    let found = at(spec.args, &["field", "member"]);
-    match spec.name {
-        // Assume the form `ZADD key score member`, which has no options.
-        "zadd" => Some(3),
-        _ => found.filter(|_| collection && key_plan(spec) == KeyPlan::One(1)),
-    }
-}
-
 fn key_plan(spec: &Spec) -> KeyPlan {
     if spec.flags.has(Flags::ALL_SHARDS) {
         return KeyPlan::All;
@@ -427,13 +399,10 @@ fn key_plan(spec: &Spec) -> KeyPlan {
 }
 
 /// Returns `true` if the command needs all shards locked. This is the default for server commands, because INFO, DEBUG,
-/// MEMORY and others may access any data. The exceptions are listed in the function body.
+/// MEMORY and others may access any data.
 pub fn locks_all_shards(entry: &CommandEntry) -> bool {
     match (entry.run, entry.keys) {
-        (Run::Server(_), _) => !matches!(
-            entry.spec.name,
-            "ping" | "echo" | "time" | "select" | "publish" | "spublish" | "wait" | "waitaof" | "unwatch"
-        ),
+        (Run::Server(_), _) => !entry.is(Flags::NO_SHARDS),
         (_, KeyPlan::All | KeyPlan::ShardByShard) => true,
         (Run::Data(_) | Run::Container, KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs) => false,
     }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use holdfast_commands::spec::Flags;
 use holdfast_engine::observe::runs_script;
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
@@ -203,7 +204,7 @@ pub fn sync_log(server: &Arc<Server>) {
 fn script_on(server: &Server, row: usize) -> Option<ScriptKind> {
     let client = server.engine.clients.get(server.engine.activity.client(row))?;
     let entry = Registry::get().by_id(client.last_command.load(Relaxed))?;
-    let kind = match entry.spec.name.starts_with("fcall") {
+    let kind = match entry.is(Flags::CALLS_FUNCTION) {
         true => ScriptKind::Function,
         false => ScriptKind::Script,
     };

@@ -6,8 +6,8 @@
 
 use holdfast_cluster_state::SlotSet;
 use holdfast_commands::key_positions::{KeyRefs, find_keys};
-use holdfast_commands::spec::KeyFlags;
-use holdfast_engine::registry::Registry;
+use holdfast_commands::spec::{Flags, KeyFlags, LogRole};
+use holdfast_engine::registry::{KeyPlan, Registry, Run};
 use holdfast_resp::{CommandDecoder, DecodeLimits, DecodeScratch, Frame, encode_command, parse_i64};
 use holdfast_storage::slot::key_slot;
 
@@ -105,22 +105,22 @@ impl SlotFilter {
         let entry = Registry::get()
             .resolve_logged(frame)
             .map_err(|_| NoPart::Unknown(shown()))?;
-        match entry.spec.name {
-            "select" => {
+        match entry.spec.log_role {
+            LogRole::Select => {
                 let db = frame.get(1).and_then(parse_i64);
                 self.db = db
                     .and_then(|db| u32::try_from(db).ok())
                     .ok_or_else(|| NoPart::Malformed("SELECT with an invalid database".to_owned()))?;
                 return Ok(());
             }
-            "multi" => {
+            LogRole::Multi => {
                 self.transaction = Some(FilteredTransaction {
                     selected: self.selected,
                     ..FilteredTransaction::default()
                 });
                 return Ok(());
             }
-            "exec" => {
+            LogRole::Exec => {
                 let done = self.transaction.take().unwrap_or_default();
                 if done.commands > 0 {
                     encode_command(out, &[b"MULTI"]);
@@ -130,12 +130,14 @@ impl SlotFilter {
                 }
                 return Ok(());
             }
-            "discard" => {
+            LogRole::Discard => {
                 self.transaction = None;
                 return Ok(());
             }
-            "flushall" | "flushdb" | "swapdb" => return Err(NoPart::Whole(shown())),
-            _ => {}
+            LogRole::Ordinary if matches!((entry.run, entry.keys), (Run::Data(_), KeyPlan::All)) => {
+                return Err(NoPart::Whole(shown()));
+            }
+            LogRole::Ordinary | LogRole::Link => {}
         }
         let mut keys = KeyRefs::new();
         // Logged commands have already run, so their arguments are valid.
@@ -159,7 +161,7 @@ impl SlotFilter {
         }
         // DEL and UNLINK treat each key independently. It is therefore safe to send a DEL of only the keys that are
         // migrating.
-        if matches!(entry.spec.name, "del" | "unlink") {
+        if entry.is(Flags::DELETES_KEYS) {
             let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(inside).collect();
             let some = holdfast_resp::OwnedFrame::from_args(words);
             if let Some(some) = some.frame() {

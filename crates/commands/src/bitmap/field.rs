@@ -11,7 +11,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
 use crate::limits::Limits;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeyGrammar, KeySpec, Spec};
 use crate::string::raw;
 
 /// `BITFIELD key [GET encoding offset|[OVERFLOW WRAP|SAT|FAIL] <SET encoding offset value|INCRBY encoding offset increment> [...]]`
@@ -25,6 +25,7 @@ pub(crate) const BITFIELD: Command = Command {
             notes: "the operations decide between reading and changing",
             ..KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE, VARIABLE_FLAGS))
         }],
+        key_grammar: KeyGrammar::Bitfield,
         group: CommandGroup::Bitmap,
         since: "3.2.0",
         summary: "Reads, writes and increments integers of any bit width inside a string.",

@@ -7,7 +7,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, DatabaseArgs, KeySpec, Spec};
 
 /// `MOVE key db`
 pub(crate) const MOVE: Command = Command {
@@ -17,6 +17,7 @@ pub(crate) const MOVE: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, ACCESS, UPDATE))],
+        databases: DatabaseArgs::SelectedAndTarget,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Moves a key to another database.",
@@ -39,6 +40,7 @@ pub(crate) const COPY: Command = Command {
             KeySpec::one(1, flags!(KeyFlags: RO, ACCESS)),
             KeySpec::one(2, flags!(KeyFlags: OW, UPDATE)),
         ],
+        databases: DatabaseArgs::SelectedAndOption,
         group: CommandGroup::Generic,
         since: "6.2.0",
         summary: "Copies the value of a key to another key.",

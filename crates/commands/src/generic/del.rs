@@ -12,7 +12,7 @@ pub(crate) const DEL: Command = Command {
     spec: &Spec {
         name: "del",
         arity: -2,
-        flags: flags!(Flags: WRITE),
+        flags: flags!(Flags: WRITE, DELETES_KEYS),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
         group: CommandGroup::Generic,
@@ -32,7 +32,7 @@ pub(crate) const UNLINK: Command = Command {
     spec: &Spec {
         name: "unlink",
         arity: -2,
-        flags: flags!(Flags: WRITE, FAST),
+        flags: flags!(Flags: WRITE, FAST, DELETES_KEYS),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: RM, DELETE))],
         group: CommandGroup::Generic,

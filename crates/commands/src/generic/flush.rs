@@ -6,7 +6,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, Spec};
+use crate::spec::{Arg, CommandGroup, DatabaseArgs, Spec};
 
 /// The optional ASYNC or SYNC argument. See [`check_mode`].
 const MODE: &[Arg] = &[Arg::one_of(
@@ -42,8 +42,9 @@ pub(crate) const FLUSHALL: Command = Command {
     spec: &Spec {
         name: "flushall",
         arity: -1,
-        flags: flags!(Flags: WRITE, ALL_SHARDS),
+        flags: flags!(Flags: WRITE, ALL_SHARDS, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
+        databases: DatabaseArgs::All,
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Removes all keys of all databases.",
@@ -63,6 +64,7 @@ pub(crate) const SWAPDB: Command = Command {
         arity: 3,
         flags: flags!(Flags: WRITE, FAST, ALL_SHARDS),
         acl: flags!(Acl: KEYSPACE, DANGEROUS),
+        databases: DatabaseArgs::Named,
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Swaps two databases.",

@@ -59,7 +59,7 @@ pub(crate) const DBSIZE: Command = Command {
     spec: &Spec {
         name: "dbsize",
         arity: 1,
-        flags: flags!(Flags: READONLY, FAST, SHARD_BY_SHARD),
+        flags: flags!(Flags: READONLY, FAST, SHARD_BY_SHARD, ALLOW_RESTORING),
         acl: flags!(Acl: KEYSPACE),
         group: CommandGroup::Server,
         since: "1.0.0",

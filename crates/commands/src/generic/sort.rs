@@ -24,7 +24,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, KeySpec, Spec};
 use options::{SortBy, SortOptions};
 use pattern::Pattern;
 
@@ -50,6 +50,7 @@ pub(crate) const SORT: Command = Command {
                 find: Find::Unknown,
             },
         ],
+        key_grammar: KeyGrammar::Sort,
         group: CommandGroup::Generic,
         since: "1.0.0",
         summary: "Sorts the elements of a list, set or sorted set, and may store the result.",
@@ -91,6 +92,7 @@ pub(crate) const SORT_RO: Command = Command {
                 find: Find::Unknown,
             },
         ],
+        key_grammar: KeyGrammar::SortReadOnly,
         group: CommandGroup::Generic,
         since: "7.0.0",
         summary: "Sorts the elements of a list, set or sorted set.",

@@ -11,7 +11,7 @@ use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::flags;
 use crate::sorted_set::reply;
 use crate::sorted_set::store::store;
-use crate::spec::{Arg, BeginSearch, CommandGroup, Deprecated, Find, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Deprecated, Find, KeyGrammar, KeySpec, Spec};
 
 /// `GEOSEARCH key <FROMMEMBER member|FROMLONLAT longitude latitude> <BYRADIUS radius <M|KM|FT|MI>|BYBOX width height <M|KM|FT|MI>> [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]`
 pub(crate) const GEOSEARCH: Command = Command {
@@ -217,6 +217,7 @@ pub(crate) const GEORADIUS: Command = Command {
                 },
             },
         ],
+        key_grammar: KeyGrammar::Georadius(6),
         group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of a position.",
@@ -339,6 +340,7 @@ pub(crate) const GEORADIUSBYMEMBER: Command = Command {
                 },
             },
         ],
+        key_grammar: KeyGrammar::Georadius(5),
         group: CommandGroup::Geo,
         since: "3.2.0",
         summary: "Returns or stores the members within a radius of another member.",

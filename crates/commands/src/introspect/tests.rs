@@ -37,6 +37,7 @@ const GETEX: Spec = Spec {
         since: "9.0.0",
         replaced_by: "nothing",
     }),
+    ..Spec::DEFAULT
 };
 
 fn written(proto: Proto, write: impl FnOnce(&mut Reply)) -> String {

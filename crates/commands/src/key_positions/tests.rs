@@ -33,11 +33,18 @@ const fn spec(name: &'static str, keys: &'static [KeySpec]) -> Spec {
     }
 }
 
+const fn with(key_grammar: KeyGrammar, spec: Spec) -> Spec {
+    Spec { key_grammar, ..spec }
+}
+
 const GET: Spec = spec("get", &[KeySpec::one(1, READ)]);
 const MSET: Spec = spec("mset", &[KeySpec::range(1, -1, 2, WRITE)]);
 const BLPOP: Spec = spec("blpop", &[KeySpec::range(1, -2, 1, WRITE)]);
-const SET: Spec = spec("set", &[KeySpec::one(1, VARIABLE)]);
-const BITFIELD: Spec = spec("bitfield", &[KeySpec::one(1, VARIABLE)]);
+const SET: Spec = with(KeyGrammar::Set, spec("set", &[KeySpec::one(1, VARIABLE)]));
+const BITFIELD: Spec = with(
+    KeyGrammar::Bitfield,
+    spec("bitfield", &[KeySpec::one(1, VARIABLE)]),
+);
 const PFMERGE: Spec = spec(
     "pfmerge",
     &[KeySpec::one(1, WRITE), KeySpec::range(2, -1, 1, READ)],
@@ -50,21 +57,33 @@ const EVAL: Spec = Spec {
     flags: Flags::NO_MANDATORY_KEYS,
     ..spec("eval", &[KeySpec::counted(2, READ)])
 };
-const SORT: Spec = spec("sort", &[KeySpec::one(1, READ), UNKNOWN, UNKNOWN]);
-const GEORADIUS: Spec = spec("georadius", &[KeySpec::one(1, READ), KEYWORD, KEYWORD]);
-const MIGRATE: Spec = spec("migrate", &[KeySpec::one(3, WRITE), UNKNOWN]);
-const XREAD: Spec = spec(
-    "xread",
-    &[KeySpec {
-        notes: "",
-        flags: READ,
-        begin: BeginSearch::Keyword("STREAMS", 1),
-        find: Find::Range {
-            last: -1,
-            step: 1,
-            limit: 2,
-        },
-    }],
+const SORT: Spec = with(
+    KeyGrammar::Sort,
+    spec("sort", &[KeySpec::one(1, READ), UNKNOWN, UNKNOWN]),
+);
+const GEORADIUS: Spec = with(
+    KeyGrammar::Georadius(6),
+    spec("georadius", &[KeySpec::one(1, READ), KEYWORD, KEYWORD]),
+);
+const MIGRATE: Spec = with(
+    KeyGrammar::Migrate,
+    spec("migrate", &[KeySpec::one(3, WRITE), UNKNOWN]),
+);
+const XREAD: Spec = with(
+    KeyGrammar::Streams,
+    spec(
+        "xread",
+        &[KeySpec {
+            notes: "",
+            flags: READ,
+            begin: BeginSearch::Keyword("STREAMS", 1),
+            find: Find::Range {
+                last: -1,
+                step: 1,
+                limit: 2,
+            },
+        }],
+    ),
 );
 /// A test command whose keys are found only through key specs, like the keys of a module command.
 const BY_KEYWORD: Spec = spec("by-keyword", &[KEYWORD]);

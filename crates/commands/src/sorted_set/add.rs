@@ -21,6 +21,7 @@ pub(crate) const ZADD: Command = Command {
         flags: flags!(Flags: WRITE, DENYOOM, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, UPDATE))],
+        element: Some(3),
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Adds members with scores, or changes their scores.",

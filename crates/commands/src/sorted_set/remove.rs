@@ -20,6 +20,7 @@ pub(crate) const ZREM: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: SORTEDSET),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE))],
+        element: Some(2),
         group: CommandGroup::SortedSet,
         since: "1.2.0",
         summary: "Removes members from a sorted set.",

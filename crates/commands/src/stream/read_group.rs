@@ -14,7 +14,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome, Propagation};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use crate::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, KeySpec, Spec};
 
 /// `XREADGROUP GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds]
 /// [CLAIM min-idle-time] [NOACK]
@@ -35,6 +35,7 @@ pub(crate) const XREADGROUP: Command = Command {
                 limit: 2,
             },
         }],
+        key_grammar: KeyGrammar::Streams,
         group: CommandGroup::Stream,
         since: "5.0.0",
         summary: "Returns entries not yet delivered to a group, or those that are pending for a consumer.",

@@ -6,7 +6,7 @@ use crate::cost::Cost;
 use crate::ctx::{CmdResult, Command, Ctx, Outcome};
 use crate::error::CmdError;
 use crate::flags;
-use crate::spec::{Arg, CommandGroup, KeySpec, Spec};
+use crate::spec::{Arg, CommandGroup, KeyGrammar, KeySpec, Spec};
 use crate::string::condition::{ValueCondition, digest};
 
 /// `DELEX key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]`
@@ -17,6 +17,7 @@ pub(crate) const DELEX: Command = Command {
         flags: flags!(Flags: WRITE, FAST),
         acl: flags!(Acl: STRING),
         keys: &[KeySpec::one(1, flags!(KeyFlags: RW, DELETE, VARIABLE_FLAGS))],
+        key_grammar: KeyGrammar::Delex,
         group: CommandGroup::String,
         since: "8.4.0",
         summary: "Deletes a key if the string that it holds meets a condition.",

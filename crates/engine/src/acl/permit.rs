@@ -35,7 +35,7 @@ pub fn permit(
     let queued = origin == Origin::Client && session.multi.is_some();
     let Err(denied) = user.check(entry.id, entry.spec, frame, session.db) else {
         // SORT needs an extra permission check for BY and GET. Inside MULTI, that check is left to EXEC.
-        if queued || !matches!(entry.spec.name, "sort" | "sort_ro") {
+        if queued || !entry.spec.key_grammar.has_patterns() {
             return Ok(());
         }
         return match user.forbidden_sort_option(entry.id, entry.spec, frame, session.db) {

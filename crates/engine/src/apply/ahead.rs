@@ -3,6 +3,7 @@
 //!
 //! Must not know: sockets, acknowledgements.
 
+use holdfast_commands::spec::{Flags, LogRole};
 use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::{Frame, parse_i64};
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -29,16 +30,17 @@ impl StreamCommand {
     /// Classifies a command without running it. Returns `None` if the command would be skipped or is certain to fail.
     pub fn of(engine: &Engine, frame: &Frame<'_>) -> Option<Self> {
         let entry = find(frame).ok()?;
-        match entry.spec.name {
-            "multi" => Some(Self::Multi),
-            "exec" => Some(Self::Exec),
-            "select" => {
+        match entry.spec.log_role {
+            LogRole::Multi => Some(Self::Multi),
+            LogRole::Exec => Some(Self::Exec),
+            LogRole::Select => {
                 let db = u32::try_from(parse_i64(frame.arg(1))?).ok()?;
                 (db < engine.keyspace.databases()).then_some(Self::Select(db))
             }
-            "ping" | "replconf" | "publish" | "spublish" => Some(Self::Control),
-            "discard" => None,
-            _ => entry.may_be_logged().then_some(Self::Change),
+            LogRole::Link => Some(Self::Control),
+            LogRole::Discard => None,
+            LogRole::Ordinary if entry.is(Flags::PUBLISHES) => Some(Self::Control),
+            LogRole::Ordinary => entry.may_be_logged().then_some(Self::Change),
         }
     }
 }

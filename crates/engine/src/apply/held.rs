@@ -5,6 +5,7 @@
 
 use std::mem;
 
+use holdfast_commands::spec::LogRole;
 use holdfast_resp::{Frame, Proto};
 use holdfast_storage::keyspace::Locked;
 
@@ -42,8 +43,8 @@ impl Applier {
         frame: Frame<'_>,
         locked: &mut Locked<'_>,
     ) -> Result<(), ApplyError> {
-        match (entry.spec.name, entry.run) {
-            ("exec", _) => match self.queue.take() {
+        match entry.spec.log_role {
+            LogRole::Exec => match self.queue.take() {
                 Some(mut queue) => match queue.failed.take() {
                     Some(error) => Err(error),
                     None => self.run_queue(&queue, locked),
@@ -51,12 +52,16 @@ impl Applier {
                 None => Err(failed("exec", "ERR EXEC without MULTI")),
             },
             // The normal dispatch is safe for these commands, because it locks no shard to run or queue them.
-            ("multi" | "discard" | "select" | "ping" | "replconf", _) => self.dispatch(entry, frame, &[]),
-            _ if !entry.may_be_logged() => self.skip(entry, &[]),
-            _ if self.queue.is_some() => self.enqueue(entry, frame, &[]),
-            (_, Run::Data(_)) => self.run_locked(entry, frame, locked),
-            (_, Run::Server(_)) => self.serve(entry, frame, Some(locked)),
-            (_, Run::Container) => Err(wrong_arity(entry)),
+            LogRole::Multi | LogRole::Discard | LogRole::Select | LogRole::Link => {
+                self.dispatch(entry, frame, &[])
+            }
+            LogRole::Ordinary if !entry.may_be_logged() => self.skip(entry, &[]),
+            LogRole::Ordinary if self.queue.is_some() => self.enqueue(entry, frame, &[]),
+            LogRole::Ordinary => match entry.run {
+                Run::Data(_) => self.run_locked(entry, frame, locked),
+                Run::Server(_) => self.serve(entry, frame, Some(locked)),
+                Run::Container => Err(wrong_arity(entry)),
+            },
         }
     }
 

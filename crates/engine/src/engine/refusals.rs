@@ -255,8 +255,7 @@ impl Engine {
         };
         // In a cluster, even a read-only replica accepts FUNCTION commands that change libraries. These changes are
         // committed through Raft and apply to all nodes.
-        let agreed_on =
-            |e: &CommandEntry| self.routing.get().is_some() && e.spec.name.starts_with("function|");
+        let agreed_on = |e: &CommandEntry| self.routing.get().is_some() && e.is(Flags::CLUSTER_WIDE);
         let writes = |e: &CommandEntry| e.is(Flags::WRITE) && !agreed_on(e);
         if self.config.replica_read_only() && (writes(entry) || queued(&writes)) {
             return Some(READONLY);
@@ -286,10 +285,12 @@ impl Engine {
         if !entry.is(Flags::ADMIN) {
             return false;
         }
-        let guard = match entry.spec.name {
-            "module|load" | "module|loadex" | "module|unload" => self.config.enable_module_command(),
-            name if name.split('|').next() == Some("debug") => self.config.enable_debug_command(),
-            _ => return false,
+        let guard = if entry.is(Flags::MODULE_GUARD) {
+            self.config.enable_module_command()
+        } else if entry.is(Flags::DEBUG_GUARD) {
+            self.config.enable_debug_command()
+        } else {
+            return false;
         };
         match guard {
             Guard::Yes => false,
@@ -317,6 +318,5 @@ fn needs_complete_data(entry: &CommandEntry) -> bool {
     if entry.spec.group == CommandGroup::Scripting {
         return observe::runs_script(entry);
     }
-    entry.spec.flags.any(Flags::READONLY.or(Flags::WRITE))
-        && !matches!(entry.spec.name, "dbsize" | "flushall")
+    entry.spec.flags.any(Flags::READONLY.or(Flags::WRITE)) && !entry.is(Flags::ALLOW_RESTORING)
 }

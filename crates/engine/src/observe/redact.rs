@@ -1,5 +1,6 @@
 //! Redacts passwords from command arguments in logs and MONITOR output.
 
+use holdfast_commands::spec::SecretArgs;
 use holdfast_config::{DirectiveKind, Param};
 use holdfast_resp::Frame;
 
@@ -24,17 +25,11 @@ pub enum Secrets {
 impl Secrets {
     /// Determines which arguments of a command are secret.
     pub fn of(entry: &CommandEntry, frame: &Frame<'_>) -> Self {
-        match entry.spec.name {
-            "auth" => Self::From(1),
-            "acl|setuser" | "acl|getuser" | "acl|deluser" => Self::From(2),
-            "config|set" => Self::Directives,
-            "hello" => option(frame, 2, &[("AUTH", 2), ("SETNAME", 1)]),
-            "migrate" => option(
-                frame,
-                6,
-                &[("AUTH", 1), ("AUTH2", 2), ("COPY", 0), ("REPLACE", 0)],
-            ),
-            _ => Self::None,
+        match entry.spec.secrets {
+            SecretArgs::None => Self::None,
+            SecretArgs::From(first) => Self::From(first.into()),
+            SecretArgs::AuthOptions { first, options } => option(frame, first.into(), options),
+            SecretArgs::Directives => Self::Directives,
         }
     }
 

@@ -153,8 +153,8 @@ impl<'v, 'k> Routing<'v, 'k> {
     pub fn command(&mut self, entry: &CommandEntry, in_transaction: bool) {
         self.writes |= entry.is(Flags::WRITE);
         self.implies_asking |= entry.is(Flags::ASKING);
-        self.migrate |= !in_transaction && entry.spec.name == "migrate";
-        self.cursor |= entry.spec.name == "clusterscan";
+        self.migrate |= !in_transaction && entry.is(Flags::MIGRATES_KEYS);
+        self.cursor |= entry.is(Flags::SLOT_CURSOR);
         self.pubsub |= !in_transaction && entry.is(Flags::SHARDED_PUBSUB);
     }
 

@@ -106,11 +106,11 @@ impl Session {
     /// values of `asking` and `tracks` before the command.
     #[cold]
     fn end_single_command_modes(&mut self, command: Option<&CommandEntry>, asked: bool, tracked: bool) {
-        let name = command.map_or("", |entry| entry.spec.name);
+        let is = |flag| command.is_some_and(|entry| entry.is(flag));
         if asked && self.multi.is_none() {
-            self.asking &= name == "asking";
+            self.asking &= is(Flags::KEEPS_ASKING);
         }
-        if self.tracks && !(tracked && name.starts_with("client|")) && self.multi.is_none() {
+        if self.tracks && !(tracked && is(Flags::KEEPS_CACHING)) && self.multi.is_none() {
             self.client.set_flag(flag::TRACKING_CACHING, false);
         }
     }
@@ -151,7 +151,7 @@ impl Session {
     /// CLUSTER SYNCSLOTS.
     #[cold]
     fn import(&mut self, plan: &Plan<'_>, w: &mut Worker) -> Interruption {
-        if plan.found.is_some_and(|e| e.spec.name == "cluster|syncslots") {
+        if plan.found.is_some_and(|e| e.is(Flags::IMPORT_CONTROL)) {
             return self.check_and_run_imported(plan, w);
         }
         if self

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, SecretArgs, Spec};
 use holdfast_engine::client::flag;
 use holdfast_engine::session::{Flow, Replies};
 use holdfast_engine::{VERSION, acl};
@@ -21,8 +21,9 @@ const AUTH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "auth",
         arity: -2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NO_CONSOLE),
         acl: flags!(Acl: CONNECTION),
+        secrets: SecretArgs::From(1),
         group: CommandGroup::Connection,
         summary: "Authenticates the connection.",
         complexity: "O(N), N: passwords of the user",
@@ -40,8 +41,12 @@ const HELLO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "hello",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, CHANGES_DELIVERY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, CHANGES_DELIVERY, NO_CONSOLE),
         acl: flags!(Acl: CONNECTION),
+        secrets: SecretArgs::AuthOptions {
+            first: 2,
+            options: &[("AUTH", 2), ("SETNAME", 1)],
+        },
         group: CommandGroup::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, optionally authenticating and naming the connection.",
@@ -70,7 +75,7 @@ const RESET: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "reset",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",
@@ -86,7 +91,7 @@ const QUIT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "quit",
         arity: -1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, NO_AUTH, ALLOW_BUSY, NOT_QUEUED, ALLOW_SUBSCRIBED, NO_CONSOLE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Closes the connection.",

@@ -58,6 +58,7 @@ const ACCESS: ServerCommand = ServerCommand {
         summary: "Lets this connection use the keys while a restore is incomplete.",
         ..SUBCOMMAND
     },
+    cost: Cost::Constant,
     run: Action::Server(|call, _| {
         call.session.client.set_flag(flag::RESTORE_ACCESS, true);
         call.ok()

@@ -49,7 +49,7 @@ const CLIENT_CAPA: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|capa",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, ALLOW_BUSY, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.0.0",
@@ -66,7 +66,7 @@ const CLIENT_GETNAME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|getname",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.6.9",
@@ -82,7 +82,7 @@ const CLIENT_HELP: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|help",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE),
+        flags: flags!(Flags: LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "5.0.0",
@@ -98,7 +98,7 @@ const CLIENT_ID: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|id",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "5.0.0",
@@ -117,7 +117,7 @@ const CLIENT_IMPORT_SOURCE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|import-source",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "8.1.0",
@@ -137,7 +137,7 @@ const CLIENT_NO_EVICT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|no-evict",
         arity: 3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.0.0",
@@ -157,7 +157,7 @@ const CLIENT_NO_TOUCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|no-touch",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -177,7 +177,7 @@ const CLIENT_REPLICATION_ACKS: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|replication-acks",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -197,7 +197,7 @@ const CLIENT_REPLY: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|reply",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING, NO_CONSOLE),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "3.2.0",
@@ -221,7 +221,7 @@ const CLIENT_SETINFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|setinfo",
         arity: 4,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "7.2.0",
@@ -245,7 +245,7 @@ const CLIENT_SETNAME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|setname",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.6.9",

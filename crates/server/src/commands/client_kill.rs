@@ -20,7 +20,7 @@ const CLIENT_KILL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|kill",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.4.0",

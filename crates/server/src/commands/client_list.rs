@@ -21,7 +21,7 @@ const CLIENT_INFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|info",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",
@@ -38,7 +38,7 @@ const CLIENT_LIST: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|list",
         arity: -2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.4.0",

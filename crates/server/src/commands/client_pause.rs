@@ -21,7 +21,7 @@ const CLIENT_PAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|pause",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "2.9.50",
@@ -43,7 +43,7 @@ const CLIENT_UNBLOCK: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|unblock",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "5.0.0",
@@ -67,7 +67,7 @@ const CLIENT_UNPAUSE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|unpause",
         arity: 2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_PAUSED, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",

@@ -26,7 +26,7 @@ const CLIENT_CACHING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|caching",
         arity: 3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -46,7 +46,7 @@ const CLIENT_GETREDIR: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|getredir",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -66,7 +66,7 @@ const CLIENT_TRACKING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|tracking",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.0.0",
@@ -91,7 +91,7 @@ const CLIENT_TRACKINGINFO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "client|trackinginfo",
         arity: 2,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, KEEPS_CACHING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         since: "6.2.0",

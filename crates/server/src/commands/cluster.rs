@@ -53,7 +53,7 @@ const ASKING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "asking",
         arity: 1,
-        flags: flags!(Flags: FAST),
+        flags: flags!(Flags: FAST, KEEPS_ASKING),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Cluster,
         since: "3.0.0",

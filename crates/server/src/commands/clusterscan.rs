@@ -41,7 +41,7 @@ const CLUSTERSCAN: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "clusterscan",
         arity: -2,
-        flags: flags!(Flags: READONLY),
+        flags: flags!(Flags: READONLY, SLOT_CURSOR),
         acl: flags!(Acl: KEYSPACE),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Cluster,

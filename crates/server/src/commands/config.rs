@@ -9,7 +9,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, SecretArgs, Spec};
 use holdfast_config::{Param, UserLine};
 use holdfast_engine::acl::Acl;
 use holdfast_engine::session::Flow;
@@ -63,6 +63,7 @@ const CONFIG_SET: ServerCommand = ServerCommand {
         name: "config|set",
         arity: -4,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        secrets: SecretArgs::Directives,
         group: CommandGroup::Server,
         since: "2.0.0",
         summary: "Changes parameters while the server runs.",

@@ -4,7 +4,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, DatabaseArgs, LogRole, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_resp::Proto;
 
@@ -18,8 +18,9 @@ const PING: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ping",
         arity: -1,
-        flags: flags!(Flags: FAST, ALLOW_SUBSCRIBED, REPEATABLE, HEALTH_CHECK),
+        flags: flags!(Flags: FAST, ALLOW_SUBSCRIBED, REPEATABLE, HEALTH_CHECK, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
+        log_role: LogRole::Link,
         group: CommandGroup::Connection,
         summary: "Answers PONG or the given text.",
         complexity: "O(1)",
@@ -35,7 +36,7 @@ const ECHO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "echo",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE),
+        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Connection,
         summary: "Returns the given text.",
@@ -51,8 +52,10 @@ const SELECT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "select",
         arity: 2,
-        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED, REPEATABLE),
+        flags: flags!(Flags: LOADING, STALE, FAST, LOGGED, REPEATABLE, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
+        databases: DatabaseArgs::Named,
+        log_role: LogRole::Select,
         group: CommandGroup::Connection,
         summary: "Chooses the database of this connection.",
         complexity: "O(1)",

@@ -24,7 +24,7 @@ const DEBUG: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "debug",
         arity: -2,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, SYSCMD),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, SYSCMD, DEBUG_GUARD),
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Container of commands for tests.",

@@ -23,7 +23,7 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
-use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, KeySpec, SecretArgs, Spec};
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, READONLY, execute};
@@ -47,7 +47,7 @@ const MIGRATE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "migrate",
         arity: -6,
-        flags: flags!(Flags: WRITE, MOVABLEKEYS),
+        flags: flags!(Flags: WRITE, MOVABLEKEYS, MIGRATES_KEYS),
         acl: flags!(Acl: DANGEROUS, KEYSPACE),
         keys: &[
             KeySpec::one(3, flags!(KeyFlags: RW, ACCESS, DELETE)),
@@ -62,6 +62,11 @@ const MIGRATE: ServerCommand = ServerCommand {
                 },
             },
         ],
+        key_grammar: KeyGrammar::Migrate,
+        secrets: SecretArgs::AuthOptions {
+            first: 6,
+            options: &[("AUTH", 1), ("AUTH2", 2), ("COPY", 0), ("REPLACE", 0)],
+        },
         group: CommandGroup::Generic,
         since: "2.6.0",
         summary: "Moves keys to another server.",

@@ -87,7 +87,7 @@ const MODULE_LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|load",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Always fails, because modules cannot be loaded.",
@@ -103,7 +103,7 @@ const MODULE_LOADEX: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|loadex",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "7.0.0",
         summary: "Always fails, because modules cannot be loaded.",
@@ -129,7 +129,7 @@ const MODULE_UNLOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "module|unload",
         arity: 3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, MODULE_GUARD),
         group: CommandGroup::Server,
         since: "4.0.0",
         summary: "Always fails, because modules cannot be unloaded.",

@@ -48,7 +48,7 @@ const TIME: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "time",
         arity: 1,
-        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE),
+        flags: flags!(Flags: LOADING, STALE, FAST, REPEATABLE, NO_SHARDS),
         group: CommandGroup::Server,
         since: "2.6.0",
         summary: "Returns the server's clock.",

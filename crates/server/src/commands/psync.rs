@@ -10,7 +10,7 @@ use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, LogRole, Spec};
 use holdfast_engine::client::client_line;
 use holdfast_engine::session::Flow;
 use holdfast_engine::wait::WaitReason;
@@ -32,7 +32,7 @@ const PSYNC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psync",
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE),
         group: CommandGroup::Server,
         since: "2.8.0",
         summary: "Starts replication from an offset or with a snapshot.",
@@ -48,7 +48,7 @@ const SYNC: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "sync",
         arity: 1,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_ASYNC_LOADING, NO_MULTI, NO_CONSOLE),
         group: CommandGroup::Server,
         since: "1.0.0",
         summary: "Begins replication with a snapshot, for replicas that do not support PSYNC.",
@@ -63,7 +63,8 @@ const REPLCONF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "replconf",
         arity: -1,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY, SYSCMD),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE, ALLOW_BUSY, SYSCMD, NO_CONSOLE),
+        log_role: LogRole::Link,
         group: CommandGroup::Server,
         since: "3.0.0",
         summary: "Reports a replica's capabilities and offset to its primary.",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, Spec};
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
@@ -36,7 +36,8 @@ const SUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "subscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        channels: ChannelArgs::All,
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to channels.",
@@ -52,7 +53,8 @@ const PSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "psubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, NO_CONSOLE),
+        channels: ChannelArgs::Patterns,
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Listens to the channels that match patterns.",
@@ -68,7 +70,7 @@ const UNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to channels.",
@@ -84,7 +86,7 @@ const PUNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "punsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, CHANGES_DELIVERY, NO_CONSOLE),
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Stops listening to patterns.",
@@ -100,7 +102,8 @@ const PUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "publish",
         arity: 3,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, NO_SHARDS),
+        channels: ChannelArgs::First,
         group: CommandGroup::Pubsub,
         since: "2.0.0",
         summary: "Sends a message to a channel.",

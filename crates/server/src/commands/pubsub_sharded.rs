@@ -8,7 +8,7 @@ use holdfast_cluster::react;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, KeySpec, Spec};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::session::Flow;
 
@@ -31,8 +31,9 @@ const SSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "ssubscribe",
         arity: -2,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB),
+        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, NO_CONSOLE),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
+        channels: ChannelArgs::All,
         group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Listens to shard channels.",
@@ -62,7 +63,10 @@ const SUNSUBSCRIBE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "sunsubscribe",
         arity: -1,
-        flags: flags!(Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, CHANGES_DELIVERY),
+        flags: flags!(
+            Flags: PUBSUB, NOSCRIPT, LOADING, STALE, ALLOW_SUBSCRIBED, SHARDED_PUBSUB, CHANGES_DELIVERY,
+            NO_CONSOLE
+        ),
         keys: &[KeySpec::range(1, -1, 1, flags!(KeyFlags: NOT_KEY))],
         group: CommandGroup::Pubsub,
         since: "7.0.0",
@@ -79,8 +83,9 @@ const SPUBLISH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "spublish",
         arity: 3,
-        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, SHARDED_PUBSUB),
+        flags: flags!(Flags: PUBSUB, LOADING, STALE, FAST, MAY_REPLICATE, LOGGED, PUBLISHES, SHARDED_PUBSUB, NO_SHARDS),
         keys: &[KeySpec::one(1, flags!(KeyFlags: NOT_KEY))],
+        channels: ChannelArgs::First,
         group: CommandGroup::Pubsub,
         since: "7.0.0",
         summary: "Sends a message to a shard's channel.",

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Spec};
 use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
 use holdfast_engine::client::flag;
 use holdfast_engine::execute::{self, Caller, record};
@@ -31,6 +31,7 @@ const MULTI: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
+        log_role: LogRole::Multi,
         group: CommandGroup::Transactions,
         since: "1.2.0",
         summary: "Begins a transaction.",
@@ -47,6 +48,7 @@ const EXEC: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, SKIP_SLOWLOG, LOGGED, NOT_QUEUED, RUNS_QUEUE),
         acl: flags!(Acl: TRANSACTION),
+        log_role: LogRole::Exec,
         group: CommandGroup::Transactions,
         since: "1.2.0",
         summary: "Runs the queued commands of the transaction.",
@@ -63,6 +65,7 @@ const DISCARD: ServerCommand = ServerCommand {
         arity: 1,
         flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, LOGGED, NOT_QUEUED),
         acl: flags!(Acl: TRANSACTION),
+        log_role: LogRole::Discard,
         group: CommandGroup::Transactions,
         since: "2.0.0",
         summary: "Drops the queued commands of the transaction.",
@@ -95,7 +98,7 @@ const UNWATCH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "unwatch",
         arity: 1,
-        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY),
+        flags: flags!(Flags: NOSCRIPT, LOADING, STALE, FAST, ALLOW_BUSY, NO_SHARDS),
         acl: flags!(Acl: TRANSACTION),
         group: CommandGroup::Transactions,
         since: "2.2.0",

@@ -23,7 +23,7 @@ const WAIT: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "wait",
         arity: 3,
-        flags: flags!(Flags: BLOCKING),
+        flags: flags!(Flags: BLOCKING, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Generic,
         since: "3.0.0",
@@ -41,7 +41,7 @@ const WAITAOF: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "waitaof",
         arity: 4,
-        flags: flags!(Flags: BLOCKING),
+        flags: flags!(Flags: BLOCKING, NO_SHARDS),
         acl: flags!(Acl: CONNECTION),
         group: CommandGroup::Generic,
         since: "7.2.0",

@@ -6,7 +6,7 @@ use holdfast_acl::Selector;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
-use holdfast_commands::spec::{Arg, CommandGroup, Spec};
+use holdfast_commands::spec::{Arg, CommandGroup, SecretArgs, Spec};
 use holdfast_engine::acl::{self, defaults};
 use holdfast_engine::session::Flow;
 
@@ -18,6 +18,7 @@ pub(super) const ACL_SETUSER: ServerCommand = ServerCommand {
         name: "acl|setuser",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Creates a user or changes its rules.",
@@ -35,6 +36,7 @@ pub(super) const ACL_GETUSER: ServerCommand = ServerCommand {
         name: "acl|getuser",
         arity: 3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Returns the rules of a user.",
@@ -51,6 +53,7 @@ pub(super) const ACL_DELUSER: ServerCommand = ServerCommand {
         name: "acl|deluser",
         arity: -3,
         flags: flags!(Flags: ADMIN, NOSCRIPT, LOADING, STALE),
+        secrets: SecretArgs::From(2),
         group: CommandGroup::Server,
         since: "6.0.0",
         summary: "Removes users and closes their connections.",

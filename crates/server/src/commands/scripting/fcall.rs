@@ -24,7 +24,10 @@ const FCALL: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "fcall",
         arity: -3,
-        flags: flags!(Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED),
+        flags: flags!(
+            Flags: NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, MAY_REPLICATE, LOGGED,
+            CALLS_FUNCTION
+        ),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
             notes: READ_WRITE_KEYS_NOTE,
@@ -56,7 +59,7 @@ const FCALL_RO: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "fcall_ro",
         arity: -3,
-        flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS),
+        flags: flags!(Flags: READONLY, NOSCRIPT, STALE, SKIP_MONITOR, NO_MANDATORY_KEYS, MOVABLEKEYS, CALLS_FUNCTION),
         acl: flags!(Acl: SCRIPTING),
         keys: &[KeySpec {
             notes: READ_ONLY_KEYS_NOTE,

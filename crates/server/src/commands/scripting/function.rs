@@ -43,7 +43,7 @@ const DELETE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|delete",
         arity: 3,
-        flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED),
+        flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED, CLUSTER_WIDE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
@@ -61,7 +61,7 @@ const FLUSH: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|flush",
         arity: -2,
-        flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED),
+        flags: flags!(Flags: WRITE, NOSCRIPT, LOGGED, CLUSTER_WIDE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",
@@ -133,7 +133,7 @@ const LOAD: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|load",
         arity: -3,
-        flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED),
+        flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED, CLUSTER_WIDE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",

@@ -48,7 +48,7 @@ const RESTORE: ServerCommand = ServerCommand {
     spec: &Spec {
         name: "function|restore",
         arity: -3,
-        flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED),
+        flags: flags!(Flags: WRITE, DENYOOM, NOSCRIPT, LOGGED, CLUSTER_WIDE),
         acl: flags!(Acl: SCRIPTING),
         group: CommandGroup::Scripting,
         since: "7.0.0",

@@ -28,7 +28,7 @@ pub const CLUSTER_SYNCSLOTS: ServerCommand = ServerCommand {
         // The arity allows extra arguments, because a log from Valkey can contain SYNCSLOTS commands with more
         // arguments. Holdfast skips those commands during replay, because they change no keys.
         arity: -3,
-        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI),
+        flags: flags!(Flags: ADMIN, NOSCRIPT, NO_MULTI, IMPORT_CONTROL, NO_CONSOLE),
         group: CommandGroup::Cluster,
         since: "9.0.0",
         summary: "Internal command that nodes use to migrate slots.",

@@ -1,0 +1,97 @@
+//! The parts of a declaration that COMMAND does not show: what particular arguments mean, and what the command means
+//! in a log (ADR 0057).
+//!
+//! Must not know: the code that acts on them.
+
+/// A syntax that key specs cannot describe. [`crate::key_positions`] parses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyGrammar {
+    /// The key specs describe the keys and their access flags.
+    Specs,
+    /// The option GET makes the command read its key.
+    Set,
+    /// A condition makes the command read its key.
+    Delex,
+    /// The operations determine whether the command writes.
+    Bitfield,
+    /// The patterns after BY and GET can read any key. STORE names a destination.
+    Sort,
+    /// Like [`Self::Sort`], without STORE.
+    SortReadOnly,
+    /// If the key argument is empty, the keys follow the option KEYS.
+    Migrate,
+    /// The keys follow the option STREAMS.
+    Streams,
+    /// STORE and STOREDIST name destinations. The value is the index of the first option.
+    Georadius(u8),
+}
+
+impl KeyGrammar {
+    /// Returns `true` if the command's options can read keys that the arguments do not name.
+    pub const fn has_patterns(self) -> bool {
+        matches!(self, Self::Sort | Self::SortReadOnly)
+    }
+}
+
+/// The arguments that logs and MONITOR must not show.
+#[derive(Clone, Copy, Debug)]
+pub enum SecretArgs {
+    /// No argument is secret.
+    None,
+    /// All arguments starting at this index.
+    From(u8),
+    /// The values of the options whose names start with AUTH.
+    AuthOptions {
+        /// The index of the first option.
+        first: u8,
+        /// The name of each option and its number of values.
+        options: &'static [(&'static str, usize)],
+    },
+    /// Pairs of a directive and its value follow the subcommand. The directive determines whether the value is secret.
+    Directives,
+}
+
+/// The arguments that ACL checks as Pub/Sub channels. Unsubscribing needs no permission.
+#[derive(Clone, Copy, Debug)]
+pub enum ChannelArgs {
+    /// No argument is checked.
+    None,
+    /// The first argument is a channel.
+    First,
+    /// All arguments are channels.
+    All,
+    /// All arguments are channel patterns.
+    Patterns,
+}
+
+/// The databases that ACL checks.
+#[derive(Clone, Copy, Debug)]
+pub enum DatabaseArgs {
+    /// The selected database, if the command uses data.
+    Selected,
+    /// Only the databases that the arguments name. There are at most two.
+    Named,
+    /// The selected database, and the one in argument 2.
+    SelectedAndTarget,
+    /// The selected database, and the one in the option DB, which follows two keys.
+    SelectedAndOption,
+    /// All databases.
+    All,
+}
+
+/// What a command means to a reader of the AOF or the replication stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogRole {
+    /// The reader runs the command, if it is allowed in a log.
+    Ordinary,
+    /// Starts a transaction.
+    Multi,
+    /// Runs the transaction.
+    Exec,
+    /// Abandons the transaction.
+    Discard,
+    /// Selects the database of the following commands.
+    Select,
+    /// Concerns only the link between a primary and its replica. The reader does not run it.
+    Link,
+}
