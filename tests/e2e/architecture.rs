@@ -30,7 +30,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("type-vector-set", &["commands", "base-hnsw"]),
     ("type-json", &["commands"]),
     ("type-bloom", &["commands"]),
-    ("search-aggregate", &["base-algorithms"]),
+    ("search-aggregate", &["search-query"]),
     ("search-query", &["base-algorithms"]),
     ("search-index", &["search-query", "base-hnsw", "base-threads"]),
     ("base-net", &["config"]),

@@ -1,5 +1,7 @@
 //! Errors from building or running a pipeline. Their messages are sent to the client as error replies.
 
+use holdfast_search_query::options::OptionError;
+
 /// Maximum number of bytes of client input to quote in an error message.
 const MAX_QUOTED_BYTES: usize = 128;
 
@@ -39,13 +41,8 @@ pub enum PipelineError {
     #[error("No such reducer `{0}`")]
     UnknownReducer(String),
     /// The arguments of a step or a reducer are invalid.
-    #[error("Bad arguments for {keyword}: {reason}")]
-    BadArguments {
-        /// The name of the step or the reducer.
-        keyword: &'static str,
-        /// What is wrong.
-        reason: String,
-    },
+    #[error(transparent)]
+    Option(#[from] OptionError),
     /// The command exceeds a fixed limit.
     #[error("Too many {what}: the limit is {limit}")]
     TooMany {

@@ -18,7 +18,7 @@ use crate::ordering::{FirstItems, OrderKey, RowWindow, SortColumn};
 use crate::row::PipelineRow;
 use crate::steps::{WrittenReducer, WrittenSortKey, parse_sort_keys, parse_window};
 use crate::value::RowValue;
-use crate::words::StepWords;
+use crate::words::{StepReader, list, marked_property, property};
 
 /// A REDUCE clause whose property names are resolved to slots.
 #[derive(Debug)]
@@ -41,9 +41,8 @@ enum ReducerSource {
     AllFields,
 }
 
-type ReducerWords<'a> = StepWords<'a, Vec<u8>>;
 type ParsedReducer = Result<GroupReducer, PipelineError>;
-type ReducerParser = fn(&mut ReducerWords<'_>, &mut ColumnResolver<'_>) -> ParsedReducer;
+type ReducerParser = fn(&mut StepReader<'_>, &mut ColumnResolver<'_>) -> ParsedReducer;
 
 const REDUCERS: [(&str, ReducerParser); 13] = [
     ("COUNT", |_, _| {
@@ -85,10 +84,13 @@ impl GroupReducer {
             .into_iter()
             .find(|(name, _)| written.name.eq_ignore_ascii_case(name.as_bytes()))
             .ok_or_else(|| PipelineError::UnknownReducer(quote(&written.name)))?;
-        let mut words = StepWords::new(name, &written.arguments);
+        let arguments: Vec<_> = written.arguments.iter().map(Vec::as_slice).collect();
+        let mut words = StepReader::new(name.as_bytes(), &arguments);
         let reducer = parse(&mut words, names)?;
-        words.finish()?;
-        Ok(reducer)
+        match words.rest().first() {
+            Some(word) => Err(words.bad(format!("Unknown argument `{}`", quote(word)))),
+            None => Ok(reducer),
+        }
     }
 
     /// Returns `true` if the reducer reads every property of a row, including those from `LOAD *`.
@@ -150,19 +152,19 @@ fn unordered(source: ReducerSource, empty: ReducerState) -> GroupReducer {
 }
 
 fn source(
-    words: &mut ReducerWords<'_>,
+    words: &mut StepReader<'_>,
     names: &mut ColumnResolver<'_>,
 ) -> Result<ReducerSource, PipelineError> {
-    names.property(words.property()?).map(ReducerSource::Property)
+    names.property(property(words)?).map(ReducerSource::Property)
 }
 
 /// Parses `property`.
-fn plain(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>, empty: ReducerState) -> ParsedReducer {
+fn plain(words: &mut StepReader<'_>, names: &mut ColumnResolver<'_>, empty: ReducerState) -> ParsedReducer {
     Ok(unordered(source(words, names)?, empty))
 }
 
 fn statistic(
-    words: &mut ReducerWords<'_>,
+    words: &mut StepReader<'_>,
     names: &mut ColumnResolver<'_>,
     statistic: NumberStatistic,
 ) -> ParsedReducer {
@@ -174,16 +176,16 @@ fn statistic(
 }
 
 /// Parses `property fraction`.
-fn quantile(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
+fn quantile(words: &mut StepReader<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
     let source = source(words, names)?;
     let fraction = parse_f64(words.word()?)
         .filter(|fraction| (0.0..=1.0).contains(fraction))
-        .ok_or_else(|| words.error("Percentage must be between 0.0 and 1.0"))?;
+        .ok_or_else(|| words.bad("Percentage must be between 0.0 and 1.0"))?;
     Ok(unordered(source, ReducerState::Quantile(fraction, Vec::new())))
 }
 
 /// Parses `property size`.
-fn random_sample(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
+fn random_sample(words: &mut StepReader<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
     Ok(unordered(
         source(words, names)?,
         ReducerState::Sample(FirstItems::new(words.count()?)),
@@ -191,27 +193,24 @@ fn random_sample(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -
 }
 
 /// Parses `property [BY property [ASC | DESC] ...]`.
-fn first_value(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
+fn first_value(words: &mut StepReader<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
     let mut reducer = plain(words, names, ReducerState::First(FirstItems::new(1)))?;
     if words.accept("BY") {
-        reducer.order = resolve_order(&parse_sort_keys(words, StepWords::property)?, names)?;
+        reducer.order = resolve_order(&parse_sort_keys(words, property)?, names)?;
     }
     Ok(reducer)
 }
 
 /// Parses `FIELDS (* | count property ...) [DISTINCT] [SORTBY count key ...] [LIMIT offset count]`.
-fn collect(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
+fn collect(words: &mut StepReader<'_>, names: &mut ColumnResolver<'_>) -> ParsedReducer {
     if !words.accept("FIELDS") {
-        return Err(words.error("FIELDS is required"));
+        return Err(words.bad("FIELDS is required"));
     }
     let source = collected_fields(words, names)?;
     let distinct = words.accept("DISTINCT");
     let mut order = Vec::new();
     if words.accept("SORTBY") {
-        order = resolve_order(
-            &parse_sort_keys(&mut words.list()?, StepWords::marked_property)?,
-            names,
-        )?;
+        order = resolve_order(&parse_sort_keys(&mut list(words)?, marked_property)?, names)?;
     }
     let window = if words.accept("LIMIT") {
         parse_window(words)?
@@ -232,19 +231,19 @@ fn collect(words: &mut ReducerWords<'_>, names: &mut ColumnResolver<'_>) -> Pars
 }
 
 fn collected_fields(
-    words: &mut ReducerWords<'_>,
+    words: &mut StepReader<'_>,
     names: &mut ColumnResolver<'_>,
 ) -> Result<ReducerSource, PipelineError> {
     if words.accept("*") {
         return Ok(ReducerSource::AllFields);
     }
-    let mut list = words.list()?;
-    if list.remaining() == 1 && list.accept("*") {
+    let mut listed = list(words)?;
+    if listed.rest().len() == 1 && listed.accept("*") {
         return Ok(ReducerSource::AllFields);
     }
     let (mut fields, mut seen) = (Vec::new(), RowLayout::default());
-    while fields.is_empty() || list.remaining() > 0 {
-        let name = list.property()?;
+    while fields.is_empty() || !listed.rest().is_empty() {
+        let name = property(&mut listed)?;
         seen.define_once(name)?;
         fields.push((name.to_vec(), names.property(name)?));
     }

@@ -4,7 +4,7 @@
 use crate::columns::MAX_COLUMNS;
 use crate::error::{PipelineError, check_count};
 use crate::ordering::RowWindow;
-use crate::words::{StepWords, without_at};
+use crate::words::{StepReader, list, marked_property, without_at};
 
 /// Maximum number of properties in one SORTBY.
 const MAX_SORT_KEYS: usize = 64;
@@ -41,8 +41,7 @@ pub(crate) struct WrittenSortKey {
     pub descending: bool,
 }
 
-type CommandWords<'a> = StepWords<'a, &'a [u8]>;
-type StepParser = fn(&mut CommandWords<'_>) -> Result<WrittenStep, PipelineError>;
+type StepParser = fn(&mut StepReader<'_>) -> Result<WrittenStep, PipelineError>;
 
 const STEPS: [(&str, StepParser); 5] = [
     ("APPLY", parse_apply),
@@ -56,17 +55,17 @@ const STEPS: [(&str, StepParser); 5] = [
 /// does not start with a step.
 pub(crate) fn parse_step(args: &[&[u8]]) -> Result<Option<(WrittenStep, usize)>, PipelineError> {
     for (keyword, parse) in STEPS {
-        let mut words = StepWords::new(keyword, args);
+        let mut words = StepReader::new(keyword.as_bytes(), args);
         if words.accept(keyword) {
             let step = parse(&mut words)?;
-            return Ok(Some((step, args.len() - words.remaining())));
+            return Ok(Some((step, args.len() - words.rest().len())));
         }
     }
     Ok(None)
 }
 
 /// Parses `offset count`.
-pub(crate) fn parse_window(words: &mut StepWords<'_, impl AsRef<[u8]>>) -> Result<RowWindow, PipelineError> {
+pub(crate) fn parse_window(words: &mut StepReader<'_>) -> Result<RowWindow, PipelineError> {
     Ok(RowWindow {
         offset: words.count()?,
         count: words.count()?,
@@ -74,15 +73,15 @@ pub(crate) fn parse_window(words: &mut StepWords<'_, impl AsRef<[u8]>>) -> Resul
 }
 
 /// Parses all of `words` as one or more of `property [ASC | DESC]`. `read_name` reads the property.
-pub(crate) fn parse_sort_keys<'a, W: AsRef<[u8]>>(
-    words: &mut StepWords<'a, W>,
-    read_name: fn(&mut StepWords<'a, W>) -> Result<&'a [u8], PipelineError>,
+pub(crate) fn parse_sort_keys<'a>(
+    words: &mut StepReader<'a>,
+    read_name: fn(&mut StepReader<'a>) -> Result<&'a [u8], PipelineError>,
 ) -> Result<Vec<WrittenSortKey>, PipelineError> {
     let mut keys = Vec::new();
-    while keys.is_empty() || words.remaining() > 0 {
+    while keys.is_empty() || !words.rest().is_empty() {
         keys.push(WrittenSortKey {
             name: read_name(words)?.to_vec(),
-            descending: words.descending(),
+            descending: !words.accept("ASC") && words.accept("DESC"),
         });
         check_count("sort keys", keys.len(), MAX_SORT_KEYS)?;
     }
@@ -90,7 +89,7 @@ pub(crate) fn parse_sort_keys<'a, W: AsRef<[u8]>>(
 }
 
 /// Parses `expression [AS alias]`. The alias defaults to the text of the expression.
-fn parse_apply(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineError> {
+fn parse_apply(words: &mut StepReader<'_>) -> Result<WrittenStep, PipelineError> {
     let expression = words.word()?;
     let alias = words.alias()?.unwrap_or(expression);
     Ok(WrittenStep::Apply {
@@ -99,19 +98,16 @@ fn parse_apply(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineErro
     })
 }
 
-fn parse_limit(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineError> {
+fn parse_limit(words: &mut StepReader<'_>) -> Result<WrittenStep, PipelineError> {
     let window = parse_window(words)?;
     if window.count == 0 && window.offset > 0 {
-        return Err(PipelineError::BadArguments {
-            keyword: "LIMIT",
-            reason: "The offset must be 0 if the count is 0".into(),
-        });
+        return Err(words.bad("The offset must be 0 if the count is 0"));
     }
     Ok(WrittenStep::Limit(window))
 }
 
-fn parse_sort(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineError> {
-    let keys = parse_sort_keys(&mut words.list()?, StepWords::marked_property)?;
+fn parse_sort(words: &mut StepReader<'_>) -> Result<WrittenStep, PipelineError> {
+    let keys = parse_sort_keys(&mut list(words)?, marked_property)?;
     // MAX 0 means the same as no MAX.
     let max = if words.accept("MAX") { words.count()? } else { 0 };
     Ok(WrittenStep::Sort {
@@ -120,15 +116,16 @@ fn parse_sort(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineError
     })
 }
 
-fn parse_group(words: &mut CommandWords<'_>) -> Result<WrittenStep, PipelineError> {
-    let mut names = words.list()?;
-    let keys = (0..names.remaining())
-        .map(|_| Ok(names.marked_property()?.to_vec()))
+fn parse_group(words: &mut StepReader<'_>) -> Result<WrittenStep, PipelineError> {
+    let mut names = list(words)?;
+    let keys = (0..names.rest().len())
+        .map(|_| marked_property(&mut names).map(<[u8]>::to_vec))
         .collect::<Result<_, _>>()?;
     let mut reducers = Vec::new();
     while words.accept("REDUCE") {
         let name = words.word()?.to_vec();
-        let arguments = words.list()?.to_vec();
+        let arguments = list(words)?.rest().iter().map(|word| word.to_vec());
+        let arguments: Vec<_> = arguments.collect();
         let alias = words
             .alias()?
             .map_or_else(|| default_alias(&name, &arguments), <[u8]>::to_vec);

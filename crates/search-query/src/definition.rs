@@ -4,14 +4,13 @@
 
 mod canonical;
 mod fields;
-mod reader;
 #[cfg(test)]
 mod tests;
 
 use crate::analysis::{Language, LanguageError, StopWords};
+use crate::options::{OptionError, OptionReader};
 use crate::quoting::printable;
 use crate::schema::{IndexDefinition, IndexFlags, IndexedType};
-use reader::DefinitionReader;
 
 /// Maximum number of fields in an index.
 pub const MAX_SCHEMA_FIELDS: usize = 1024;
@@ -36,13 +35,8 @@ pub enum DefinitionError {
     NoSchema,
     #[error("Fields arguments are missing")]
     NoFields,
-    #[error("Unknown argument `{0}`")]
-    UnknownArgument(String),
-    #[error("Bad arguments for {option}: {problem}")]
-    BadArgument {
-        option: &'static str,
-        problem: DefinitionValueError,
-    },
+    #[error(transparent)]
+    Option(#[from] OptionError),
     #[error(transparent)]
     Language(#[from] LanguageError),
     #[error("Invalid score")]
@@ -81,23 +75,7 @@ pub enum DefinitionError {
     UnknownAlterAction,
 }
 
-/// The reason why an option's value is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)]
-pub enum DefinitionValueError {
-    #[error("Expected an argument, but none provided")]
-    Missing,
-    #[error("Could not convert argument to expected type")]
-    WrongType,
-    #[error("Value is outside acceptable bounds")]
-    OutOfBounds,
-    #[error("Unknown argument")]
-    Unknown,
-    #[error("Value is longer than {MAX_DEFINITION_ARGUMENT_BYTES} bytes")]
-    TooLong,
-    #[error("Value is not valid UTF-8")]
-    NotUtf8,
-}
+type DefinitionReader<'a> = OptionReader<'a, DefinitionError>;
 
 /// The result of FT.ALTER.
 #[derive(Clone, Debug, PartialEq)]
@@ -113,9 +91,9 @@ impl IndexDefinition {
     ///
     /// Source: <https://redis.io/docs/latest/commands/ft.create/>.
     pub fn parse(arguments: &[&[u8]]) -> Result<Self, DefinitionError> {
-        let mut reader = DefinitionReader::new(arguments);
-        let mut definition = Self::with_defaults(reader.text("the index name")?);
-        while !reader.eat("SCHEMA") {
+        let mut reader = reader_of(arguments);
+        let mut definition = Self::with_defaults(reader.named("the index name").text()?);
+        while !reader.accept("SCHEMA") {
             definition.read_option(&mut reader)?;
         }
         fields::read_fields(&mut reader, &mut definition)?;
@@ -124,14 +102,10 @@ impl IndexDefinition {
 
     /// Parses the arguments of FT.ALTER that follow the name of the index: `[SKIPINITIALSCAN] SCHEMA ADD field...`.
     pub fn alter(&self, arguments: &[&[u8]]) -> Result<IndexAlteration, DefinitionError> {
-        let mut reader = DefinitionReader::new(arguments);
-        let skip_initial_scan = reader.eat("SKIPINITIALSCAN");
-        if !reader.eat("SCHEMA") {
-            return Err(DefinitionError::AlterWithoutSchema);
-        }
-        if !reader.eat("ADD") {
-            return Err(DefinitionError::UnknownAlterAction);
-        }
+        let mut reader = reader_of(arguments);
+        let skip_initial_scan = reader.accept("SKIPINITIALSCAN");
+        reader.require("SCHEMA", DefinitionError::AlterWithoutSchema)?;
+        reader.require("ADD", DefinitionError::UnknownAlterAction)?;
         let mut definition = self.clone();
         fields::read_fields(&mut reader, &mut definition)?;
         Ok(IndexAlteration {
@@ -165,29 +139,26 @@ impl IndexDefinition {
     }
 
     fn read_option(&mut self, reader: &mut DefinitionReader<'_>) -> Result<(), DefinitionError> {
-        let option = reader.next().ok_or(DefinitionError::NoSchema)?;
-        match &option.to_ascii_uppercase()[..] {
+        let option = reader.keyword().ok_or(DefinitionError::NoSchema)?;
+        match &option[..] {
             b"ON" => {
-                self.key_type =
-                    reader.choice("ON", &[IndexedType::Hash, IndexedType::Json], IndexedType::name)?
+                self.key_type = reader.choice(&[IndexedType::Hash, IndexedType::Json], IndexedType::name)?
             }
             b"PREFIX" => {
-                let prefixes = reader.list("PREFIX", MAX_INDEX_PREFIXES)?;
-                self.prefixes = prefixes.into_iter().map(Box::from).collect();
+                let prefixes = read_list(reader, MAX_INDEX_PREFIXES)?;
+                self.prefixes = prefixes.iter().copied().map(Box::from).collect();
             }
-            b"FILTER" => self.filter = Some(reader.text("FILTER")?),
-            b"LANGUAGE" => self.language = Language::parse(reader.bytes("LANGUAGE")?)?,
-            b"LANGUAGE_FIELD" => self.language_field = Some(reader.text("LANGUAGE_FIELD")?),
+            b"FILTER" => self.filter = Some(reader.text()?),
+            b"LANGUAGE" => self.language = Language::parse(reader.word()?)?,
+            b"LANGUAGE_FIELD" => self.language_field = Some(reader.text()?),
             b"SCORE" => {
-                let score = reader.number("SCORE", 0.0..=1.0);
+                let score = reader.number_in(0.0..=1.0);
                 self.score = score.map_err(|_| DefinitionError::InvalidScore)? as f32;
             }
-            b"SCORE_FIELD" => self.score_field = Some(reader.text("SCORE_FIELD")?),
-            b"PAYLOAD_FIELD" => self.payload_field = Some(reader.text("PAYLOAD_FIELD")?),
+            b"SCORE_FIELD" => self.score_field = Some(reader.text()?),
+            b"PAYLOAD_FIELD" => self.payload_field = Some(reader.text()?),
             b"STOPWORDS" => self.stop_words = read_stop_words(reader)?,
-            b"TEMPORARY" => {
-                self.idle_limit_s = Some(reader.integer("TEMPORARY", 1..=MAX_IDLE_LIMIT_S)? as u64)
-            }
+            b"TEMPORARY" => self.idle_limit_s = Some(reader.count_in(1..=MAX_IDLE_LIMIT_S)? as u64),
             b"MAXTEXTFIELDS" => self.flags.max_text_fields = true,
             b"NOOFFSETS" => self.flags.no_offsets = true,
             b"NOHL" => self.flags.no_highlight = true,
@@ -195,15 +166,15 @@ impl IndexDefinition {
             b"NOFREQS" => self.flags.no_frequencies = true,
             b"SKIPINITIALSCAN" => self.flags.skip_initial_scan = true,
             // Accepted and ignored. INDEXALL asks Redis to keep a set of all documents, which our indexes always do.
-            b"INDEXALL" => _ = reader.choice("INDEXALL", &["ENABLE", "DISABLE"], |word| word)?,
-            _ => return Err(DefinitionError::UnknownArgument(printable(option))),
+            b"INDEXALL" => _ = reader.choice(&["ENABLE", "DISABLE"], |word| word)?,
+            _ => return Err(OptionError::Unknown(printable(reader.option())).into()),
         }
         Ok(())
     }
 }
 
 fn read_stop_words(reader: &mut DefinitionReader<'_>) -> Result<StopWords, DefinitionError> {
-    let stop_words = StopWords::new(reader.list("STOPWORDS", MAX_STOP_WORDS)?);
+    let stop_words = StopWords::new(read_list(reader, MAX_STOP_WORDS)?.iter().copied());
     // Check the lengths again, because lowercasing can make a word longer. The saved definition contains the lowercase
     // words, and it must pass the same limit when it is parsed again.
     if stop_words
@@ -212,16 +183,20 @@ fn read_stop_words(reader: &mut DefinitionReader<'_>) -> Result<StopWords, Defin
         .flatten()
         .any(|word| word.len() > MAX_DEFINITION_ARGUMENT_BYTES)
     {
-        return Err(DefinitionValueError::TooLong.of("STOPWORDS"));
+        return Err(reader.too_long());
     }
     Ok(stop_words)
 }
 
-impl DefinitionValueError {
-    fn of(self, option: &'static str) -> DefinitionError {
-        DefinitionError::BadArgument {
-            option,
-            problem: self,
-        }
-    }
+fn reader_of<'a>(arguments: &'a [&'a [u8]]) -> DefinitionReader<'a> {
+    DefinitionReader::new(b"", arguments).with_value_limit(MAX_DEFINITION_ARGUMENT_BYTES)
+}
+
+/// Reads a count, followed by that many values.
+fn read_list<'a>(
+    reader: &mut DefinitionReader<'a>,
+    max_count: usize,
+) -> Result<&'a [&'a [u8]], DefinitionError> {
+    let count = reader.count_in(0..=max_count)?;
+    reader.take(count)
 }

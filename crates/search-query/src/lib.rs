@@ -9,6 +9,7 @@ pub mod definition;
 pub mod explain;
 pub mod highlight;
 pub mod matching;
+pub mod options;
 pub mod parser;
 mod quoting;
 pub mod schema;

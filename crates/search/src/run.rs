@@ -23,7 +23,6 @@ mod spelling;
 mod arguments;
 mod layout;
 mod parsed;
-mod reader;
 mod settings;
 mod steps;
 mod tree;

@@ -2,8 +2,7 @@
 //!
 //! Must not know: the options of the index, except for its key type.
 
-use super::reader::DefinitionReader;
-use super::{DefinitionError, DefinitionValueError, MAX_SCHEMA_FIELDS};
+use super::{DefinitionError, DefinitionReader, MAX_SCHEMA_FIELDS, read_list, reader_of};
 use crate::quoting::printable;
 use crate::schema::{
     ComponentType, DistanceMetric, HnswOptions, IndexDefinition, IndexedType, SchemaField, SchemaFieldKind,
@@ -44,10 +43,10 @@ pub(super) fn read_fields(
     reader: &mut DefinitionReader<'_>,
     definition: &mut IndexDefinition,
 ) -> Result<(), DefinitionError> {
-    if reader.is_empty() {
+    if reader.rest().is_empty() {
         return Err(DefinitionError::NoFields);
     }
-    while !reader.is_empty() {
+    while !reader.rest().is_empty() {
         let field = read_field(reader, definition.key_type)?;
         if definition.field(&field.name).is_some() {
             return Err(DefinitionError::DuplicateField(printable(field.name.as_bytes())));
@@ -64,16 +63,16 @@ fn read_field(
     reader: &mut DefinitionReader<'_>,
     key_type: IndexedType,
 ) -> Result<SchemaField, DefinitionError> {
-    let identifier = reader.text("a field name")?;
-    let name = if reader.eat("AS") {
-        reader.text("AS")?
+    let identifier = reader.named("a field name").text()?;
+    let name = if reader.accept("AS") {
+        reader.named("AS").text()?
     } else {
         identifier.clone()
     };
     // Reject `as` as an alias, because it is ambiguous. `starts_field` would read `sortable AS as TEXT` as the previous
     // field's SORTABLE option, followed by a field named `AS`.
     if name.eq_ignore_ascii_case("AS") && !identifier.eq_ignore_ascii_case("AS") {
-        return Err(DefinitionValueError::Unknown.of("AS"));
+        return Err(reader.bad("Unknown argument"));
     }
     let mut field = SchemaField {
         kind: read_kind(reader, &name, key_type)?,
@@ -107,9 +106,9 @@ fn read_kind(
     key_type: IndexedType,
 ) -> Result<SchemaFieldKind, DefinitionError> {
     let word = reader
-        .next()
+        .keyword()
         .ok_or_else(|| DefinitionError::NoFieldType(printable(name.as_bytes())))?;
-    Ok(match &word.to_ascii_uppercase()[..] {
+    Ok(match &word[..] {
         b"TEXT" => SchemaFieldKind::Text(TextOptions {
             weight: 1.0,
             no_stem: false,
@@ -133,7 +132,7 @@ fn read_kind(
 /// Returns `false` if it is not.
 fn read_flag(reader: &mut DefinitionReader<'_>, field: &mut SchemaField) -> bool {
     let mut read = |keyword, flag: &mut bool| {
-        let found = reader.eat(keyword);
+        let found = reader.accept(keyword);
         *flag |= found;
         found
     };
@@ -165,17 +164,18 @@ fn read_valued_option(
     kind: &mut SchemaFieldKind,
 ) -> Result<bool, DefinitionError> {
     match kind {
-        SchemaFieldKind::Text(text) if reader.eat("WEIGHT") => {
-            text.weight = reader.number("WEIGHT", 0.0..=f64::from(f32::MAX))?;
+        SchemaFieldKind::Text(text) if reader.accept("WEIGHT") => {
+            text.weight = reader.named("WEIGHT").number_in(0.0..=f64::from(f32::MAX))?;
         }
-        SchemaFieldKind::Text(text) if reader.eat("PHONETIC") => {
+        SchemaFieldKind::Text(text) if reader.accept("PHONETIC") => {
             text.phonetic = Some(
                 reader
-                    .choice("PHONETIC", &PHONETIC_MATCHERS, |name| name)?
+                    .named("PHONETIC")
+                    .choice(&PHONETIC_MATCHERS, |name| name)?
                     .to_owned(),
             );
         }
-        SchemaFieldKind::Tag(tag) if reader.eat("SEPARATOR") => match reader.bytes("SEPARATOR")? {
+        SchemaFieldKind::Tag(tag) if reader.accept("SEPARATOR") => match reader.named("SEPARATOR").word()? {
             &[separator] => tag.separator = Some(separator),
             other => return Err(DefinitionError::InvalidSeparator(printable(other))),
         },
@@ -189,39 +189,40 @@ fn read_valued_option(
 }
 
 fn read_vector(reader: &mut DefinitionReader<'_>) -> Result<VectorOptions, DefinitionError> {
-    if reader.eat("SVS-VAMANA") {
+    if reader.accept("SVS-VAMANA") {
         return Err(DefinitionError::Vamana);
     }
-    let algorithm = reader.choice("vector similarity algorithm", &["FLAT", "HNSW"], |name| name)?;
-    let arguments = reader.list("vector similarity number of parameters", MAX_VECTOR_ARGUMENTS)?;
+    let algorithm = reader
+        .named("vector similarity algorithm")
+        .choice(&["FLAT", "HNSW"], |name| name)?;
+    let arguments = read_list(
+        reader.named("vector similarity number of parameters"),
+        MAX_VECTOR_ARGUMENTS,
+    )?;
     if arguments.len() % 2 != 0 {
         return Err(DefinitionError::OddVectorArguments(arguments.len()));
     }
-    let reader = &mut DefinitionReader::new(&arguments);
+    let reader = &mut reader_of(arguments);
     let (mut component, mut dimensions, mut metric) = (None, None, None);
     let mut hnsw = (algorithm == "HNSW").then_some(DEFAULT_HNSW);
-    while let Some(option) = reader.next() {
-        match (&option.to_ascii_uppercase()[..], &mut hnsw) {
-            (b"TYPE", _) => component = Some(reader.choice("TYPE", &COMPONENTS, ComponentType::name)?),
-            (b"DIM", _) => dimensions = Some(reader.integer("DIM", 1..=MAX_DIMENSIONS)?),
-            (b"DISTANCE_METRIC", _) => {
-                metric = Some(reader.choice("DISTANCE_METRIC", &METRICS, DistanceMetric::name)?)
-            }
+    while let Some(option) = reader.keyword() {
+        match (&option[..], &mut hnsw) {
+            (b"TYPE", _) => component = Some(reader.choice(&COMPONENTS, ComponentType::name)?),
+            (b"DIM", _) => dimensions = Some(reader.count_in(1..=MAX_DIMENSIONS)?),
+            (b"DISTANCE_METRIC", _) => metric = Some(reader.choice(&METRICS, DistanceMetric::name)?),
             // Accepted and ignored. These are preallocation hints, and our indexes grow as needed.
-            (b"INITIAL_CAP", _) => _ = reader.integer("INITIAL_CAP", 0..=usize::MAX)?,
-            (b"BLOCK_SIZE", _) => _ = reader.integer("BLOCK_SIZE", 0..=usize::MAX)?,
-            (b"M", Some(hnsw)) => hnsw.m = reader.integer("M", 2..=MAX_LINKS_PER_NODE)?,
+            (b"INITIAL_CAP", _) => _ = reader.count_in(0..=usize::MAX)?,
+            (b"BLOCK_SIZE", _) => _ = reader.count_in(0..=usize::MAX)?,
+            (b"M", Some(hnsw)) => hnsw.m = reader.count_in(2..=MAX_LINKS_PER_NODE)?,
             (b"EF_CONSTRUCTION", Some(hnsw)) => {
-                hnsw.ef_construction = reader.integer("EF_CONSTRUCTION", 1..=MAX_CANDIDATES)?;
+                hnsw.ef_construction = reader.count_in(1..=MAX_CANDIDATES)?;
             }
-            (b"EF_RUNTIME", Some(hnsw)) => {
-                hnsw.ef_runtime = reader.integer("EF_RUNTIME", 1..=MAX_CANDIDATES)?
-            }
-            (b"EPSILON", Some(hnsw)) => hnsw.epsilon = reader.number("EPSILON", 0.0..=f64::MAX)?,
+            (b"EF_RUNTIME", Some(hnsw)) => hnsw.ef_runtime = reader.count_in(1..=MAX_CANDIDATES)?,
+            (b"EPSILON", Some(hnsw)) => hnsw.epsilon = reader.number_in(0.0..=f64::MAX)?,
             _ => {
                 return Err(DefinitionError::UnknownVectorArgument {
                     algorithm,
-                    argument: printable(option),
+                    argument: printable(reader.option()),
                 });
             }
         }

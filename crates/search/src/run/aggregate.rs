@@ -13,12 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::arguments::SharedArguments;
 use super::cursors::CursorOptions;
-use super::error::QueryError;
+use super::error::{QueryError, QueryReader};
 use super::layout::{PropertySource, SCORE_PROPERTY, SourceResolver};
 use super::local::{LOAD_BATCH, LocalRun};
 use super::meter;
 use super::profile::QueryStage;
-use super::reader::OptionReader;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_properties};
 use super::rows::{DocumentRow, DocumentRows, RowOrder};
 use super::steps::{LoadedPipeline, StepArguments};
@@ -44,7 +43,7 @@ pub(super) enum AggregationPart {
 impl Aggregation {
     /// Parses the query and the options that follow it.
     pub fn parse<'a>(
-        mut reader: OptionReader<'a>,
+        mut reader: QueryReader<'a>,
         shared: &mut SharedArguments<'a>,
     ) -> Result<Self, QueryError> {
         let query = reader.word()?;

@@ -4,12 +4,12 @@
 
 use holdfast_search_index::{HitOrder, Scorer, SearchIndex, SearchPlan};
 use holdfast_search_query::analysis::Language;
+use holdfast_search_query::options::quoted;
 use holdfast_search_query::parser::{QueryOptions, parse_query};
 use holdfast_search_query::schema::{FieldId, IndexDefinition, IndexedType, SchemaField};
 use holdfast_search_query::synonyms::Synonyms;
 
-use super::error::{QueryError, quoted};
-use super::reader::OptionReader;
+use super::error::{QueryError, QueryReader};
 use super::settings::QuerySettings;
 use super::tree::keep_only_synonyms;
 use crate::LiveIndex;
@@ -63,7 +63,7 @@ impl<'a> SharedArguments<'a> {
     }
 
     /// Reads the arguments of the option `keyword`. Fails if it is not a shared option.
-    pub fn read(&mut self, keyword: &[u8], reader: &mut OptionReader<'a>) -> Result<(), QueryError> {
+    pub fn read(&mut self, keyword: &[u8], reader: &mut QueryReader<'a>) -> Result<(), QueryError> {
         match keyword {
             b"VERBATIM" => self.options.verbatim = true,
             b"NOSTOPWORDS" => self.options.keep_stop_words = true,
@@ -95,7 +95,7 @@ impl<'a> SharedArguments<'a> {
         Ok(())
     }
 
-    fn read_parameters(&mut self, reader: &mut OptionReader<'a>) -> Result<(), QueryError> {
+    fn read_parameters(&mut self, reader: &mut QueryReader<'a>) -> Result<(), QueryError> {
         let (pairs, []) = reader.list()?.as_chunks() else {
             return Err(reader.bad("Parameters must be specified in PARAM VALUE pairs"));
         };

@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use rand::RngExt;
 
 use super::aggregate::write_rows;
-use super::error::QueryError;
+use super::error::{QueryError, QueryReader};
 use super::meter;
-use super::reader::OptionReader;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_count};
 use super::settings::QuerySettings;
 use crate::{LiveIndex, SearchService};
@@ -57,7 +56,7 @@ pub(super) struct QueryCursor {
 
 impl CursorOptions {
     /// Reads `[COUNT rows] [MAXIDLE ms]`.
-    pub fn parse(reader: &mut OptionReader<'_>) -> Result<Self, QueryError> {
+    pub fn parse(reader: &mut QueryReader<'_>) -> Result<Self, QueryError> {
         let mut options = Self::default();
         loop {
             if reader.accept("COUNT") {

@@ -5,26 +5,19 @@
 use holdfast_search_aggregate::{AggregateError, PipelineError};
 use holdfast_search_index::QueryTimeout;
 use holdfast_search_query::analysis::LanguageError;
+use holdfast_search_query::options::{OptionError, OptionReader};
 use holdfast_search_query::parser::QueryParseError;
 use holdfast_type_json::PathTooComplex;
 
-/// Maximum length of an argument that an error quotes, in bytes.
-const MAX_QUOTED_BYTES: usize = 128;
+/// A cursor over the arguments of a query command.
+pub(super) type QueryReader<'a> = OptionReader<'a, QueryError>;
 
 /// The reason why a query command failed. The text is the complete error reply. As in Redis, most have no error code.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The command has no such option.
-    #[error("Unknown argument `{0}`")]
-    UnknownArgument(String),
-    /// The arguments of an option are missing or invalid.
-    #[error("Bad arguments for {option}: {reason}")]
-    BadArgument {
-        /// The option's keyword.
-        option: String,
-        /// What is wrong with its arguments.
-        reason: &'static str,
-    },
+    /// An option is unknown, or its arguments are invalid.
+    #[error(transparent)]
+    Option(#[from] OptionError),
     /// The options contradict each other or the index's definition.
     #[error("{0}")]
     Invalid(&'static str),
@@ -116,9 +109,4 @@ impl From<AggregateError> for QueryError {
             Self::Step(error)
         }
     }
-}
-
-/// Returns the start of an argument as text for an error message.
-pub(super) fn quoted(argument: &[u8]) -> String {
-    String::from_utf8_lossy(&argument[..argument.len().min(MAX_QUOTED_BYTES)]).into_owned()
 }

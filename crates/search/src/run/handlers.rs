@@ -10,10 +10,9 @@ use holdfast_search_query::explain::explain;
 
 use super::arguments::{QueryEnvironment, SharedArguments};
 use super::cursors::{CursorOptions, QueryCursor};
-use super::error::QueryError;
+use super::error::{QueryError, QueryReader};
 use super::local::QueryScope;
 use super::meter::QueryRequester;
-use super::reader::OptionReader;
 use super::request::QueryRequest;
 use super::search;
 use super::settings::QuerySettings;
@@ -98,7 +97,7 @@ pub(super) fn read_cursor(
     args: Args<'_>,
 ) -> ServerResult {
     let arguments: Vec<_> = args.from(4).collect();
-    let mut reader = OptionReader::new(args.get(1), &arguments);
+    let mut reader = QueryReader::new(args.get(1), &arguments);
     let options = CursorOptions::parse(&mut reader)?;
     reader.end()?;
     let (id, cursor) = take_cursor(service, request, args)?;
@@ -130,7 +129,7 @@ fn explanation(
     let settings = QuerySettings::read(&service.engine.config);
     let arguments: Vec<_> = args.from(2).collect();
     let mut shared = SharedArguments::new(QueryEnvironment::of(&index, &settings));
-    let search = search::parse(OptionReader::new(args.get(0), &arguments), &mut shared)?;
+    let search = search::parse(QueryReader::new(args.get(0), &arguments), &mut shared)?;
     Ok(explain(&search.plan.query, &index.definition))
 }
 

@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use holdfast_search_index::SearchPlan;
+use holdfast_search_query::options::{OptionError, quoted};
 use holdfast_search_query::schema::FieldId;
 
 use super::aggregate::Aggregation;
 use super::arguments::{QueryEnvironment, SharedArguments};
-use super::error::{QueryError, quoted};
+use super::error::{QueryError, QueryReader};
 use super::hybrid::{self, HybridSearch};
-use super::reader::OptionReader;
 use super::search::{self, DocumentSearch};
 use super::spelling::SpellingCheck;
 
@@ -51,7 +51,7 @@ impl QueryCommand {
         arguments: &'a [&'a [u8]],
         environment: QueryEnvironment<'a>,
     ) -> Result<Self, QueryError> {
-        let mut reader = OptionReader::new(name.as_bytes(), arguments);
+        let mut reader = QueryReader::new(name.as_bytes(), arguments);
         let mut shared = SharedArguments::new(environment);
         let (name, profile) = match name {
             "ft.profile" => read_profile(&mut reader).map(|(name, detail)| (name, Some(detail)))?,
@@ -63,7 +63,7 @@ impl QueryCommand {
             "ft.hybrid" => QueryKind::Hybrid(hybrid::parse(reader, &mut shared)?.into()),
             "ft.tagvals" => QueryKind::TagValues(environment.field_of_kind(reader.word()?, "TAG")?.0),
             "ft.spellcheck" => QueryKind::Spelling(SpellingCheck::parse(reader, &mut shared)?),
-            _ => return Err(QueryError::UnknownArgument(quoted(name.as_bytes()))),
+            _ => return Err(OptionError::Unknown(quoted(name.as_bytes())).into()),
         };
         if profile.is_some()
             && matches!(&kind, QueryKind::Aggregate(aggregation) if aggregation.cursor.is_some())
@@ -98,7 +98,7 @@ impl QueryCommand {
 }
 
 /// Reads `SEARCH | AGGREGATE | HYBRID [LIMITED] QUERY`, and returns the name of the profiled command.
-fn read_profile(reader: &mut OptionReader<'_>) -> Result<(&'static str, ProfileDetail), QueryError> {
+fn read_profile(reader: &mut QueryReader<'_>) -> Result<(&'static str, ProfileDetail), QueryError> {
     let name = match reader.keyword().as_deref() {
         Some(b"SEARCH") => "ft.search",
         Some(b"AGGREGATE") => "ft.aggregate",
@@ -114,6 +114,6 @@ fn read_profile(reader: &mut OptionReader<'_>) -> Result<(&'static str, ProfileD
     } else {
         ProfileDetail::Full
     };
-    reader.require("QUERY", "The QUERY keyword is expected")?;
+    reader.require("QUERY", QueryError::Invalid("The QUERY keyword is expected"))?;
     Ok((name, detail))
 }

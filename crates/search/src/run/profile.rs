@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use holdfast_resp::Reply;
+use holdfast_search_query::options::quoted;
 use holdfast_search_query::schema::{FieldId, IndexDefinition};
 use holdfast_search_query::tree::{ParsedQuery, QueryNode, TermMatcher};
 use serde::{Deserialize, Serialize};
 
-use super::error::quoted;
 use super::outline::{Outline, Subtree};
 use super::reply::{QueryWarnings, write_count};
 use super::tree::nodes;

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use holdfast_resp::{Proto, Reply};
 use holdfast_search_index::QueryDeadline;
 use holdfast_search_query::matching::edit_distance;
+use holdfast_search_query::options::quoted;
 use holdfast_search_query::tree::{QueryNode, TermMatcher};
 use serde::{Deserialize, Serialize};
 
 use super::arguments::SharedArguments;
-use super::error::{QueryError, quoted};
+use super::error::{QueryError, QueryReader};
 use super::local::LocalRun;
-use super::reader::OptionReader;
 use super::reply::ReplyAllowance;
 use super::tree::nodes;
 use crate::SearchCatalog;
@@ -50,7 +50,7 @@ type Suggestions<'a> = Vec<(&'a [u8], f64)>;
 impl SpellingCheck {
     /// Parses the query and the options that follow it.
     pub fn parse<'a>(
-        mut reader: OptionReader<'a>,
+        mut reader: QueryReader<'a>,
         shared: &mut SharedArguments<'a>,
     ) -> Result<Self, QueryError> {
         let query = reader.word()?;

@@ -9,11 +9,10 @@ use holdfast_search_aggregate::{
 };
 
 use super::arguments::SharedArguments;
-use super::error::QueryError;
+use super::error::{QueryError, QueryReader};
 use super::layout::{
     KEY_PROPERTY, LoadLayout, PropertySource, SourceResolver, ValueForm, check_property_count,
 };
-use super::reader::OptionReader;
 use super::rows::DocumentRow;
 
 /// LOAD and the steps, as the client gave them.
@@ -43,7 +42,7 @@ impl<'a> StepArguments<'a> {
     /// Reads any LOAD options and pipeline steps. Returns the keyword of the option that follows them, if any.
     pub fn read_until_keyword(
         &mut self,
-        reader: &mut OptionReader<'a>,
+        reader: &mut QueryReader<'a>,
     ) -> Result<Option<Vec<u8>>, QueryError> {
         while self.read(reader)? {}
         Ok(reader.keyword())
@@ -59,13 +58,13 @@ impl<'a> StepArguments<'a> {
     }
 
     /// Reads LOAD or a step. Returns `false` if the next argument starts neither.
-    fn read(&mut self, reader: &mut OptionReader<'a>) -> Result<bool, QueryError> {
+    fn read(&mut self, reader: &mut QueryReader<'a>) -> Result<bool, QueryError> {
         if let Some(length) = self.builder.parse_step(reader.rest())? {
-            self.has_limit |= reader.is_next("LIMIT");
+            self.has_limit |= reader.is_at(0, "LIMIT");
             reader.take(length)?;
             return Ok(true);
         }
-        if !reader.is_next("LOAD") {
+        if !reader.is_at(0, "LOAD") {
             return Ok(false);
         }
         reader.keyword();

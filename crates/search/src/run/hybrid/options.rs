@@ -3,14 +3,14 @@
 //! Must not know: the keyspace, replies.
 
 use holdfast_search_index::{HitOrder, SearchPlan};
+use holdfast_search_query::options::quoted;
 use holdfast_search_query::schema::{DistanceMetric, SchemaFieldKind};
 use holdfast_search_query::tree::{KnnClause, QueryNode, VectorRangeClause};
 
 use super::{HybridSearch, ScoreFusion};
 use crate::run::arguments::SharedArguments;
-use crate::run::error::{QueryError, quoted};
+use crate::run::error::{QueryError, QueryReader};
 use crate::run::layout::{KEY_PROPERTY, PropertySource, SCORE_PROPERTY, SourceResolver};
-use crate::run::reader::OptionReader;
 use crate::run::steps::StepArguments;
 use crate::run::tree::restrict;
 
@@ -52,7 +52,7 @@ struct CombineArguments<'a> {
 
 /// Parses the arguments after the name of the index.
 pub(in crate::run) fn parse<'a>(
-    mut reader: OptionReader<'a>,
+    mut reader: QueryReader<'a>,
     shared: &mut SharedArguments<'a>,
 ) -> Result<HybridSearch, QueryError> {
     // The vector is passed through PARAMS, which requires at least dialect 2.
@@ -106,10 +106,13 @@ pub(in crate::run) fn parse<'a>(
 
 /// Reads the SEARCH clause. Returns its query and its YIELD_SCORE_AS name, if any.
 fn read_search<'a>(
-    reader: &mut OptionReader<'a>,
+    reader: &mut QueryReader<'a>,
     shared: &mut SharedArguments<'a>,
 ) -> Result<(&'a [u8], Option<&'a [u8]>), QueryError> {
-    reader.require("SEARCH", "FT.HYBRID requires the clause SEARCH after the index")?;
+    reader.require(
+        "SEARCH",
+        QueryError::Invalid("FT.HYBRID requires the clause SEARCH after the index"),
+    )?;
     let (query, mut score_name) = (reader.word()?, None);
     loop {
         let keyword = reader.keyword();
@@ -138,7 +141,7 @@ fn plan_without_knn(query: &[u8], shared: &SharedArguments<'_>) -> Result<Search
 }
 
 impl<'a> VectorArguments<'a> {
-    fn parse(reader: &mut OptionReader<'a>) -> Result<Self, QueryError> {
+    fn parse(reader: &mut QueryReader<'a>) -> Result<Self, QueryError> {
         let field = reader.word()?;
         let mut arguments = Self {
             field: field.strip_prefix(b"@").unwrap_or(field),
@@ -167,7 +170,7 @@ impl<'a> VectorArguments<'a> {
         }
     }
 
-    fn read_knn(&mut self, mut list: OptionReader<'a>) -> Result<(), QueryError> {
+    fn read_knn(&mut self, mut list: QueryReader<'a>) -> Result<(), QueryError> {
         let (mut count, mut ef_runtime) = (None, None);
         while let Some(keyword) = list.keyword() {
             match &keyword[..] {
@@ -184,7 +187,7 @@ impl<'a> VectorArguments<'a> {
         Ok(())
     }
 
-    fn read_range(&mut self, mut list: OptionReader<'a>) -> Result<(), QueryError> {
+    fn read_range(&mut self, mut list: QueryReader<'a>) -> Result<(), QueryError> {
         let (mut radius, mut epsilon) = (None, None);
         while let Some(keyword) = list.keyword() {
             match &keyword[..] {
@@ -264,7 +267,7 @@ impl<'a> VectorArguments<'a> {
 }
 
 /// Reads `[count] query [POLICY name] [BATCH_SIZE size]`, and returns the query. The two tuning hints are ignored.
-fn read_filter<'a>(reader: &mut OptionReader<'a>) -> Result<&'a [u8], QueryError> {
+fn read_filter<'a>(reader: &mut QueryReader<'a>) -> Result<&'a [u8], QueryError> {
     let is_count = |word: &&[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_digit);
     if !reader.rest().first().is_some_and(is_count) {
         return read_filter_and_hints(reader);
@@ -274,7 +277,7 @@ fn read_filter<'a>(reader: &mut OptionReader<'a>) -> Result<&'a [u8], QueryError
     list.end().map(|()| query)
 }
 
-fn read_filter_and_hints<'a>(reader: &mut OptionReader<'a>) -> Result<&'a [u8], QueryError> {
+fn read_filter_and_hints<'a>(reader: &mut QueryReader<'a>) -> Result<&'a [u8], QueryError> {
     let query = reader.word()?;
     if reader.accept("POLICY")
         && !["ADHOC", "ADHOC_BF", "BATCHES"]
@@ -290,7 +293,7 @@ fn read_filter_and_hints<'a>(reader: &mut OptionReader<'a>) -> Result<&'a [u8], 
 }
 
 impl<'a> CombineArguments<'a> {
-    fn parse(reader: &mut OptionReader<'a>) -> Result<Self, QueryError> {
+    fn parse(reader: &mut QueryReader<'a>) -> Result<Self, QueryError> {
         let mut arguments = Self {
             fusion: DEFAULT_RRF,
             window: DEFAULT_WINDOW,
@@ -300,7 +303,10 @@ impl<'a> CombineArguments<'a> {
             return Ok(arguments);
         }
         if !reader.accept("RRF") {
-            reader.require("LINEAR", "The method of COMBINE must be RRF or LINEAR")?;
+            reader.require(
+                "LINEAR",
+                QueryError::Invalid("The method of COMBINE must be RRF or LINEAR"),
+            )?;
             arguments.fusion = DEFAULT_LINEAR;
         }
         let mut list = reader.sublist()?;

@@ -10,10 +10,9 @@ use holdfast_search_query::schema::{FieldId, SchemaFieldKind};
 use holdfast_search_query::tree::ParsedQuery;
 
 use crate::run::arguments::QueryEnvironment;
-use crate::run::error::QueryError;
+use crate::run::error::{QueryError, QueryReader};
 use crate::run::layout::check_property_count;
 use crate::run::local::LocalRun;
-use crate::run::reader::OptionReader;
 use crate::run::rows::DocumentRow;
 
 /// The options of HIGHLIGHT and SUMMARIZE, each with its FIELDS list. An empty list selects all TEXT fields.
@@ -49,7 +48,7 @@ impl TextMarkup {
     }
 
     /// Reads `[FIELDS count name...] [TAGS open close]`.
-    pub fn read_highlight(&mut self, reader: &mut OptionReader<'_>) -> Result<(), QueryError> {
+    pub fn read_highlight(&mut self, reader: &mut QueryReader<'_>) -> Result<(), QueryError> {
         let (tags, names) = self.highlight.get_or_insert_default();
         read_fields(reader, names)?;
         if reader.accept("TAGS") {
@@ -59,7 +58,7 @@ impl TextMarkup {
     }
 
     /// Reads `[FIELDS count name...] [FRAGS count] [LEN words] [SEPARATOR text]`.
-    pub fn read_summarize(&mut self, reader: &mut OptionReader<'_>) -> Result<(), QueryError> {
+    pub fn read_summarize(&mut self, reader: &mut QueryReader<'_>) -> Result<(), QueryError> {
         let (options, names) = self.summary.get_or_insert_default();
         read_fields(reader, names)?;
         loop {
@@ -162,7 +161,7 @@ impl ValuePlace {
     }
 }
 
-fn read_markup(reader: &mut OptionReader<'_>) -> Result<Vec<u8>, QueryError> {
+fn read_markup(reader: &mut QueryReader<'_>) -> Result<Vec<u8>, QueryError> {
     let markup = reader.word()?;
     if markup.len() > MAX_MARKUP_BYTES {
         return Err(QueryError::AboveMaximum(
@@ -173,7 +172,7 @@ fn read_markup(reader: &mut OptionReader<'_>) -> Result<Vec<u8>, QueryError> {
     Ok(markup.to_vec())
 }
 
-fn read_fields(reader: &mut OptionReader<'_>, names: &mut HashSet<Vec<u8>>) -> Result<(), QueryError> {
+fn read_fields(reader: &mut QueryReader<'_>, names: &mut HashSet<Vec<u8>>) -> Result<(), QueryError> {
     if reader.accept("FIELDS") {
         let list = reader.list()?;
         check_property_count(names.len() + list.len())?;

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::ops::Bound;
 
 use holdfast_search_index::{HitOrder, SearchPlan};
+use holdfast_search_query::options::{AliasedName, quoted};
 use holdfast_search_query::tree::QueryNode;
 use holdfast_storage::geo::{DistanceUnit, Point};
 use holdfast_storage::numeric::parse_f64;
@@ -13,9 +14,8 @@ use holdfast_storage::numeric::parse_f64;
 use super::markup::TextMarkup;
 use super::{DocumentSearch, ReplyParts};
 use crate::run::arguments::SharedArguments;
-use crate::run::error::{QueryError, quoted};
+use crate::run::error::{QueryError, QueryReader};
 use crate::run::layout::{LoadLayout, PropertySource, SourceResolver, ValueForm, check_property_count};
-use crate::run::reader::{AliasedName, OptionReader};
 use crate::run::rows::RowOrder;
 use crate::run::tree::restrict;
 
@@ -40,7 +40,7 @@ struct SearchArguments<'a> {
 
 /// Parses the query and the options that follow it.
 pub(in crate::run) fn parse<'a>(
-    mut reader: OptionReader<'a>,
+    mut reader: QueryReader<'a>,
     shared: &mut SharedArguments<'a>,
 ) -> Result<DocumentSearch, QueryError> {
     let query = reader.word()?;
@@ -56,7 +56,7 @@ impl<'a> SearchArguments<'a> {
     fn read(
         &mut self,
         keyword: &[u8],
-        reader: &mut OptionReader<'a>,
+        reader: &mut QueryReader<'a>,
         shared: &mut SharedArguments<'a>,
     ) -> Result<(), QueryError> {
         match keyword {
@@ -242,7 +242,7 @@ fn index_order(plan: &SearchPlan, layout: &LoadLayout, order: RowOrder) -> HitOr
 
 /// Parses `field min max`.
 fn numeric_filter(
-    reader: &mut OptionReader<'_>,
+    reader: &mut QueryReader<'_>,
     shared: &SharedArguments<'_>,
 ) -> Result<QueryNode, QueryError> {
     let (field, _) = shared.environment.field_of_kind(reader.word()?, "NUMERIC")?;
@@ -259,7 +259,7 @@ fn numeric_filter(
 }
 
 /// Parses `field longitude latitude radius unit`.
-fn geo_filter(reader: &mut OptionReader<'_>, shared: &SharedArguments<'_>) -> Result<QueryNode, QueryError> {
+fn geo_filter(reader: &mut QueryReader<'_>, shared: &SharedArguments<'_>) -> Result<QueryNode, QueryError> {
     let (field, _) = shared.environment.field_of_kind(reader.word()?, "GEO")?;
     let (longitude, latitude, radius) = (reader.number()?, reader.number()?, reader.magnitude()?);
     Point::new(longitude, latitude).ok_or_else(|| reader.bad("Invalid longitude or latitude"))?;
