@@ -58,7 +58,6 @@ fn remove(engine: &Engine, w: &mut Worker, found: &mut Found, wanted: impl Fn(u1
         .map(|(_, key)| &**key)
         .filter(|key| !wanted(key_slot(key)))
         .collect();
-    w.collect_changed_keys();
     execute::delete_keys(w, db, &keys, &mut locked);
     drop(locked);
     execute::react(w);
@@ -153,7 +152,6 @@ fn flush_slots_of_shard(w: &mut Worker, locked: &mut Locked<'_>, shard: u16, slo
             .collect();
         for batch in keys.chunks(BATCH_KEYS) {
             let batch: Vec<&[u8]> = batch.iter().map(|key| &**key).collect();
-            w.collect_changed_keys();
             execute::delete_keys(w, db as u32, &batch, locked);
         }
     }

@@ -23,7 +23,7 @@ use holdfast_storage::user_data;
 
 use crate::acl::Acl;
 use crate::client::Client;
-use crate::execute::{self, Caller};
+use crate::execute::{self, Caller, Change, ChangeKind};
 use crate::locking::{self, add_shards_of_queue};
 use crate::registry::{CommandEntry, LookupError, Registry, Run, locks_all_shards};
 use crate::session::{ServerCommands, Session};
@@ -210,7 +210,7 @@ impl Applier {
             if self.is_stopped() {
                 return;
             }
-            self.w.command.written_to = engine.log.append_applied(None, raw);
+            engine.log.append_applied(None, raw);
             self.w.logged = true;
             self.w.notify_log();
         }
@@ -228,8 +228,9 @@ impl Applier {
     /// must be locked.
     pub fn exchange(&mut self, mut locked: Locked<'_>, twin: Keyspace) {
         self.w.begin_batch();
+        let change = Change::begin(&mut self.w, ChangeKind::Write);
         locked.exchange(twin, &mut self.w.command.effects);
-        execute::report_changes(&mut self.w, &locked);
+        change.commit(&mut self.w, &mut locked);
         drop(locked);
         self.react();
         self.w.end_batch();
@@ -238,8 +239,9 @@ impl Applier {
     /// Removes all keys and releases their memory before it returns. All shards must be locked.
     pub fn discard(&mut self, mut locked: Locked<'_>) {
         self.w.begin_batch();
+        let change = Change::begin(&mut self.w, ChangeKind::Write);
         locked.exchange(locked.keyspace().twin(), &mut self.w.command.effects);
-        execute::report_changes(&mut self.w, &locked);
+        change.commit(&mut self.w, &mut locked);
         drop(locked);
         self.w.command.effects.garbage.clear();
         self.react();
@@ -377,15 +379,26 @@ impl Applier {
             // client.
             return self.skip_command(error, &queue.raw);
         }
-        let engine = Arc::clone(&self.w.engine);
-        let mut locked = engine.keyspace.lock(&self.shards_of(&queue));
+        let shards = add_shards_of_queue(&self.w.engine.keyspace, &queue.commands, ShardSet::none());
+        self.apply(shards, &queue.raw, |this, locked| this.run_queue(&queue, locked))
+    }
+
+    /// Calls `run` with `shards` locked, and appends `raw` to a replica's log before it unlocks them.
+    fn apply(
+        &mut self,
+        shards: ShardSet,
+        raw: &[u8],
+        run: impl FnOnce(&mut Self, &mut Locked<'_>) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
+        let engine = self.w.engine_handle();
+        let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
         if self.is_stopped() {
             return Err(ApplyError::Stopped);
         }
-        self.w.command.defers_changes = true;
-        let result = self.run_queue(&queue, &mut locked);
-        self.log(&queue.raw);
-        execute::report_deferred_changes(&mut self.w, &locked);
+        let change = Change::begin(&mut self.w, ChangeKind::Group);
+        let result = run(self, &mut locked);
+        self.log(raw);
+        change.commit(&mut self.w, &mut locked);
         drop(locked);
         self.react();
         result
@@ -406,11 +419,6 @@ impl Applier {
         result
     }
 
-    fn shards_of(&self, queue: &LoggedTransaction) -> ShardSet {
-        let set = add_shards_of_queue(&self.w.engine.keyspace, &queue.commands, ShardSet::none());
-        self.at_least_one(set)
-    }
-
     /// Makes a replica lock at least one shard, by adding shard 0 to an empty `set`. A snapshot needs every shard lock
     /// to start. Holding one lock therefore keeps a snapshot from starting while the command is being logged.
     fn at_least_one(&self, mut set: ShardSet) -> ShardSet {
@@ -429,19 +437,8 @@ impl Applier {
         frame: Frame<'_>,
         raw: &[u8],
     ) -> Result<(), ApplyError> {
-        let engine = Arc::clone(&self.w.engine);
-        let shards = locking::shards_of(&engine.keyspace, entry, &frame);
-        let mut locked = engine.keyspace.lock(&self.at_least_one(shards));
-        if self.is_stopped() {
-            return Err(ApplyError::Stopped);
-        }
-        self.w.command.defers_changes = true;
-        let result = self.run_locked(entry, frame, &mut locked);
-        self.log(raw);
-        execute::report_deferred_changes(&mut self.w, &locked);
-        drop(locked);
-        self.react();
-        result
+        let shards = locking::shards_of(&self.w.engine.keyspace, entry, &frame);
+        self.apply(shards, raw, |this, locked| this.run_locked(entry, frame, locked))
     }
 
     fn run_locked(
@@ -478,22 +475,11 @@ impl Applier {
             self.react();
             return result;
         }
-        let engine = Arc::clone(&self.w.engine);
         let shards = match locks_all_shards(entry) {
             true => ShardSet::All,
-            false => self.at_least_one(ShardSet::none()),
+            false => ShardSet::none(),
         };
-        let mut locked = engine.keyspace.lock(&shards);
-        if self.is_stopped() {
-            return Err(ApplyError::Stopped);
-        }
-        self.w.command.defers_changes = true;
-        let result = self.serve(entry, frame, Some(&mut locked));
-        self.log(raw);
-        execute::report_deferred_changes(&mut self.w, &locked);
-        drop(locked);
-        self.react();
-        result
+        self.apply(shards, raw, |this, locked| this.serve(entry, frame, Some(locked)))
     }
 
     fn serve(
@@ -542,10 +528,11 @@ impl Applier {
         }
     }
 
-    /// Appends a command to the replica's own log. The caller must hold a shard lock.
+    /// Appends a command to the replica's own log. The caller must hold a shard lock. The offset is not noted in the
+    /// shards, because a replica's readers do not wait at the reply gate for the primary's writes.
     fn log(&mut self, raw: &[u8]) {
         if self.w.source == Source::Mirror {
-            self.w.command.written_to = self.w.engine.log.append_applied(Some(self.session.db), raw);
+            self.w.engine.log.append_applied(Some(self.session.db), raw);
             self.w.logged = true;
         }
     }

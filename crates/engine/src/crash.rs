@@ -31,13 +31,13 @@ pub fn note_row(row: usize) {
 
 /// Marks the start of a write command. The data may differ from the log until [`end_change`].
 #[inline]
-pub fn begin_change() {
+pub(crate) fn begin_change() {
     IS_UNLOGGED.set(true);
 }
 
 /// Marks this thread's changes as logged.
 #[inline]
-pub fn end_change() {
+pub(crate) fn end_change() {
     IS_UNLOGGED.set(false);
 }
 
@@ -93,7 +93,7 @@ pub fn row() -> Option<usize> {
     ROW.get()
 }
 
-/// Returns `true` between [`begin_change`] and [`end_change`].
+/// Returns `true` while this thread is inside a write that it has not logged yet.
 pub fn has_unlogged_change() -> bool {
     IS_UNLOGGED.get()
 }

@@ -3,7 +3,10 @@
 //! All commands take this path, including those inside EXEC and those that another thread runs on behalf of a blocked
 //! client.
 
+mod change;
 pub mod record;
+
+pub use change::{Change, ChangeKind, report_changes_now};
 
 use std::sync::atomic::Ordering;
 
@@ -21,7 +24,6 @@ use smallvec::SmallVec;
 use self::record::{CommandEnd, CommandStart};
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking;
-use crate::changes::ChangeContext;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::registry::{CommandEntry, KeyPlan};
@@ -52,7 +54,7 @@ pub fn run_locked(
     locked: &mut Locked<'_>,
 ) -> Option<Box<KeyWait>> {
     let began = record::begin(w);
-    let (mark, logged_before) = (w.reply.mark(), w.command.written_to);
+    let mark = w.reply.mark();
     let mut ended = CommandEnd {
         entry,
         args,
@@ -67,16 +69,20 @@ pub fn run_locked(
         deny(w, denial, began, &ended);
         return None;
     }
-    w.collect_changed_keys();
-    if entry.is(Flags::WRITE)
-        && let (KeyPlan::One(_), &[HashedKey { hash, .. }]) = (entry.keys, caller.known)
-    {
+    let is_write = entry.is(Flags::WRITE);
+    if is_write && let (KeyPlan::One(_), &[HashedKey { hash, .. }]) = (entry.keys, caller.known) {
         let shard = w.engine.keyspace.shard_of(hash.slot);
         if locked.shard(shard).dbs[caller.db as usize].has_expired_in_bucket(hash, w.now_ms) {
             expire_in_bucket(w, caller.db, hash, locked);
         }
     }
-    let on_expired = expired_key_policy(w, entry.is(Flags::WRITE));
+    let kind = if is_write {
+        ChangeKind::Write
+    } else {
+        ChangeKind::Read
+    };
+    let change = Change::begin(w, kind);
+    let on_expired = expired_key_policy(w, is_write);
     let mut data = Data::new(locked, caller.db, w.now_ms, &mut w.command.effects, &mut w.rng);
     data.access = w.settings.access;
     data.access.no_touch = caller.no_touch;
@@ -91,23 +97,13 @@ pub fn run_locked(
         in_script: w.meter.in_script,
         memory: Default::default(),
     };
-    if entry.is(Flags::WRITE) {
-        crash::begin_change();
-    }
     let result = handler(&mut ctx, args);
     drop(ctx.memory);
     let wait = match result {
         Ok(Outcome::Done) => None,
         unusual => block_or_fail(w, unusual, mark, &mut ended),
     };
-    if !w.command.effects.is_clean() {
-        crash::point(PanicPhase::Changed);
-        w.command.has_written |= entry.is(Flags::WRITE);
-        propagate(w, caller.db, args, entry.is(Flags::WRITE));
-    }
-    if w.command.written_to != logged_before {
-        locked.note_logged(w.command.written_to);
-    }
+    change.commit_command(w, locked, caller.db, args);
     match entry.keys {
         // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
         // reply until every write logged so far is durable.
@@ -116,10 +112,6 @@ pub fn run_locked(
             w.record_read_dependency(locked.logged_to())
         }
     }
-    if entry.is(Flags::WRITE) && w.command.transaction.is_none() {
-        crash::end_change();
-    }
-    report_changes(w, locked);
     if w.command.issuer.tracker.is_some() && entry.is(Flags::READONLY) {
         track_read(w, entry, &args.frame(), locked);
     }
@@ -169,7 +161,7 @@ fn block_or_fail(
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send pending invalidations first, and only then track the keys that this command read. Otherwise an older change
     // would invalidate the up-to-date value that the client has just read.
-    notify_listeners(w, locked, w.command.issuer.client_id);
+    report_changes_now(w, locked);
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments, because the client has already been given an error reply. Track the keys that were
     // found, as Redis does.
@@ -192,10 +184,10 @@ pub fn track_keys<'k>(w: &Worker, keys: impl Iterator<Item = &'k [u8]>) {
     }
 }
 
-/// Writes the command's changes to the replication log. The shards are still locked, so the log order matches the order
-/// of changes to each key.
+/// Writes the removals and then `command` to the replication log. The shards are still locked, so the log order matches
+/// the order of changes to each key.
 #[inline(always)]
-fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
+fn propagate(w: &mut Worker, command: Option<(u32, Args<'_>)>, is_write: bool) {
     if w.source != Source::Clients {
         w.counters.dirty += std::mem::take(&mut w.command.effects.dirty);
         w.command.effects.removals.clear();
@@ -207,7 +199,10 @@ fn propagate(w: &mut Worker, db: u32, args: Args<'_>, is_write: bool) {
     }
     let dirty = std::mem::take(&mut w.command.effects.dirty);
     w.counters.dirty += dirty;
-    if dirty > 0 && w.command.propagation.is_enabled() {
+    if let Some((db, args)) = command
+        && dirty > 0
+        && w.command.propagation.is_enabled()
+    {
         log_command(w, db, args, is_write);
     }
 }
@@ -251,7 +246,7 @@ pub fn log_call(w: &mut Worker, db: u32, args: Args<'_>) {
 }
 
 /// Appends delete commands to the replication log for expired fields, and for expired or evicted keys.
-pub fn log_removals(w: &mut Worker) {
+fn log_removals(w: &mut Worker) {
     w.counters.expired_fields += std::mem::take(&mut w.command.effects.expired_fields);
     for i in 0..w.command.effects.field_removals.len() {
         let removal = &w.command.effects.field_removals[i];
@@ -278,18 +273,22 @@ pub fn log_removals(w: &mut Worker) {
 
 /// Deletes keys on behalf of a server command and propagates a single DEL. Their shards must be locked.
 pub fn delete_keys(w: &mut Worker, db: u32, keys: &[&[u8]], locked: &mut Locked<'_>) {
-    let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+    let change = Change::begin(w, ChangeKind::Write);
+    let mut data = w.data(locked, db);
     let gone = keys.iter().copied().filter(|key| data.delete(key));
-    let words: Vec<&[u8]> = [&b"DEL"[..]].into_iter().chain(gone).collect();
-    let frame = OwnedFrame::from_args(words.iter().copied());
-    if let Some(frame) = frame.frame()
-        && !w.command.effects.is_clean()
-    {
-        w.command.propagation.clear();
-        propagate(w, db, Args::new(&frame), words.len() > 1);
-        locked.note_logged(w.engine.log.last_change_offset());
-    }
-    report_changes(w, locked);
+    let command = OwnedFrame::from_args([&b"DEL"[..]].into_iter().chain(gone).collect::<Vec<_>>());
+    let frame = command.frame().expect("the command has a name");
+    w.command.propagation.clear();
+    change.commit_command(w, locked, db, Args::new(&frame));
+}
+
+/// Returns the data of a database for a server command that only reads it. Expired keys are treated as in any other
+/// read. The caller must be inside a [`Change`].
+pub fn data_to_read<'a, 'k>(w: &'a mut Worker, locked: &'a mut Locked<'k>, db: u32) -> Data<'a, 'k> {
+    let on_expired = expired_key_policy(w, false);
+    let mut data = w.data(locked, db);
+    data.on_expired = on_expired;
+    data
 }
 
 /// Appends the `count` commands in `log_buf` to the replication log, for database `db`.
@@ -337,30 +336,28 @@ fn append_messages(w: &mut Worker, commands: &[u8]) {
     w.logged |= owner.is_some_and(|owner| owner.append_message(commands).is_some());
 }
 
-/// Writes a finished transaction to the log as one MULTI block. `locked` holds its shards.
-pub fn end_transaction(w: &mut Worker, locked: &mut Locked<'_>) {
-    let Some(mut transaction) = w
-        .command
-        .transaction
-        .take()
-        .filter(|transaction| !transaction.is_void)
-    else {
-        return report_changes(w, locked);
+/// Logs and reports the writes that the running transaction has made so far. Its later writes form a new block in the
+/// log. The caller must be inside a [`Change`] that covers the transaction's shards.
+pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
+    log_transaction(w);
+    w.command.transaction = Some(Transaction::default());
+    report_changes_now(w, locked);
+}
+
+/// Ends the running transaction, if any, and writes it to the log as one MULTI block.
+fn log_transaction(w: &mut Worker) {
+    let transaction = w.command.transaction.take();
+    let Some(mut transaction) = transaction.filter(|transaction| !transaction.is_void) else {
+        return;
     };
-    let logged_before = w.command.written_to;
     let cluster_messages = std::mem::take(&mut transaction.cluster_messages);
     let messages = append_transaction(w, transaction);
     for message in cluster_messages {
         publish_to_cluster(w, message);
     }
-    if w.command.written_to != logged_before {
-        locked.note_logged(w.command.written_to);
-    }
     if !messages.is_empty() {
         append_messages(w, &messages);
     }
-    crash::end_change();
-    report_changes(w, locked);
 }
 
 /// Appends a transaction's writes to the log. Returns its encoded Pub/Sub messages, which are not logged yet.
@@ -413,16 +410,17 @@ pub fn react(w: &mut Worker) {
 /// Handles a command's effects like [`react`], but does not serve blocked clients. The caller may therefore hold shard
 /// locks.
 #[inline(always)]
-pub fn after_unlock(w: &mut Worker) {
+pub(crate) fn after_unlock(w: &mut Worker) {
     crash::point(PanicPhase::Unlocked);
     if w.logged && !w.in_batch() {
         w.notify_log();
     }
     w.counters.hits += std::mem::take(&mut w.command.effects.hits);
     w.counters.misses += std::mem::take(&mut w.command.effects.misses);
+    let effects = &w.command.effects;
     debug_assert!(
-        w.command.effects.touched.is_empty() && w.command.effects.database_changes.is_empty(),
-        "changes are reported before unlocking"
+        effects.is_clean() && effects.touched.is_empty() && effects.database_changes.is_empty(),
+        "data was changed outside a `Change`"
     );
     if !w.command.effects.events.is_empty() || !w.command.effects.garbage.is_empty() {
         publish_and_free(w);
@@ -503,17 +501,10 @@ pub fn expire_chunk(w: &mut Worker, db: u32, shard: u16, chunk: usize) -> ChunkS
     let removes = !due.is_empty();
     if removes {
         let began = engine.observe.begin_event(&engine.config);
-        w.collect_changed_keys();
-        let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+        let change = Change::begin(w, ChangeKind::Cleanup);
+        let mut data = w.data(&mut locked, db);
         due.iter().for_each(|key| data.expire_if_due(key));
-        log_removals(w);
-        report_changes(w, &locked);
-        drop(locked);
-        after_unlock(w);
-        // If a stream was removed, wake the clients blocked on it in XREADGROUP.
-        if !w.command.effects.ready.is_empty() {
-            blocking::serve_ready(w);
-        }
+        change.finish(w, locked);
         engine.observe.end_event(LatencyEvent::ExpireDel, began, w.now_ms);
     }
     if complete || !removes {
@@ -550,11 +541,9 @@ fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<
     {
         return;
     }
-    Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng).expire_in_bucket(hash);
-    log_removals(w);
-    // Pass client id 0, which stands for the server. With the writer's id, a writer that uses NOLOOP would get no
-    // invalidations for the expired keys.
-    notify_listeners(w, locked, 0);
+    let change = Change::begin(w, ChangeKind::Cleanup);
+    w.data(locked, db).expire_in_bucket(hash);
+    change.commit(w, locked);
 }
 
 /// Removes some expired fields of a hash, unless clients are paused. Returns `true` if more remain. The caller must
@@ -575,71 +564,15 @@ fn remove_one(
     let engine = w.engine_handle();
     let shard = engine.keyspace.shard_of(engine.keyspace.hash(key).slot);
     let mut locked = engine.keyspace.lock_one(shard);
-    w.collect_changed_keys();
-    let mut data = Data::new(&mut locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
-    crash::begin_change();
-    let done = how(&mut data, key);
-    let logged_before = w.command.written_to;
-    log_removals(w);
-    if w.command.written_to != logged_before {
-        locked.note_logged(w.command.written_to);
-    }
-    crash::end_change();
-    // Pass client id 0, because the server made this change. NOLOOP only hides a client's own changes, so it does not
-    // suppress this invalidation.
-    notify_listeners(w, &locked, 0);
+    let change = Change::begin(w, ChangeKind::Cleanup);
+    let done = how(&mut w.data(&mut locked, db), key);
+    change.commit(w, &mut locked);
     drop(locked);
     if free_now {
         w.command.effects.garbage.clear();
     }
-    after_unlock(w);
-    // If a stream was removed, wake the clients blocked on it in XREADGROUP.
-    if !w.command.effects.ready.is_empty() {
-        blocking::serve_ready(w);
-    }
+    react(w);
     done
-}
-
-/// Reports the changes of the running command to the listeners. Must be called before the shards are unlocked.
-/// Does nothing inside a transaction, because [`end_transaction`] reports them.
-#[inline]
-pub fn report_changes(w: &mut Worker, locked: &Locked<'_>) {
-    let has_changes = !w.command.effects.touched.is_empty() || !w.command.effects.database_changes.is_empty();
-    if has_changes && w.command.transaction.is_none() && !w.command.defers_changes {
-        notify_listeners(w, locked, w.command.issuer.client_id);
-    }
-}
-
-/// Reports the changes so far to the listeners, even inside a transaction. A command that reads a listener's state
-/// calls this first, so that it sees the transaction's earlier writes.
-pub fn report_changes_now(w: &mut Worker, locked: &Locked<'_>) {
-    notify_listeners(w, locked, w.command.issuer.client_id);
-}
-
-/// Clears the flag `Worker::defers_changes`, and reports the changes that were deferred.
-pub(crate) fn report_deferred_changes(w: &mut Worker, locked: &Locked<'_>) {
-    w.command.defers_changes = false;
-    report_changes(w, locked);
-}
-
-#[cold]
-fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
-    let context = ChangeContext {
-        locked,
-        clients: &w.engine.clients,
-        client_id,
-        row: w.id,
-        memory_limit_bytes: w.engine.command_memory_limit(),
-    };
-    let (listeners, effects) = (&w.engine.listeners, &mut w.command.effects);
-    if !effects.touched.is_empty() {
-        listeners.report_keys(&context, &effects.touched);
-        effects.touched.clear();
-    }
-    if !effects.database_changes.is_empty() {
-        listeners.report_databases(&context, &effects.database_changes);
-        effects.database_changes.clear();
-    }
 }
 
 /// Decides how the running command treats a key that has expired.

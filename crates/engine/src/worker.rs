@@ -13,8 +13,10 @@ use holdfast_commands::ctx::Propagation;
 use holdfast_commands::limits::Limits;
 use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
+use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
 use holdfast_storage::evict::{EvictionPolicy, Pool};
+use holdfast_storage::keyspace::Locked;
 use rand::rngs::SmallRng;
 
 use crate::client::Client;
@@ -132,9 +134,8 @@ pub struct RunningCommand {
     pub(crate) unlogged: bool,
     /// True if the command comes from a slot migration. The source node then decides when keys expire.
     pub(crate) imports_slots: bool,
-    /// True if change notifications are postponed. The code that sets this flag must later notify the listeners with
-    /// `execute::report_deferred_changes`.
-    pub(crate) defers_changes: bool,
+    /// True inside a group of changes. See [`crate::execute::ChangeKind::Group`].
+    pub(crate) in_group: bool,
 }
 
 impl RunningCommand {
@@ -333,9 +334,15 @@ impl Worker {
     /// Enables the recording of changed keys for the next command, if a listener needs them. The command's shards must
     /// already be locked.
     #[inline]
-    pub fn collect_changed_keys(&mut self) {
+    pub(crate) fn collect_changed_keys(&mut self) {
         self.command.effects.want_touched =
             self.source != Source::Replay && self.engine.listeners.want_keys();
+    }
+
+    /// Returns the data of database `db`. The caller must be inside a [`Change`](crate::execute::Change), because even a
+    /// lookup removes an expired key.
+    pub fn data<'a, 'k>(&'a mut self, locked: &'a mut Locked<'k>, db: u32) -> Data<'a, 'k> {
+        Data::new(locked, db, self.now_ms, &mut self.command.effects, &mut self.rng)
     }
 
     /// Returns `true` while a batch is running.
@@ -352,6 +359,14 @@ impl Worker {
 
     /// Publishes the counters and frees oversized buffers.
     pub fn end_batch(&mut self) {
+        let effects = &self.command.effects;
+        debug_assert!(
+            // A replay may leave the blocked clients to its caller. See `Applier::take_ready`.
+            effects.events.is_empty() && (effects.ready.is_empty() || self.source == Source::Replay),
+            "a change was not followed by `execute::react`"
+        );
+        // Do not attribute the changes of this thread's background tasks to the last client.
+        self.command.issuer.client_id = 0;
         if std::mem::replace(&mut self.in_batch, false)
             && let Some(nanos) = self.meter.end_batch()
         {

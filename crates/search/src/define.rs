@@ -97,7 +97,7 @@ fn commit(
 ) -> Result<bool, ServerError> {
     let (command, mut shards) = (request.entry, ShardSet::none());
     shards.add(CATALOG_SHARD);
-    request.with_shards(&shards, |locked, w| {
+    request.with_shards(&shards, |_, w| {
         admit(Moment::Run, Requester::Any, w, command, &args.frame())
             .map_err(|denial| ServerError(denial.into_text()))?;
         let update = service.keeper.lock();
@@ -111,7 +111,6 @@ fn commit(
                 Some(index) => log_drop(w, index),
                 None => execute::log_call(w, INDEXED_DB, args),
             }
-            locked.note_logged(w.engine.log.last_change_offset());
             update.install(entries, BuildReason::Created);
         }
         Ok(true)

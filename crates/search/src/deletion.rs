@@ -102,7 +102,6 @@ impl KeyDeletion {
         };
         let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).filter(is_covered).collect();
         if !keys.is_empty() {
-            w.collect_changed_keys();
             execute::delete_keys(w, INDEXED_DB, &keys, locked);
         }
     }

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
+use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::memory::MemoryPool;
 use holdfast_engine::registry::ServiceCommand;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
-use holdfast_engine::{Engine, acl, execute};
+use holdfast_engine::{Engine, acl};
 use holdfast_resp::OwnedFrame;
 use holdfast_search_query::schema::IndexDefinition;
 
@@ -168,7 +169,7 @@ impl SearchService {
 
     /// Drops a TEMPORARY index and deletes its keys, unless writes are not possible now.
     fn drop_expired(&self, w: &mut Worker, index: &Arc<LiveIndex>) {
-        let Some(_catalog_shard) = self.engine.keyspace.try_lock_one(CATALOG_SHARD) else {
+        let Some(mut catalog_shard) = self.engine.keyspace.try_lock_one(CATALOG_SHARD) else {
             return;
         };
         let (update, name) = (self.keeper.lock(), index.definition.name.as_bytes());
@@ -178,7 +179,9 @@ impl SearchService {
         let outcome = CatalogChange::parse("ft.dropindex", &[name])
             .and_then(|drop| drop.apply(update.current.entries()));
         let Ok(outcome) = outcome else { return };
+        let change = Change::begin(w, ChangeKind::Write);
         log_drop(w, index);
+        change.commit(w, &mut catalog_shard);
         update.install(outcome.entries, BuildReason::Created);
         w.notify_log();
         tracing::info!("Temporary search index {} has expired", index.definition.name);

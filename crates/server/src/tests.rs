@@ -3,6 +3,7 @@
 mod acl;
 mod aof;
 mod apply;
+mod changes;
 mod clients;
 mod clocks;
 mod cluster;

@@ -79,6 +79,25 @@ fn panic_with_unlogged_change_stops_the_server() -> Result<()> {
 }
 
 #[test]
+fn panic_with_unlogged_deletion_by_a_server_command_stops_the_server() -> Result<()> {
+    let server = Server::start(Role::Subject, &Options::new())?;
+    let mut client = connect(&server)?;
+    for command in [
+        "FT.CREATE index SCHEMA field TAG",
+        "HSET key field value",
+        "DEBUG PANIC CHANGED",
+        "MULTI",
+        "FT.DROPINDEX index DD",
+    ] {
+        client.command(command)?;
+    }
+    ensure!(client.command("EXEC").is_err(), "it was answered");
+    is_reported(&server, "The server")?;
+    server.wait_for_end()?;
+    Ok(())
+}
+
+#[test]
 fn a_save_that_panics_has_failed() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new())?;
     let mut client = connect(&server)?;

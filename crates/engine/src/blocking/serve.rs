@@ -29,7 +29,7 @@ use holdfast_storage::value::Kind;
 use super::{Key, WaitState, Waiter, awaited_kind};
 use crate::admission::{self, Moment, Requester, admit};
 use crate::client::flag;
-use crate::execute::{self, Caller, record};
+use crate::execute::{self, Caller, Change, ChangeKind, record};
 use crate::registry::Run;
 use crate::worker::{Issuer, Worker};
 
@@ -70,7 +70,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
         let mut locked = engine.keyspace.lock(&waiter.shards);
         // Report changed keys only after the blocked client has been answered. The client must receive its reply before
         // any tracking invalidation that its own command causes.
-        w.command.defers_changes = true;
+        let change = Change::begin(w, ChangeKind::Group);
         match serve(w, key, &waiter, &mut locked) {
             ServeOutcome::Over => {
                 let behind = WaitTicket {
@@ -81,7 +81,7 @@ pub(super) fn serve_key(w: &mut Worker, key: &Key, ready: &mut VecDeque<Key>) ->
             }
             ServeOutcome::StillBlocked(ms) => retry_ms = retry_ms.into_iter().chain(ms).min(),
         }
-        execute::report_deferred_changes(w, &locked);
+        change.commit(w, &mut locked);
         drop(locked);
         ready.extend(w.command.effects.ready.drain(..));
     }

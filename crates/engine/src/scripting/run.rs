@@ -33,11 +33,11 @@ use super::busy::ScriptKind;
 use super::host::{LoadingHost, ScriptEffects, ScriptHost, ScriptRules, UndeclaredKeys};
 use super::libraries::{Function, Library};
 use super::local::Local;
+use crate::Engine;
 use crate::admission::slots;
 use crate::admission::{Denial, Moment, Requester, ScriptState, admit};
+use crate::execute::{Change, ChangeKind};
 use crate::session::{Flow, ServerError, ServerRequest, ServerResult};
-use crate::worker::Transaction;
-use crate::{Engine, execute};
 
 /// A script or function to run.
 pub struct ScriptJob<'j> {
@@ -205,9 +205,9 @@ pub fn run(
             // Read the clocks again, because the wait for the locks may have been long. The time then stays frozen
             // until the script ends.
             call.w.read_clocks();
-            call.w.command.transaction = Some(Transaction::default());
+            let change = Change::begin(call.w, ChangeKind::Transaction);
             let (result, seen, wrote) = once(call, &mut locked, beyond);
-            execute::end_transaction(call.w, &mut locked);
+            change.commit(call.w, &mut locked);
             let has_keys = wrote || !keys.is_empty();
             let confirmed = match has_keys {
                 true => admit(

@@ -11,7 +11,7 @@ use holdfast_commands::error::CmdError;
 use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use crate::blocking::{self, Waiter};
-use crate::execute;
+use crate::execute::{Change, ChangeKind};
 use crate::registry::CommandEntry;
 use crate::session::{BlockedCommand, Flow, Replies, Session};
 use crate::wait::{Wait, WaitReason};
@@ -104,17 +104,17 @@ impl ServerRequest<'_, '_> {
         Ok(blocked)
     }
 
-    /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction.
+    /// Calls `f` with `shards` locked, or with the locks of the enclosing transaction. `f` runs inside a [`Change`].
     pub fn with_shards<R>(
         &mut self,
         shards: &ShardSet,
         f: impl FnOnce(&mut Locked<'_>, &mut Worker) -> R,
     ) -> R {
         let run = |locked: &mut Locked<'_>, w: &mut Worker| {
-            w.collect_changed_keys();
+            let change = Change::begin(w, ChangeKind::Read);
             w.record_read_dependency(locked.logged_to());
             let result = f(locked, w);
-            execute::report_changes(w, locked);
+            change.commit(w, locked);
             result
         };
         match &mut self.locked {

@@ -9,10 +9,9 @@ use holdfast_commands::cost::Cost;
 use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, KeySpec, Spec};
-use holdfast_engine::memory;
 use holdfast_engine::session::Flow;
+use holdfast_engine::{execute, memory};
 use holdfast_resp::Reply;
-use holdfast_storage::data::Data;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, help};
 use crate::commands::Action;
@@ -183,7 +182,7 @@ fn usage(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
     let key = args.get(2);
     let bytes = call.with_key(key, |locked, w| {
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+        let mut data = execute::data_to_read(w, locked, db);
         data.peek_entry(key)
             .map(|entry| entry.allocation_size() + entry.value().memory_usage(samples))
     });

@@ -24,12 +24,12 @@ use holdfast_commands::error::CmdError;
 use holdfast_commands::flags;
 use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Arg, BeginSearch, CommandGroup, Find, KeyGrammar, KeySpec, SecretArgs, Spec};
+use holdfast_engine::execute::{self, Change, ChangeKind};
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
-use holdfast_engine::{Engine, READONLY, execute};
+use holdfast_engine::{Engine, READONLY};
 use holdfast_rdb::{Dialect, RdbFormat, payload};
 use holdfast_resp::Reply;
-use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::{Keyspace, Locked, ShardSet};
 use rustls::ClientConfig;
 
@@ -293,8 +293,9 @@ fn pack(
     w: &mut Worker,
 ) -> Vec<DumpedKey> {
     let now_ms = w.now_ms;
-    let mut data = Data::new(locked, plan.from_db, now_ms, &mut w.command.effects, &mut w.rng);
-    data.access = w.settings.access;
+    let (change, access) = (Change::begin(w, ChangeKind::Read), w.settings.access);
+    let mut data = w.data(locked, plan.from_db);
+    data.access = access;
     let mut dumps = Vec::new();
     for key in keys {
         let value = data.get(key);
@@ -313,9 +314,7 @@ fn pack(
             format,
         });
     }
-    // Log the deletion of any expired keys that the lookups above removed.
-    execute::log_removals(w);
-    execute::report_changes(w, locked);
+    change.commit(w, locked);
     dumps
 }
 
@@ -404,7 +403,6 @@ impl BackgroundMigrate {
             .engine
             .keyspace
             .lock(&transfer.plan.shards(&server.engine.keyspace));
-        w.collect_changed_keys();
         let dumps = check_and_serialize(&transfer.plan, &mut locked, w)?;
         transfer.begin_transfer(dumps, &mut locked);
         drop(locked);
@@ -499,7 +497,6 @@ impl BackgroundMigrate {
         self.plan.permit(&server.engine)?;
         let (again, done): (Vec<usize>, Vec<usize>) = arrived.iter().partition(|&&i| changed[i]);
         let done: Vec<&[u8]> = done.iter().map(|&i| &*sent[i].key).collect();
-        w.collect_changed_keys();
         execute::delete_keys(w, db, &done, &mut locked);
         let again: Vec<Box<[u8]>> = again.iter().map(|&i| sent[i].key.clone()).collect();
         let dumps = pack(&self.plan, &again, &mut locked, w);

@@ -8,7 +8,6 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Deprecated, Spec};
 use holdfast_engine::client::{ClientClass, client_line};
 use holdfast_engine::execute;
-use holdfast_engine::worker::Transaction;
 use holdfast_replication::{ConfiguredRole, replica};
 
 use super::{Call, ServerCommand, ServerError, ServerResult};
@@ -132,7 +131,6 @@ fn refuse_during_failover(server: &Server) -> Result<(), ServerError> {
 /// writes belong to the old replication history.
 fn log_pending_writes(call: &mut Call<'_, '_>) {
     if call.w.command.transaction.is_some() {
-        call.with_all(|all, w| execute::end_transaction(w, all));
-        call.w.command.transaction = Some(Transaction::default());
+        call.with_all(|all, w| execute::split_transaction(w, all));
     }
 }

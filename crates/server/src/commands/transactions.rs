@@ -12,11 +12,10 @@ use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Flags, KeySpec, LogRole, Spec};
 use holdfast_engine::admission::{self, Moment, Requester, admit, slots};
 use holdfast_engine::client::flag;
-use holdfast_engine::execute::{self, Caller, record};
+use holdfast_engine::execute::{self, Caller, Change, ChangeKind, record};
 use holdfast_engine::locking;
 use holdfast_engine::registry::Run;
 use holdfast_engine::session::{Flow, Multi};
-use holdfast_engine::worker::Transaction;
 use holdfast_storage::keyspace::ShardSet;
 
 use super::{Call, ServerCommand, ServerError, ServerResult, cluster};
@@ -195,7 +194,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
         if call.session.watched_changed(&mut locked, call.w.now_ms) {
             call.w.reply.null_array();
         } else {
-            call.w.command.transaction = Some(Transaction::default());
+            let change = Change::begin(call.w, ChangeKind::Transaction);
             let mark = call.w.reply.mark();
             call.w.reply.array(multi.queue.len());
             for (entry, owned) in &multi.queue {
@@ -228,7 +227,7 @@ fn exec(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
                     Run::Container => call.w.reply.error("ERR a command without its subcommand"),
                 }
             }
-            execute::end_transaction(call.w, &mut locked);
+            change.commit(call.w, &mut locked);
             if call.w.router.is_some() && multi.queue.iter().any(|(entry, _)| !entry.spec.keys.is_empty()) {
                 // Treat every command without the READONLY flag as a write. This includes scripts, which may have
                 // modified data.

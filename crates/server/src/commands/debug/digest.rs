@@ -2,7 +2,7 @@
 //! to the algorithm in [`holdfast_storage::digest`].
 
 use holdfast_commands::args::Args;
-use holdfast_storage::data::Data;
+use holdfast_engine::execute;
 use holdfast_storage::digest::{DatasetDigest, Digest, DigestType, ValueDigest};
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::keyspace::{Locked, ShardSet};
@@ -23,7 +23,7 @@ pub(super) fn all(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 pub(super) fn values(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
     let digests: Vec<Digest> = call.with_all(|locked, w| {
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+        let mut data = execute::data_to_read(w, locked, db);
         args.from(2)
             .map(|key| {
                 data.peek_entry(key).map_or_else(Digest::default, |entry| {

@@ -2,9 +2,9 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
+use holdfast_engine::execute;
 use holdfast_rdb::{Dialect, RdbFormat};
 use holdfast_storage::access;
-use holdfast_storage::data::Data;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::encoding::listpack::Listpack;
 use holdfast_storage::types::list::{List, NodeRef};
@@ -23,7 +23,7 @@ fn with_entry<R>(
     let db = call.session.db;
     call.with_key(args.get(2), |locked, w| {
         let access_ms = w.settings.access.time_ms(w.now_ms);
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+        let mut data = execute::data_to_read(w, locked, db);
         match data.peek_entry(args.get(2)) {
             None => Err(CmdError::NoSuchKey.into()),
             Some(entry) => f(entry, access_ms),

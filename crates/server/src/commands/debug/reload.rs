@@ -12,7 +12,6 @@ use holdfast_engine::worker::Worker;
 use holdfast_persistence::loading::{self, Existing};
 use holdfast_persistence::saving;
 use holdfast_persistence::snapshots::Purpose;
-use holdfast_storage::data::Data;
 use holdfast_storage::keyspace::Locked;
 
 use crate::commands::{Call, ServerError, ServerResult};
@@ -103,7 +102,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
 
 /// Removes the keys, search indexes and function libraries before they are loaded again.
 fn remove_everything(locked: &mut Locked<'_>, w: &mut Worker) {
-    Data::new(locked, 0, w.now_ms, &mut w.command.effects, &mut w.rng).flush(None);
+    w.data(locked, 0).flush(None);
     let mut libraries = w.engine.scripts.libraries.change();
     libraries.set.clear();
     libraries.commit(&w.engine, || {});

@@ -2,7 +2,7 @@
 
 use holdfast_commands::args::Args;
 use holdfast_commands::error::CmdError;
-use holdfast_storage::data::Data;
+use holdfast_engine::execute;
 use holdfast_storage::encoding::entry::Entry;
 use holdfast_storage::value::ValueRef;
 
@@ -73,7 +73,7 @@ pub(super) fn database_stats(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerR
 pub(super) fn of_value(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
     let db = call.session.db;
     let len = call.with_key(args.get(2), |locked, w| {
-        let mut data = Data::new(locked, db, w.now_ms, &mut w.command.effects, &mut w.rng);
+        let mut data = execute::data_to_read(w, locked, db);
         let value = data.peek(args.get(2)).ok_or(CmdError::NoSuchKey)?;
         let len = match value {
             ValueRef::Set(set) if value.encoding() == "hashtable" => set.len(),
