@@ -22,12 +22,12 @@ use holdfast_cluster_state::state::{ClusterEntry, Former, View};
 use holdfast_cluster_state::{BusAddress, NodeId, Seeds};
 use holdfast_config::Config;
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::routing::plane::PlaneError;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
 
 use super::{claim, slots};
 use crate::Cluster;
+use crate::plane::PlaneError;
 use nodes_conf::{Named, NodesConf};
 
 /// Interval between the log messages that report missing nodes, in ms.

@@ -24,12 +24,12 @@ use holdfast_base_threads::control;
 use holdfast_cluster_state::NodeId;
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, View};
 use holdfast_engine::WritePause;
-use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_replication::primary::ReplicaStage;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 
 use super::{in_sync, react};
+use crate::plane::{Pending, PlaneError};
 use crate::{Cluster, spread};
 
 /// Interval between failover requests.

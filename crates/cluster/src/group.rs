@@ -21,13 +21,14 @@ use holdfast_cluster_state::state::{
 };
 use holdfast_cluster_state::{BusAddress, NEWEST_FEATURE_LEVEL, NodeGroupId, NodeId, Seeds};
 use holdfast_engine::Engine;
-use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
+use holdfast_engine::routing::ControlPlane;
 use holdfast_engine::routing::{endpoint, failover_time};
 use holdfast_engine::wait::WaitReason;
 use rand::RngExt;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::convert::Conversion;
+use crate::plane::{BusLink, ClusterControl, GroupStatus, PeerStatus, Pending, PlaneError};
 use crate::seeds::seeds;
 
 /// Number of Raft log entries between compactions.
@@ -208,6 +209,24 @@ impl ControlPlane for RaftControlPlane {
         self.handle.view()
     }
 
+    fn is_lease_valid(&self) -> bool {
+        self.handle.is_lease_valid()
+    }
+
+    fn silent_ms(&self) -> u64 {
+        self.handle.silent_ms()
+    }
+
+    fn is_behind(&self) -> bool {
+        self.handle.is_behind()
+    }
+
+    fn failover_ms(&self) -> u64 {
+        self.handle.status().failover_ms
+    }
+}
+
+impl ClusterControl for RaftControlPlane {
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         let handle = Arc::clone(&self.handle);
         Box::pin(async move { handle.propose(entry).await.map_err(plane_error) })
@@ -246,18 +265,6 @@ impl ControlPlane for RaftControlPlane {
             handle.reset(node, node_group).await;
             Ok(())
         })
-    }
-
-    fn is_lease_valid(&self) -> bool {
-        self.handle.is_lease_valid()
-    }
-
-    fn silent_ms(&self) -> u64 {
-        self.handle.silent_ms()
-    }
-
-    fn is_behind(&self) -> bool {
-        self.handle.is_behind()
     }
 
     fn peer(&self, node: NodeId) -> PeerStatus {
@@ -319,7 +326,6 @@ impl ControlPlane for RaftControlPlane {
             committed: status.commit_index,
             last: (status.last_term, status.last_index),
             is_log_failing: self.handle.is_log_failing(),
-            failover_ms: status.failover_ms,
             feature_level: self.feature_level,
             is_confirmed: status.is_confirmed,
             fault: match status.halted {

@@ -11,9 +11,10 @@
 //! search        queries and search definitions                migration     moves slots with their keys
 //! stray_keys    removes keys of lost slots                    down_reason   why this node is not serving
 //! bus_access    which peers may use the bus                   view_owner    the thread that applies views
+//! plane         the interface to the control plane
 //! ```
 //!
-//! Command routing and the control plane interface are in [`holdfast_engine::routing`].
+//! Command routing is in [`holdfast_engine::routing`].
 //!
 //! Must not know: how nodes agree.
 
@@ -27,6 +28,7 @@ mod group;
 mod history;
 pub mod in_sync;
 pub mod migration;
+pub mod plane;
 pub mod react;
 mod search;
 pub mod slots;
@@ -53,7 +55,6 @@ use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_config::Config;
 use holdfast_engine::Engine;
 use holdfast_engine::routing::SlotRouting;
-use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_engine::wait::WaitReason;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
@@ -61,6 +62,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use failover::ManualFailover;
+use plane::ClusterControl;
 
 pub use search::{KeyMove, KeyMoves};
 pub use start::{attach, start};
@@ -76,6 +78,7 @@ pub struct Cluster {
     pub replication: Arc<Replication>,
     /// The state used to route commands by slot.
     pub routing: Arc<SlotRouting>,
+    plane: Arc<dyn ClusterControl>,
     /// For each failed primary that owns slots, the time when it was first considered dead, in monotonic ms.
     dead_owners: Mutex<BTreeMap<NodeId, i64>>,
     /// The last logged `cluster_state`: `Some(None)` for `ok`, and `Some(Some(reason))` for `fail`.
@@ -131,8 +134,8 @@ impl std::fmt::Debug for Cluster {
 
 impl Cluster {
     /// Returns the control plane.
-    pub fn plane(&self) -> &dyn ControlPlane {
-        self.routing.plane()
+    pub fn plane(&self) -> &dyn ClusterControl {
+        &*self.plane
     }
 
     /// Returns the newest committed state that this node knows.
@@ -144,19 +147,21 @@ impl Cluster {
     fn new(
         this: &Weak<Self>,
         replication: &Arc<Replication>,
-        plane: Box<dyn ControlPlane>,
+        plane: Box<dyn ClusterControl>,
         manual_failover: Arc<ManualFailover>,
         view_owner: ViewHandle,
     ) -> Self {
+        let plane: Arc<dyn ClusterControl> = plane.into();
         Self {
             engine: Arc::clone(&replication.engine),
             persistence: Arc::clone(&replication.persistence),
             replication: Arc::clone(replication),
             routing: Arc::new(SlotRouting::new(
-                plane,
+                plane.clone(),
                 this.clone(),
                 replication.engine.waits.notifier(WaitReason::Cluster),
             )),
+            plane,
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
             view_owner,

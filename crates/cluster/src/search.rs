@@ -38,6 +38,9 @@ use definitions::InstalledDefinitions;
 use messages::SlotCoverage;
 pub use moves::{KeyMove, KeyMoves};
 
+use crate::Cluster;
+use crate::plane::ClusterControl;
+
 /// Maximum number of concurrent queries that this node coordinates.
 const MAX_ASKING_QUERIES: usize = 1024;
 /// Number of query threads per worker thread. They run this node's part of each query. There are several per worker so
@@ -49,6 +52,7 @@ const QUERY_THREADS_PER_WORKER: usize = 4;
 pub(crate) struct SearchNode {
     engine: Arc<Engine>,
     routing: Arc<SlotRouting>,
+    plane: Arc<dyn ClusterControl>,
     search: Arc<SearchService>,
     calls: BusCalls,
     moves: Arc<KeyMoves>,
@@ -66,19 +70,15 @@ pub(crate) struct SearchNode {
 impl SearchNode {
     /// Creates the `SearchNode`, and registers it with the search service and the cluster bus. Those keep only weak
     /// references to it.
-    pub(crate) fn start(
-        search: &Arc<SearchService>,
-        routing: &Arc<SlotRouting>,
-        moves: &Arc<KeyMoves>,
-        calls: BusCalls,
-    ) -> Arc<Self> {
+    pub(crate) fn start(search: &Arc<SearchService>, cluster: &Cluster, calls: BusCalls) -> Arc<Self> {
         let threads = search.engine.rows.io_threads * QUERY_THREADS_PER_WORKER;
         let node = Arc::new(Self {
             engine: Arc::clone(&search.engine),
-            routing: Arc::clone(routing),
+            routing: Arc::clone(&cluster.routing),
+            plane: Arc::clone(&cluster.plane),
             search: Arc::clone(search),
             calls,
-            moves: Arc::clone(moves),
+            moves: Arc::clone(&cluster.key_moves),
             installed: InstalledDefinitions::default(),
             defining: tokio::sync::Mutex::default(),
             holders: ViewCache::new(),
@@ -91,7 +91,7 @@ impl SearchNode {
         node.calls.answer_with(Box::new(move |request, deadline| {
             Box::pin(answer::respond(weak.clone(), request, deadline))
         }));
-        node.install(&routing.view());
+        node.install(&cluster.view());
         node
     }
 
@@ -121,14 +121,13 @@ impl SearchCluster for SearchNode {
     }
 
     fn may_lack_definitions(&self) -> bool {
-        self.routing.plane().is_behind()
-            || self.installed.version() != self.routing.view().state.definitions_index
+        self.plane.is_behind() || self.installed.version() != self.routing.view().state.definitions_index
     }
 
     fn serves_all_keys(&self) -> bool {
         let view = self.routing.view();
         view.state.open_slots.is_empty()
             && (0..SLOTS).all(|slot| view.may_serve(slot))
-            && self.routing.plane().is_lease_valid()
+            && self.plane.is_lease_valid()
     }
 }

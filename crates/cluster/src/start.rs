@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
-use holdfast_engine::routing::plane::ControlPlane;
 use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
@@ -18,6 +17,7 @@ use super::bus_access::{BusRules, MemberKey};
 use super::failover::{self, FailoverRequest, ManualFailover};
 use super::search::SearchNode;
 use super::{Cluster, ViewOwner, convert, form, group, history, in_sync, react};
+use crate::plane::ClusterControl;
 
 /// Maximum time between two status reports from this node to the control plane.
 const MAX_REPORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -77,7 +77,7 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
     security.set_access(BusRules::new(&cluster));
     cluster
         .search
-        .get_or_init(|| SearchNode::start(search, &cluster.routing, &cluster.key_moves, calls));
+        .get_or_init(|| SearchNode::start(search, &cluster, calls));
     *cluster.conversion.lock() = conversion.map(Arc::new);
     react::set_limits(&cluster);
     form::warn(&cluster);
@@ -94,7 +94,7 @@ pub fn start(replication: &Arc<Replication>, search: &Arc<SearchService>) -> Res
 /// Panics if the server is already a cluster node.
 pub fn attach(
     replication: &Arc<Replication>,
-    plane: Box<dyn ControlPlane>,
+    plane: Box<dyn ClusterControl>,
     manual_failover: Arc<ManualFailover>,
     owner: &mut ViewOwner,
 ) -> Arc<Cluster> {

@@ -10,9 +10,11 @@ use holdfast_cluster_state::state::{
     Applied, ClusterEntry, ClusterState, Endpoint, FailoverProfile, Newcomer, View, ViewCell,
 };
 use holdfast_cluster_state::{ClusterId, NodeGroupId, NodeId, Seeds, SlotSet};
-use holdfast_engine::routing::plane::{BusLink, ControlPlane, GroupStatus, PeerStatus, Pending, PlaneError};
+use holdfast_engine::routing::ControlPlane;
 use parking_lot::Mutex;
 use rand::RngExt;
+
+use crate::plane::{BusLink, ClusterControl, GroupStatus, PeerStatus, Pending, PlaneError};
 
 /// A lease that never expires.
 pub const ENDLESS_LEASE: u64 = u64::MAX;
@@ -84,6 +86,31 @@ impl ControlPlane for InMemoryControlPlane {
         &self.view
     }
 
+    fn is_lease_valid(&self) -> bool {
+        let left = self.lease.load(Ordering::SeqCst);
+        if left != ENDLESS_LEASE {
+            self.lease.store(left.saturating_sub(1), Ordering::SeqCst);
+        }
+        left > 0
+    }
+
+    fn silent_ms(&self) -> u64 {
+        0
+    }
+
+    fn is_behind(&self) -> bool {
+        let less = |left: u64| left.checked_sub(1);
+        self.behind
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, less)
+            .is_ok()
+    }
+
+    fn failover_ms(&self) -> u64 {
+        0
+    }
+}
+
+impl ClusterControl for InMemoryControlPlane {
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied> {
         now(self.change(&entry))
     }
@@ -105,14 +132,6 @@ impl ControlPlane for InMemoryControlPlane {
         now(Ok(()))
     }
 
-    fn is_lease_valid(&self) -> bool {
-        let left = self.lease.load(Ordering::SeqCst);
-        if left != ENDLESS_LEASE {
-            self.lease.store(left.saturating_sub(1), Ordering::SeqCst);
-        }
-        left > 0
-    }
-
     fn peer(&self, _: NodeId) -> PeerStatus {
         PeerStatus::default()
     }
@@ -130,7 +149,6 @@ impl ControlPlane for InMemoryControlPlane {
             committed: view.state.index,
             last: (1, view.state.index),
             is_log_failing: false,
-            failover_ms: 0,
             feature_level: view.state.feature_level,
             is_confirmed: true,
             fault: None,
@@ -142,17 +160,6 @@ impl ControlPlane for InMemoryControlPlane {
     fn report(&self, _: DataPlaneReport, _: FailoverProfile) {}
 
     fn set_stalled(&self, _: bool) {}
-
-    fn silent_ms(&self) -> u64 {
-        0
-    }
-
-    fn is_behind(&self) -> bool {
-        let less = |left: u64| left.checked_sub(1);
-        self.behind
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, less)
-            .is_ok()
-    }
 
     fn manual_failover(&self, _: u64, _: u64, _: bool) {}
 

@@ -4,34 +4,52 @@
 
 pub mod endpoint;
 pub mod import;
-pub mod plane;
 pub mod route;
 pub mod router;
 pub mod slot_pause;
 pub mod waiters;
 
+use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use holdfast_base_notify::Notifier;
-use holdfast_cluster_state::state::View;
+use holdfast_cluster_state::state::{View, ViewCell};
 use holdfast_cluster_state::{MIN_FAILOVER_MS, SLOTS, SlotSet};
 use holdfast_config::Config;
 use holdfast_storage::keyspace::Hidden;
 use parking_lot::{Mutex, RwLock};
 
-use plane::ControlPlane;
 use route::RoutingRules;
 use slot_pause::SlotPause;
 
 /// Offset added to the client port to get the default bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 
+/// What routing reads from the cluster's control plane. The `cluster` crate implements this trait.
+pub trait ControlPlane: Send + Sync + Debug {
+    /// Returns the cell that holds this node's copy of the cluster state.
+    fn view(&self) -> &Arc<ViewCell>;
+
+    /// Returns `true` if this primary has a valid lease, the time-limited right to serve its slots.
+    fn is_lease_valid(&self) -> bool;
+
+    /// Returns the time since the last contact with the Raft group, in ms.
+    fn silent_ms(&self) -> u64;
+
+    /// Returns `true` if there may be committed cluster changes that this node has not applied yet.
+    fn is_behind(&self) -> bool;
+
+    /// Returns the failover time in use, in ms. It is above `cluster-failover-time` while the network or the nodes are
+    /// slow.
+    fn failover_ms(&self) -> u64;
+}
+
 /// The cluster state that decides whether this node may run a command.
 #[derive(Debug)]
 pub struct SlotRouting {
-    plane: Box<dyn ControlPlane>,
+    plane: Arc<dyn ControlPlane>,
     /// True if every slot has an owner.
     covered: AtomicBool,
     /// True if a slot owner has been dead for `cluster-node-timeout` without being replaced.
@@ -57,7 +75,7 @@ pub struct SlotRouting {
 impl SlotRouting {
     /// Creates the state of a node that serves no slot yet. `waiting` is notified whenever the state changes.
     pub fn new(
-        plane: Box<dyn ControlPlane>,
+        plane: Arc<dyn ControlPlane>,
         outbox: Weak<dyn MessageOutbox>,
         waiting: &Arc<Notifier>,
     ) -> Self {
@@ -77,7 +95,7 @@ impl SlotRouting {
         }
     }
 
-    /// Returns the control plane, which commits cluster changes.
+    /// Returns the control plane.
     pub fn plane(&self) -> &dyn ControlPlane {
         &*self.plane
     }
@@ -159,7 +177,7 @@ impl SlotRouting {
     /// Returns the failover time in use. It is above the configured one while the network or the nodes are slow.
     #[cold]
     pub fn failover_time(&self, config: &Config) -> Duration {
-        failover_time(config).max(Duration::from_millis(self.plane.group().failover_ms))
+        failover_time(config).max(Duration::from_millis(self.plane.failover_ms()))
     }
 
     /// Updates the cached flag that says whether every slot has an owner in `view`.

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::state::{ClusterEntry, View};
-use holdfast_engine::routing::plane::PlaneError;
 
 use super::{functions, settings, users};
 use crate::Cluster;
+use crate::plane::PlaneError;
 
 /// Applies the cluster's users, functions, settings and search definitions to this node. The arguments `before` and
 /// `now` are the old view and the new view. The caller must hold no shard lock.

@@ -21,7 +21,6 @@ use holdfast_base_threads::control;
 use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::{crash, memory};
 use holdfast_persistence::snapshots::{self, Claim, Purpose, QueuePosition, SnapshotInProgress};
 use holdfast_replication::primary::cron;
@@ -33,6 +32,7 @@ use super::sender::{SendError, SlotSender};
 use super::table::MigrationStage;
 use super::{Migrations, is_outgoing};
 use crate::Cluster;
+use crate::plane::PlaneError;
 use of_slots::OfSlots;
 use pause::Pause;
 

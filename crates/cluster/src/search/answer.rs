@@ -130,7 +130,7 @@ impl SearchNode {
         if !first.is_primary() || self.engine.role.is_replica() {
             return Err(retry("is not a primary"));
         }
-        if !self.routing.plane().is_lease_valid() {
+        if !self.plane.is_lease_valid() {
             return Err(retry("has no lease"));
         }
         if !coverage::kept_its_keys(first, &self.routing.view()) {

@@ -245,10 +245,7 @@ impl SearchNode {
     }
 
     fn failed_node(&self, holders: &KeyHolders) -> Option<AttemptError> {
-        let node = holders
-            .nodes
-            .iter()
-            .find(|node| self.routing.plane().peer(**node).failed)?;
+        let node = holders.nodes.iter().find(|node| self.plane.peer(**node).failed)?;
         Some(AttemptError::Refused(*node, "is down".to_owned()))
     }
 }

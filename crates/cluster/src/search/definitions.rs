@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use holdfast_cluster_state::ClusterId;
 use holdfast_cluster_state::state::{ClusterEntry, ClusterState, Rejected, View};
-use holdfast_engine::routing::plane::PlaneError;
 use holdfast_engine::session::ServerError;
 use holdfast_engine::wait::WaitReason;
 use holdfast_search::{BuildReason, CatalogEdit, CatalogEntries, ChangeOutcome};
@@ -22,6 +21,7 @@ use tokio::sync::watch;
 
 use super::SearchNode;
 use super::messages::NodeRequest;
+use crate::plane::PlaneError;
 
 /// Maximum number of attempts to commit a change. An attempt fails if another node commits a change first.
 const MAX_CONFLICTS: usize = 1000;
@@ -126,7 +126,7 @@ impl SearchNode {
         based_on: &ClusterState,
         changes: DefinitionChanges,
     ) -> Result<bool, ServerError> {
-        let plane = self.routing.plane();
+        let plane = &self.plane;
         if changes.is_empty() {
             plane
                 .propose(ClusterEntry::Barrier)
@@ -150,7 +150,7 @@ impl SearchNode {
             .state
             .nodes
             .keys()
-            .filter(|node| !self.routing.plane().peer(**node).failed);
+            .filter(|node| !self.plane.peer(**node).failed);
         let request = NodeRequest::CatchUp { definitions };
         let calls: Vec<_> = nodes
             .map(|node| self.send(*node, request, &[], deadline))

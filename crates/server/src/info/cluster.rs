@@ -97,7 +97,12 @@ fn consensus(cluster: &Cluster, view: &View, out: &mut InfoLines) {
         text("cluster_raft_last_write_status", log_status).help("Result of the last Raft log write."),
         gauge("cluster_raft_era", Number, view.state.era)
             .help("Rises with each recovery from a lost majority."),
-        gauge("cluster_failover_time_ms", Milliseconds, raft.failover_ms).help("Failover time in use."),
+        gauge(
+            "cluster_failover_time_ms",
+            Milliseconds,
+            cluster.plane().failover_ms(),
+        )
+        .help("Failover time in use."),
         gauge("cluster_feature_level", Number, view.state.feature_level).help("Feature level in use."),
         gauge("cluster_my_feature_level", Number, raft.feature_level).help("Feature level of this node."),
         gauge("cluster_raft_voters", Number, voters.len()).help("Nodes that vote in the Raft group."),

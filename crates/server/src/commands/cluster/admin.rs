@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::plane::{Pending, PlaneError};
 use holdfast_cluster::{Cluster, failover};
 use holdfast_cluster_state::state::{ClusterEntry, FailoverKind, Fence, Node, Rejected, Route};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SLOTS, SlotSet};
-use holdfast_engine::routing::plane::{Pending, PlaneError};
 use holdfast_engine::wait::WaitReason;
 
 use super::super::{ServerError, wrong_subcommand};

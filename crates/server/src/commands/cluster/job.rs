@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use holdfast_cluster::Cluster;
+use holdfast_cluster::plane::Pending;
 use holdfast_cluster_state::state::View;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::CommandGroup;
 use holdfast_engine::registry::{Action, CommandEntry, ServiceCommand};
 use holdfast_engine::routing::endpoint::ClientNetwork;
-use holdfast_engine::routing::plane::Pending;
 use holdfast_engine::session::Flow;
 use holdfast_engine::worker::Worker;
 use holdfast_resp::{OwnedFrame, Proto, Reply};

@@ -12,12 +12,12 @@ pub(super) use sync::CLUSTER_SYNCSLOTS;
 use std::sync::Arc;
 
 use holdfast_cluster::migration::{CANCELLED_BY_OPERATOR, is_incoming, is_outgoing};
+use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, NodeGroup};
 use holdfast_cluster_state::{MigrationId, NodeId, SlotSet};
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
 use holdfast_commands::spec::{Arg, CommandGroup, Spec};
-use holdfast_engine::routing::plane::PlaneError;
 use holdfast_resp::parse_i64;
 use rand::RngExt;
 

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster::{react, slots};
 use holdfast_cluster_state::state::{ClusterEntry, Fence};
 use holdfast_cluster_state::{NodeId, SlotSet};
-use holdfast_engine::routing::plane::PlaneError;
 
 use super::super::ServerError;
 use super::admin::{Outcome, agree, error, propose, slot, text};

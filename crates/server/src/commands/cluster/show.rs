@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use holdfast_cluster::plane::PeerStatus;
 use holdfast_cluster_state::state::{Node, NodeGroup};
 use holdfast_cluster_state::{NodeGroupId, NodeId, SlotSet};
 use holdfast_config::EndpointType;
 use holdfast_engine::routing::endpoint;
-use holdfast_engine::routing::plane::PeerStatus;
 
 use super::super::ServerError;
 use super::job::{ClusterCall, ClusterReply};

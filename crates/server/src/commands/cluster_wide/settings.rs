@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use holdfast_cluster::plane::PlaneError;
 use holdfast_cluster_state::state::ClusterEntry;
 use holdfast_config::{Param, Scope, SetError};
-use holdfast_engine::routing::plane::PlaneError;
 
 use super::{Answer, Outcome, follow, later, users};
 use crate::commands::{Call, ServerError, ServerResult};

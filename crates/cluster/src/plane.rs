@@ -1,17 +1,16 @@
-//! The server's interface to the cluster control plane. It is used to read the current view, to propose changes and
-//! wait for their commit, and to check which peers are alive.
+//! The server's interface to the cluster control plane. It is used to propose changes and wait for their commit, and
+//! to check which peers are alive.
 //!
 //! Must not know: clients, commands, replies.
 
-use std::fmt::Debug;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use holdfast_cluster_state::election::DataPlaneReport;
-use holdfast_cluster_state::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected, ViewCell};
+use holdfast_cluster_state::state::{Applied, ClusterEntry, Endpoint, FailoverProfile, Rejected};
 use holdfast_cluster_state::{NodeId, Seeds};
+use holdfast_engine::routing::ControlPlane;
 
 /// The future result of a proposed change.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, PlaneError>> + Send>>;
@@ -80,8 +79,6 @@ pub struct GroupStatus {
     pub last: (u64, u64),
     /// True if this node cannot write its Raft log because the disk is full or faulty.
     pub is_log_failing: bool,
-    /// The failover time in use, in ms. It is above `cluster-failover-time` while the network or the nodes are slow.
-    pub failover_ms: u64,
     /// The highest feature level that this node understands.
     pub feature_level: u32,
     /// True if a leader has checked that this process is not a copy of a running node.
@@ -94,11 +91,8 @@ pub struct GroupStatus {
     pub received: u64,
 }
 
-/// The server's interface to the cluster control plane.
-pub trait ControlPlane: Send + Sync + Debug {
-    /// Returns the cell that holds this node's copy of the cluster state.
-    fn view(&self) -> &Arc<ViewCell>;
-
+/// The whole interface to the control plane. It is a trait because tests replace Raft with a copy in memory.
+pub trait ClusterControl: ControlPlane {
     /// Proposes a change. Completes when it has been committed and applied on this node.
     fn propose(&self, entry: ClusterEntry) -> Pending<Applied>;
 
@@ -116,15 +110,6 @@ pub trait ControlPlane: Send + Sync + Debug {
 
     /// Leaves the cluster and starts a new single-node cluster, with a new node id if `hard` is set.
     fn reset(&self, hard: bool) -> Pending<()>;
-
-    /// Returns `true` if this primary has a valid lease, the time-limited right to serve its slots.
-    fn is_lease_valid(&self) -> bool;
-
-    /// Returns the time since the last contact with the Raft group, in ms.
-    fn silent_ms(&self) -> u64;
-
-    /// Returns `true` if there may be committed cluster changes that this node has not applied yet.
-    fn is_behind(&self) -> bool;
 
     /// Returns the status of another node.
     fn peer(&self, node: NodeId) -> PeerStatus;
@@ -162,7 +147,7 @@ pub trait ControlPlane: Send + Sync + Debug {
     fn offer(&self, to: NodeId);
 
     /// Transfers Raft leadership before shutdown, if this node is the leader. Call this repeatedly until
-    /// [`ControlPlane::group`] shows that this node no longer leads.
+    /// [`Self::group`] shows that this node no longer leads.
     fn step_down(&self);
 
     /// Changes this node's address and announces it to all nodes.
