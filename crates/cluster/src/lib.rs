@@ -152,13 +152,18 @@ impl Cluster {
         view_owner: ViewHandle,
     ) -> Self {
         let plane: Arc<dyn ClusterControl> = plane.into();
+        let this = Weak::clone(this);
+        let is_bus_full = move || {
+            this.upgrade()
+                .is_some_and(|this| this.plane.is_congested() || this.in_sync.is_congested())
+        };
         Self {
             engine: Arc::clone(&replication.engine),
             persistence: Arc::clone(&replication.persistence),
             replication: Arc::clone(replication),
             routing: Arc::new(SlotRouting::new(
                 plane.clone(),
-                this.clone(),
+                is_bus_full,
                 replication.engine.waits.notifier(WaitReason::Cluster),
             )),
             plane,

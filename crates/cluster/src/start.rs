@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_cluster_consensus::engine::ConsensusEvent;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
-use holdfast_engine::routing::{MessageOutbox, OutgoingMessage, failover_time};
+use holdfast_engine::routing::failover_time;
 use holdfast_replication::primary::AttachedReplica;
 use holdfast_replication::{ClusterHooks, Replication};
 use holdfast_replication_log::ReplId;
@@ -111,16 +111,6 @@ pub fn attach(
 impl ChangeListener for Cluster {
     fn flushed(&self, _: &ChangeContext<'_, '_>, _: &[DatabaseChange]) {
         self.migrations.note_flush();
-    }
-}
-
-impl MessageOutbox for Cluster {
-    fn send(&self, message: OutgoingMessage) {
-        self.in_sync.send_message(self, message);
-    }
-
-    fn is_full(&self) -> bool {
-        self.plane().is_congested() || self.in_sync.is_congested()
     }
 }
 

@@ -27,7 +27,6 @@ use crate::blocking;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::registry::{CommandEntry, KeyPlan};
-use crate::routing::OutgoingMessage;
 use crate::worker::{Source, Transaction, Worker};
 
 /// The caller's context for a data command.
@@ -315,25 +314,13 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     }
 }
 
-/// Propagates a published message to subscribers on replicas. In a transaction, the message is logged after the
-/// transaction's changes.
-pub fn log_message(w: &mut Worker, args: Args<'_>) {
-    // There is no need to log the message if the server keeps no backlog for replicas.
-    if w.source != Source::Clients || !w.engine.role.has_backlog() {
-        return;
-    }
-    let argv: SmallVec<[&[u8]; 8]> = args.frame().iter().collect();
-    let mut command = Vec::new();
-    encode_command(&mut command, &argv);
+/// Calls `action` once the running command's writes are in the log: at once, or when its transaction ends. PUBLISH uses
+/// this, because a message may tell its subscribers about an earlier write.
+pub fn after_logging(w: &mut Worker, action: impl FnOnce(&mut Worker) + Send + 'static) {
     match &mut w.command.transaction {
-        Some(transaction) => transaction.messages.append(&mut command),
-        None => append_messages(w, &command),
+        Some(transaction) => transaction.after_logging.push(Box::new(action)),
+        None => action(w),
     }
-}
-
-fn append_messages(w: &mut Worker, commands: &[u8]) {
-    let owner = w.engine.role.owner();
-    w.logged |= owner.is_some_and(|owner| owner.append_message(commands).is_some());
 }
 
 /// Logs and reports the writes that the running transaction has made so far. Its later writes form a new block in the
@@ -347,41 +334,26 @@ pub fn split_transaction(w: &mut Worker, locked: &Locked<'_>) {
 /// Ends the running transaction, if any, and writes it to the log as one MULTI block.
 fn log_transaction(w: &mut Worker) {
     let transaction = w.command.transaction.take();
-    let Some(mut transaction) = transaction.filter(|transaction| !transaction.is_void) else {
-        return;
-    };
-    let cluster_messages = std::mem::take(&mut transaction.cluster_messages);
-    let messages = append_transaction(w, transaction);
-    for message in cluster_messages {
-        publish_to_cluster(w, message);
-    }
-    if !messages.is_empty() {
-        append_messages(w, &messages);
+    if let Some(transaction) = transaction.filter(|transaction| !transaction.is_void) {
+        append_transaction(w, &transaction.commands, transaction.count);
+        transaction.after_logging.into_iter().for_each(|action| action(w));
     }
 }
 
-/// Appends a transaction's writes to the log. Returns its encoded Pub/Sub messages, which are not logged yet.
-fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
-    let Transaction {
-        commands,
-        count,
-        messages,
-        cluster_messages: _,
-        is_void: _,
-        frozen_time: _,
-    } = transaction;
+/// Appends a transaction's writes to the log. `count` is the number of commands in them.
+fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize) {
     let Some((first_db, _)) = commands.first() else {
-        return messages;
+        return;
     };
     if w.engine.role.is_replica() {
-        return messages; // the server became a replica during this transaction
+        return; // the server became a replica during this transaction
     }
     let mut db = *first_db;
     w.log_buf.clear();
     if count > 1 {
         encode_command(&mut w.log_buf, &[b"MULTI"]);
     }
-    for (d, bytes) in &commands {
+    for (d, bytes) in commands {
         if *d != db {
             db = *d;
             encode_command(&mut w.log_buf, &[b"SELECT", d.to_string().as_bytes()]);
@@ -394,7 +366,6 @@ fn append_transaction(w: &mut Worker, transaction: Transaction) -> Vec<u8> {
     w.command.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
     w.record_read_dependency(w.command.written_to);
     w.logged = true;
-    messages
 }
 
 /// Finishes a command after its shards are unlocked: updates statistics, publishes events, frees removed values and
@@ -592,15 +563,5 @@ fn expired_key_policy(w: &Worker, writes: bool) -> OnExpired {
         OnExpired::Hide
     } else {
         OnExpired::Remove
-    }
-}
-
-/// Queues a published message for the other nodes. Inside a transaction, the message is not queued until the
-/// transaction has been logged.
-pub fn publish_to_cluster(w: &mut Worker, message: OutgoingMessage) {
-    if let Some(transaction) = &mut w.command.transaction {
-        transaction.cluster_messages.push(message);
-    } else if let Some(outbox) = w.engine.routing.get().and_then(|routing| routing.outbox()) {
-        outbox.send(message);
     }
 }

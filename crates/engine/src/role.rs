@@ -2,34 +2,26 @@
 //!
 //! Must not know: replicas, links, sockets.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_replication_log::ReplId;
 use rand::RngExt;
 
 /// Whether this server is a primary or a replica.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Role {
     is_replica: AtomicBool,
     has_backlog: AtomicBool,
     /// Number of times that a full sync has replaced the data.
     pub replacements: AtomicU32,
-    owner: OnceLock<Weak<dyn RoleOwner>>,
+    is_link_up: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
-/// Gives the engine access to the `replication` crate. These methods take locks, so they are not used on hot paths such
-/// as GET and SET on a primary.
-pub trait RoleOwner: Send + Sync {
-    /// Returns `true` if the link to the primary is up.
-    fn is_link_up(&self) -> bool;
-    /// Appends commands that change no data, such as PUBLISH, to the replication log. Returns the new end offset, or
-    /// `None` if appending is currently not allowed.
-    fn append_message(&self, commands: &[u8]) -> Option<u64>;
-    /// Returns the replication id to save in a data file that contains all writes up to the log offset `end`.
-    fn id_at(&self, end: u64) -> ReplId;
-    /// Called when the data has been loaded.
-    fn load_finished(&self);
+impl std::fmt::Debug for Role {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Role").finish_non_exhaustive()
+    }
 }
 
 impl Role {
@@ -54,20 +46,18 @@ impl Role {
         self.has_backlog.store(on, Ordering::Relaxed);
     }
 
-    /// Returns the replication layer, or `None` if the engine runs without one.
-    pub fn owner(&self) -> Option<Arc<dyn RoleOwner>> {
-        self.owner.get()?.upgrade()
+    /// Returns `true` if this replica's link to its primary is up. Takes a lock.
+    pub fn is_link_up(&self) -> bool {
+        self.is_link_up.get().is_some_and(|is_up| is_up())
     }
 
-    /// Registers the replication layer.
+    /// Sets the hook that answers [`Self::is_link_up`]. It must not own the engine.
     ///
     /// # Panics
     /// Panics on a second call.
-    pub fn set_owner(&self, owner: Weak<dyn RoleOwner>) {
-        assert!(
-            self.owner.set(owner).is_ok(),
-            "an engine has one replication layer"
-        );
+    pub fn set_link_hook(&self, is_up: impl Fn() -> bool + Send + Sync + 'static) {
+        let is_first = self.is_link_up.set(Box::new(is_up)).is_ok();
+        assert!(is_first, "an engine has one replication layer");
     }
 }
 

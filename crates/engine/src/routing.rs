@@ -47,7 +47,6 @@ pub trait ControlPlane: Send + Sync + Debug {
 }
 
 /// The cluster state that decides whether this node may run a command.
-#[derive(Debug)]
 pub struct SlotRouting {
     plane: Arc<dyn ControlPlane>,
     /// True if every slot has an owner.
@@ -67,20 +66,27 @@ pub struct SlotRouting {
     /// The view from which the hidden slots were last computed.
     hidden_as_of: Mutex<Weak<View>>,
     sealed: AtomicBool,
-    outbox: Weak<dyn MessageOutbox>,
+    is_bus_full: Box<dyn Fn() -> bool + Send + Sync>,
     /// The queue of [`crate::wait::WaitReason::Cluster`].
     waiting: Arc<Notifier>,
 }
 
+impl Debug for SlotRouting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SlotRouting").finish_non_exhaustive()
+    }
+}
+
 impl SlotRouting {
-    /// Creates the state of a node that serves no slot yet. `waiting` is notified whenever the state changes.
+    /// Creates the state of a node that serves no slot yet. The hook `is_bus_full` answers [`Self::is_bus_full`].
+    /// `waiting` is notified whenever the state changes.
     pub fn new(
         plane: Arc<dyn ControlPlane>,
-        outbox: Weak<dyn MessageOutbox>,
+        is_bus_full: impl Fn() -> bool + Send + Sync + 'static,
         waiting: &Arc<Notifier>,
     ) -> Self {
         Self {
-            outbox,
+            is_bus_full: Box::new(is_bus_full),
             plane,
             covered: AtomicBool::new(false),
             has_dead_owner: AtomicBool::new(false),
@@ -201,9 +207,9 @@ impl SlotRouting {
         self.sealed.load(Ordering::Acquire)
     }
 
-    /// Returns the queue of messages for other nodes, or `None` if the cluster layer has been dropped.
-    pub fn outbox(&self) -> Option<Arc<dyn MessageOutbox>> {
-        self.outbox.upgrade()
+    /// Returns `true` if publishers must wait, because too many messages for other nodes are queued.
+    pub fn is_bus_full(&self) -> bool {
+        (self.is_bus_full)()
     }
 
     /// Stops or resumes writes for the last step of a manual failover.
@@ -247,31 +253,4 @@ pub fn failover_time(config: &Config) -> Duration {
     wanted
         .min(config.cluster_node_timeout())
         .max(Duration::from_millis(MIN_FAILOVER_MS))
-}
-
-/// A message for the subscribers on other nodes.
-#[derive(Debug)]
-pub struct OutgoingMessage {
-    /// The name of the channel.
-    pub channel: Vec<u8>,
-    /// The body of the message.
-    pub payload: Vec<u8>,
-    /// True if the message was published with SPUBLISH.
-    pub is_sharded: bool,
-}
-
-impl OutgoingMessage {
-    /// Returns the memory that the message uses, in bytes.
-    pub fn bytes(&self) -> usize {
-        size_of::<Self>() + self.channel.len() + self.payload.len()
-    }
-}
-
-/// A queue of Pub/Sub messages for other nodes, implemented by the `cluster` crate. A message may tell subscribers
-/// about an earlier write. It therefore stays queued until all earlier writes have reached the in-sync replicas.
-pub trait MessageOutbox: Send + Sync {
-    /// Sends `message` to the other nodes once the in-sync replicas have reached the current end of the log.
-    fn send(&self, message: OutgoingMessage);
-    /// Returns `true` if publishers should be throttled.
-    fn is_full(&self) -> bool;
 }

@@ -22,7 +22,6 @@ use rand::rngs::SmallRng;
 use crate::client::Client;
 use crate::clock::SteadyClock;
 use crate::observe::Meter;
-use crate::routing::OutgoingMessage;
 use crate::routing::router::Router;
 use crate::stats::Counters;
 use crate::{Engine, crash, memory};
@@ -167,7 +166,7 @@ pub(crate) struct Issuer {
 }
 
 /// The log entries produced by the commands of an EXEC.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Transaction {
     /// The Unix time returned by the first TIME command in this transaction. Later TIME commands return the same value.
     pub frozen_time: Option<std::time::Duration>,
@@ -175,15 +174,21 @@ pub struct Transaction {
     pub commands: Vec<(u32, Vec<u8>)>,
     /// Total number of commands to log. One executed command may produce several.
     pub count: usize,
-    /// Commands such as PUBLISH, encoded for the log. They change no data and are logged after the transaction's
-    /// writes.
-    pub messages: Vec<u8>,
-    /// Messages for other nodes of the cluster. They are sent after the commands are logged.
-    pub cluster_messages: Vec<OutgoingMessage>,
+    /// See [`crate::execute::after_logging`].
+    pub after_logging: Vec<DeferredAction>,
     /// True if shutdown interrupted the transaction. None of its commands are logged, so that the server does not load
     /// a partial transaction after a restart.
     pub is_void: bool,
 }
+
+impl std::fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Transaction").finish_non_exhaustive()
+    }
+}
+
+/// Work that waits for the end of a transaction.
+pub type DeferredAction = Box<dyn FnOnce(&mut Worker) + Send>;
 
 /// Buffers larger than this (in bytes) are freed after a batch.
 const MAX_KEPT_BUFFER_BYTES: usize = 256 << 10;

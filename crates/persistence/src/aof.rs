@@ -39,7 +39,7 @@ use holdfast_replication_log::{LogPosition, LogReader};
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::{Condvar, Mutex};
 
-use crate::{HistoryKeeper, Persistence};
+use crate::Persistence;
 use writer::{Message, Writer, WriterExit};
 
 /// A log offset and the corresponding position in the incremental file.
@@ -631,8 +631,8 @@ pub enum OpenError {
 }
 
 /// Closes the file at shutdown, after writing and syncing all pending data. The last line records the position from
-/// which replicas can resume.
-pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
+/// which replicas can resume. `place` returns that position, and is called with all shards locked.
+pub fn end(persistence: &Persistence, place: impl FnOnce() -> Option<LogPosition>) {
     if persistence.aof.state() == AofState::Off {
         return;
     }
@@ -641,7 +641,7 @@ pub fn end(persistence: &Persistence, history: &dyn HistoryKeeper) {
     // Lock all shards, so that no replicated command is applied after the final offset has been read.
     let all = persistence.engine.keyspace.lock(&ShardSet::All);
     if persistence.aof.state() == AofState::On {
-        *persistence.aof.last_place.lock() = history.place(&all);
+        *persistence.aof.last_place.lock() = place();
     }
     let stopped = persistence.aof.stop(persistence);
     drop(all);

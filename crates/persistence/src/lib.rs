@@ -8,6 +8,7 @@
 pub mod aof;
 pub mod directory_lock;
 pub mod encryption;
+pub mod history;
 pub mod images;
 pub mod leftovers;
 pub mod loading;
@@ -26,12 +27,12 @@ use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
 use holdfast_engine::session::ServerCommands;
 use holdfast_persistence_files::fs::{Fs, RealFs};
-use holdfast_replication_log::LogPosition;
 use holdfast_storage::effects::DatabaseChange;
-use holdfast_storage::keyspace::Locked;
+use parking_lot::Mutex;
 
 use aof::Aof;
-use loading::{Loaded, Loading};
+use history::LogHistory;
+use loading::Loading;
 use saving::Saving;
 use snapshots::Snapshots;
 
@@ -51,6 +52,8 @@ pub struct Persistence {
     pub aof: Aof,
     /// The load that is in progress, if any.
     pub loading: Loading,
+    /// The replication history of the log. A thread that also needs the role of `Replication` locks that first.
+    pub history: Mutex<LogHistory>,
 }
 
 impl std::fmt::Debug for Persistence {
@@ -72,19 +75,6 @@ pub struct DiskOptions {
     /// Turning on the AOF starts a rewrite that creates the first base file. A shutdown waits at most this long for
     /// that rewrite.
     pub first_base_timeout: Duration,
-}
-
-/// Saves and restores the replication id and offset that are stored in the data files. The `replication` crate
-/// implements this trait. The parameter `all` is a lock on all shards.
-pub trait HistoryKeeper {
-    /// Called at startup before the snapshot file is loaded.
-    fn before_snapshot_load(&self);
-    /// Called at startup after the snapshot file is loaded. `loaded` is `None` if there is no file.
-    fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>);
-    /// Called at startup with the log position read from the last line of the append-only file.
-    fn restore_position(&self, all: &Locked<'_>, place: LogPosition);
-    /// Returns the log position to record at shutdown, or `None` if no other server shares this replication history.
-    fn place(&self, all: &Locked<'_>) -> Option<LogPosition>;
 }
 
 impl Default for DiskOptions {
@@ -109,6 +99,7 @@ impl Persistence {
             snapshots: Arc::default(),
             aof: Aof::default(),
             loading: Loading::default(),
+            history: Mutex::default(),
         });
         persistence.loading.set_key_delay(engine.config.key_load_delay());
         engine.listeners.add(&persistence);

@@ -373,10 +373,10 @@ pub fn begin_file(
     if let Some((offset, db)) = notes
         .place
         .filter(|(offset, _)| is_known || (is_in_cluster && *offset > 0))
-        && let Some(replication) = role.owner()
     {
+        let id = persistence.history.lock().id_at(offset);
         file.aux("repl-stream-db", db.to_string().as_bytes());
-        file.aux("repl-id", replication.id_at(offset).as_str().as_bytes());
+        file.aux("repl-id", id.as_str().as_bytes());
         file.aux("repl-offset", offset.to_string().as_bytes());
     }
     file.aux("aof-base", if notes.aof_base { b"1" } else { b"0" });

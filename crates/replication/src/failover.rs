@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_base_threads::control;
 use holdfast_engine::WritePause;
-use holdfast_engine::role::RoleOwner;
 use holdfast_storage::keyspace::ShardSet;
 use parking_lot::Mutex;
 

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod failover;
+pub mod files;
 pub mod primary;
 pub mod reconfigure;
 pub mod replica;
@@ -18,9 +19,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use holdfast_cluster_state::NodeId;
 use holdfast_config::ReplicationAcks;
 use holdfast_engine::Engine;
-use holdfast_engine::role::{RoleOwner, new_id};
+use holdfast_engine::role::new_id;
+use holdfast_persistence::Persistence;
 use holdfast_persistence::loading::Loaded;
-use holdfast_persistence::{HistoryKeeper, Persistence};
 use holdfast_replication_log::{
     FullSyncReason, History, LogPosition, LogReader, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId,
     ReplicationLog,
@@ -78,21 +79,9 @@ impl std::fmt::Debug for Replication {
 #[derive(Debug)]
 struct ReplicationState {
     role: ConfiguredRole,
-    history: History,
     /// True during shutdown. Commands such as PING are then no longer replicated, because the log must not grow past
     /// the offset saved in the final RDB or AOF.
     is_shutting_down: bool,
-    /// The replication id and offset loaded from the RDB or AOF. They allow a partial resync if the server becomes a
-    /// replica right after startup. They become invalid once the server logs a write or starts serving a replica.
-    restored_position: Option<LogPosition>,
-}
-
-impl ReplicationState {
-    /// Returns the replication id and offset that were loaded from the RDB or AOF. Returns `None` if the log has grown
-    /// since, because that position no longer describes the data.
-    fn loaded_position(&self, end: u64) -> Option<LogPosition> {
-        self.restored_position.filter(|place| place.offset == end)
-    }
 }
 
 /// Callbacks that replication uses to notify and query the cluster layer.
@@ -123,9 +112,7 @@ impl Replication {
             hooks: OnceLock::new(),
             state: Mutex::new(ReplicationState {
                 role: ConfiguredRole::Primary,
-                history: History::new(new_id()),
                 is_shutting_down: false,
-                restored_position: None,
             }),
             primary: Primary::default(),
             follower: replica::Follower::default(),
@@ -133,10 +120,9 @@ impl Replication {
             failover: Failover::default(),
             sentinel: SentinelWatch::default(),
         });
-        replication
-            .engine
-            .role
-            .set_owner(Arc::<Self>::downgrade(&replication));
+        let this = Arc::downgrade(&replication);
+        let is_link_up = move || this.upgrade().is_some_and(|this| this.follower.is_up());
+        replication.engine.role.set_link_hook(is_link_up);
         replication.primary.refresh_good(&replication);
         replication
     }
@@ -182,11 +168,12 @@ impl Replication {
     /// Records that this replica has failed to apply its primary's stream. See [`Divergence`].
     fn note_diverged(&self) {
         {
-            let mut state = self.state.lock();
+            let state = self.state.lock();
             if state.role == ConfiguredRole::Primary || self.divergence.is_set() {
                 return;
             }
-            state.history.replaced(new_id());
+            let mut history = self.persistence.history.lock();
+            history.ids.replaced(new_id());
             self.divergence.set();
             self.follower.set_whole(false);
         }
@@ -207,11 +194,11 @@ impl Replication {
     /// # Errors
     /// Returns the reason ([`FullSyncReason`]) that a full sync is needed instead.
     pub fn answer(&self, log: &Arc<ReplicationLog>, ask: PsyncRequest) -> Result<LogReader, FullSyncReason> {
-        let mut state = self.state.lock();
+        let mut history = self.persistence.history.lock();
         let extent = log.extent();
-        match state.history.answer(ask, extent.first, extent.end) {
+        match history.ids.answer(ask, extent.first, extent.end) {
             PsyncAnswer::Continue(offset) => {
-                state.restored_position = None; // the peer is sent our replication id
+                history.restored_position = None; // the peer is sent our replication id
                 log.reader(offset).ok_or(FullSyncReason::NotKept {
                     wanted: holdfast_replication_log::to_psync_offset(offset) as i64,
                 })
@@ -229,6 +216,22 @@ impl Replication {
         self.append_message(commands)
     }
 
+    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This also works during FAILOVER,
+    /// which then waits for the replica to receive these commands. It stops working once FAILOVER has frozen the log.
+    pub fn append_message(&self, commands: &[u8]) -> Option<u64> {
+        let state = self.state.lock();
+        let may_grow = state.role == ConfiguredRole::Primary
+            && !state.is_shutting_down
+            && !self.failover.is_log_frozen();
+        may_grow.then(|| self.engine.log.append_control(commands))
+    }
+
+    /// Ends the LOADING errors, and lets a replica connect to its primary.
+    pub fn finish_loading(&self) {
+        self.engine.set_loading(false);
+        self.follower.note_may_connect();
+    }
+
     /// Sets whether the server is shutting down. During shutdown, commands that change no data are not appended to the
     /// log. The log must not grow past the offset that is saved in the final data file.
     pub fn set_shutting_down(&self, on: bool) {
@@ -242,13 +245,13 @@ impl Replication {
 
     /// Returns the log's replication history.
     pub fn history(&self) -> History {
-        self.state.lock().history
+        self.persistence.history.lock().ids
     }
 
     /// Forgets the replication id and offset that were loaded from the files. Call this before sending the server's
     /// current replication id to a replica.
     pub fn mark_id_shared(&self) {
-        self.state.lock().restored_position = None;
+        self.persistence.history.lock().restored_position = None;
     }
 
     /// Makes this server a replica. `all` must hold every shard lock.
@@ -263,10 +266,11 @@ impl Replication {
         assert!(all.holds_all(), "a role change requires all shard locks");
         let known = {
             let mut state = self.state.lock();
+            let mut history = self.persistence.history.lock();
             state.role = ConfiguredRole::Replica { host, port, node };
             self.engine.role.set_replica(true);
-            let known = state.loaded_position(self.engine.log.end_offset());
-            state.restored_position = None;
+            let known = history.loaded_position(self.engine.log.end_offset());
+            history.restored_position = None;
             known
         };
         if let Some(place) = known {
@@ -294,10 +298,11 @@ impl Replication {
             if state.role == ConfiguredRole::Primary {
                 return false;
             }
+            let mut history = self.persistence.history.lock();
             // Restart the `repl-backlog-ttl` timer, so that the old primary's other replicas have time to connect.
             self.primary.record_no_replicas(self);
             let end = self.engine.log.force_select();
-            state.history.promoted(new_id(), end);
+            history.ids.promoted(new_id(), end);
             state.role = ConfiguredRole::Primary;
             self.engine.role.set_replica(false);
             // Disconnect the replicas before anything is appended to the log. Otherwise they would store the new
@@ -319,8 +324,8 @@ impl Replication {
     /// write can run during this call.
     pub fn full_sync_done(&self, id: ReplId, offset: u64) {
         {
-            let mut state = self.state.lock();
-            state.history.replaced(id);
+            let mut history = self.persistence.history.lock();
+            history.ids.replaced(id);
             self.engine.log.start_at(offset);
         }
         self.engine.role.replacements.fetch_add(1, Ordering::Relaxed);
@@ -332,11 +337,9 @@ impl Replication {
     /// Records a successful partial resync, adopting the primary's replication id if it has changed.
     pub fn partial_sync_done(&self, id: Option<ReplId>) {
         {
-            let mut state = self.state.lock();
+            let mut history = self.persistence.history.lock();
             match id {
-                Some(id) if id != state.history.id() => {
-                    state.history.renamed(id, self.engine.log.end_offset())
-                }
+                Some(id) if id != history.ids.id() => history.ids.renamed(id, self.engine.log.end_offset()),
                 Some(_) | None => return,
             }
         }
@@ -376,16 +379,16 @@ impl Replication {
     fn resume(&self, place: LogPosition) {
         let LogPosition { id, offset, db } = place;
         if self.engine.role.is_replica() {
-            self.state.lock().history = History::new(id);
+            self.persistence.history.lock().ids = History::new(id);
             self.select_in_stream(db);
             self.follower.has_synced.store(true, Ordering::Relaxed);
         } else {
             let second = Some(PreviousReplId { id, end: offset });
             let history = History::restored(new_id(), second);
             {
-                let mut state = self.state.lock();
-                state.history = history;
-                state.restored_position = Some(place);
+                let mut current = self.persistence.history.lock();
+                current.ids = history;
+                current.restored_position = Some(place);
             }
             if self.engine.log.end_offset() == offset {
                 // Remember the selected database, so that it is stored in any RDB or AOF written at this offset. A
@@ -409,9 +412,9 @@ impl Replication {
 
     /// Generates a new replication id (DEBUG CHANGE-REPL-ID). Replicas that have the old id then need a full sync.
     pub fn change_id(&self) {
-        let mut state = self.state.lock();
-        state.history.replaced(new_id());
-        state.restored_position = None;
+        let mut history = self.persistence.history.lock();
+        history.ids.replaced(new_id());
+        history.restored_position = None;
     }
 
     /// Disconnects all replicas, which then reconnect and request a new sync.
@@ -421,80 +424,5 @@ impl Replication {
                 client.kill();
             }
         }
-    }
-}
-
-impl RoleOwner for Replication {
-    /// Returns `true` if this replica's link to its primary is up. While the link is down, this replica cannot serve
-    /// replicas of its own.
-    fn is_link_up(&self) -> bool {
-        self.follower.is_up()
-    }
-
-    /// Appends commands that change no data, such as GETACK or PUBLISH, to the log. This also works during FAILOVER,
-    /// which then waits for the replica to receive these commands. It stops working once FAILOVER has frozen the log.
-    fn append_message(&self, commands: &[u8]) -> Option<u64> {
-        let state = self.state.lock();
-        let may_grow = state.role == ConfiguredRole::Primary
-            && !state.is_shutting_down
-            && !self.failover.is_log_frozen();
-        may_grow.then(|| self.engine.log.append_control(commands))
-    }
-
-    /// Returns the replication id to store in an RDB or AOF file that holds the data up to replication offset `end`.
-    /// The caller must hold all shard locks.
-    fn id_at(&self, end: u64) -> ReplId {
-        let state = self.state.lock();
-        state
-            .loaded_position(end)
-            .map_or_else(|| state.history.id(), |place| place.id)
-    }
-
-    fn load_finished(&self) {
-        self.follower.note_may_connect();
-    }
-}
-
-impl HistoryKeeper for Replication {
-    fn before_snapshot_load(&self) {
-        if !self.engine.role.is_replica() {
-            self.primary.record_no_replicas(self);
-            // Loading may append key deletions to the log. Enable the backlog, so that replicas can receive these
-            // deletions later.
-            self.primary.prepare_backlog(self);
-        }
-    }
-
-    fn after_snapshot_load(&self, all: &Locked<'_>, loaded: Option<&Loaded>) {
-        let has_place = loaded.is_some_and(|loaded| self.restore(all, loaded));
-        if !has_place && !self.engine.role.is_replica() {
-            self.primary.drop_backlog(self);
-        }
-    }
-
-    /// Restores the replication history from `place`, the log position recorded in the AOF's last line. Must be called
-    /// before anything is logged. See also [`Self::restore`].
-    fn restore_position(&self, all: &Locked<'_>, place: LogPosition) {
-        assert!(all.holds_all(), "a cluster may change the role at any time");
-        self.engine.log.start_at(place.offset);
-        if !self.engine.role.is_replica() {
-            self.primary.keep_backlog(self);
-        }
-        self.resume(place);
-    }
-
-    /// Returns the position of the end of the log. Replication can resume from there. Returns `None` on a primary that
-    /// has no backlog. The caller must hold all shard locks.
-    fn place(&self, all: &Locked<'_>) -> Option<LogPosition> {
-        assert!(all.holds_all(), "the log position requires all shard locks");
-        if !self.engine.role.is_replica() && !self.engine.role.has_backlog() {
-            return None;
-        }
-        let (offset, selected) = self.engine.log.cut();
-        Some(LogPosition {
-            id: self.id_at(offset),
-            offset,
-            db: selected.unwrap_or(0),
-        })
     }
 }

@@ -457,7 +457,7 @@ mod tests {
             }
         });
         assert_eq!(receiver.recv(), Ok("it waits"));
-        replication.engine.set_loading(false);
+        replication.finish_loading();
         assert_eq!(receiver.recv_timeout(LONG / 60), Ok("it continues"));
     }
 }

@@ -16,8 +16,8 @@ use holdfast_config::{
 use holdfast_engine::registry::Registry;
 use holdfast_engine::rows::RowOwner;
 use holdfast_engine::{REDIS_VERSION, VERSION, acl, memory, reclaim};
-use holdfast_persistence::{DiskOptions, aof, encryption, leftovers, saving};
-use holdfast_replication::replica;
+use holdfast_persistence::{DiskOptions, encryption, leftovers, saving};
+use holdfast_replication::{files, replica};
 use holdfast_storage::keyspace::ShardSet;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -177,7 +177,7 @@ server.update_oom_score(&server.engine.config);
                         holdfast_cluster::claim::loaded(cluster).await;
                     }
                     server.replication.sentinel.check_empty_start(&server.engine);
-                    server.engine.set_loading(false);
+                    server.replication.finish_loading();
                     holdfast_base_os::health_file::write(&server.engine.config, true);
                     log_ready(&server.engine.config);
                     server.supervisor.ready();
@@ -204,7 +204,7 @@ server.update_oom_score(&server.engine.config);
     if let Some(cluster) = server.cluster.get() {
         cluster.plane().stop();
     }
-    aof::end(&server.persistence, &*server.replication);
+    files::close_aof(&server.replication);
     saving::save_remaining_changes(&server.persistence);
     if let Some(path) = &pidfile {
         tracing::info!("Removing the pid file.");
@@ -315,7 +315,7 @@ fn load(server: &Arc<Server>) -> io::Result<tokio::sync::oneshot::Receiver<Resul
     }
     let server = Arc::clone(server);
     holdfast_base_threads::jobs::spawn("load", move || {
-        let result = aof::load::at_start(&server.persistence, &*server.replication);
+        let result = files::load(&server.replication);
         memory::publish();
         let _end_came_first = done.send(result.map_err(|e| e.to_string()));
     })?;

@@ -374,8 +374,7 @@ fn leftovers_of_a_panicked_command_reach_no_client() {
     fixture.w.command.transaction = Some(holdfast_engine::worker::Transaction {
         commands: vec![(0, b"half".to_vec())],
         count: 1,
-        messages: b"half".to_vec(),
-        cluster_messages: Vec::new(),
+        after_logging: vec![Box::new(|_| panic!("a leftover message was sent"))],
         is_void: false,
         frozen_time: None,
     });

@@ -5,13 +5,29 @@
 
 use std::collections::VecDeque;
 
-use holdfast_engine::routing::OutgoingMessage;
-
 /// Publishers are throttled once the queued messages total this many bytes.
 const THROTTLE_BYTES: usize = 1 << 20;
 /// New messages are dropped once the queued messages total this many bytes. This limit is needed because scripts cannot
 /// be throttled.
 const MAX_BYTES: usize = 256 << 20;
+
+/// A message for the subscribers on other nodes.
+#[derive(Debug)]
+pub struct OutgoingMessage {
+    /// The name of the channel.
+    pub channel: Vec<u8>,
+    /// The body of the message.
+    pub payload: Vec<u8>,
+    /// True if the message was published with SPUBLISH.
+    pub is_sharded: bool,
+}
+
+impl OutgoingMessage {
+    /// Returns the memory that the message uses, in bytes.
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.channel.len() + self.payload.len()
+    }
+}
 
 /// A queue of messages in the order they were published. Each message has a log offset, and is sent only after the log
 /// is replicated up to that offset.

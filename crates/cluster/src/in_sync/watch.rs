@@ -18,12 +18,11 @@ use holdfast_config::ReplicationAcks;
 use holdfast_engine::acks::{Acked, InSync};
 use holdfast_engine::client::flag;
 use holdfast_engine::gate::GateSource;
-use holdfast_engine::routing::OutgoingMessage;
 use holdfast_engine::wait::WaitReason;
 use holdfast_replication::primary::AttachedReplica;
 use parking_lot::Mutex;
 
-use super::messages::HeldMessages;
+use super::messages::{HeldMessages, OutgoingMessage};
 use super::rule::{Due, InSyncLimits, Replica, Rule};
 use super::{connected, declines_promotion};
 use crate::stall::AofProgress;

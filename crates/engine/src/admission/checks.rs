@@ -169,14 +169,11 @@ fn feature_level(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>) -> Che
 /// Delays PUBLISH while the queues of the cluster bus are full.
 #[inline(always)]
 pub(super) fn bus_capacity(session: &Session, w: &Worker, entry: &CommandEntry) -> Checked {
-    let is_full = || {
-        w.engine
-            .routing
-            .get()
-            .and_then(|routing| routing.outbox())
-            .is_some_and(|outbox| outbox.is_full())
-    };
-    if w.router.is_some() && session.multi.is_none() && entry.is(Flags::PUBLISHES) && is_full() {
+    if let Some(router) = &w.router
+        && session.multi.is_none()
+        && entry.is(Flags::PUBLISHES)
+        && router.routing.is_bus_full()
+    {
         return Err(Denial::Wait(WaitReason::Bus.until_woken()));
     }
     Ok(())

@@ -104,9 +104,6 @@ impl Engine {
     /// Sets whether the server is loading data. While it is loading, it accepts only commands with the `LOADING` flag.
     pub fn set_loading(&self, on: bool) {
         self.set_refusal(refuse::LOADING, on);
-        if !on && let Some(owner) = self.role.owner() {
-            owner.load_finished();
-        }
     }
 
     /// Returns `true` if a restore into this server is running or was interrupted.
@@ -275,9 +272,7 @@ impl Engine {
 
     /// Returns `true` on a disconnected replica that must not serve stale data (`replica-serve-stale-data no`).
     pub fn is_stale(&self) -> bool {
-        self.role.is_replica()
-            && !self.config.replica_serve_stale_data()
-            && !self.role.owner().is_some_and(|owner| owner.is_link_up())
+        self.role.is_replica() && !self.config.replica_serve_stale_data() && !self.role.is_link_up()
     }
 
     /// Returns `true` if `enable-debug-command` or `enable-module-command` forbids the command for this client.

@@ -194,7 +194,7 @@ impl ScriptHost<'_, '_> {
     /// Returns a value that changes when a Pub/Sub message is added to the transaction.
     fn pending_messages(&self) -> Option<usize> {
         let transaction = self.w.command.transaction.as_ref()?;
-        Some(transaction.messages.len() + transaction.cluster_messages.len())
+        Some(transaction.after_logging.len())
     }
 
     /// Checks that a command uses only declared keys, if the locks rely on that. Otherwise, locks whole shards again.

@@ -22,10 +22,10 @@ use holdfast_storage::keyspace::{Locked, ShardSet};
 
 use super::{Aof, AofState, OpenError, last_line, position, rewrite};
 use crate::loading::{
-    self, Existing, LoadDelay, LoadOptions, LoadProgress, LoadedFiles, MemoryGuard, ProgressLogger,
+    self, Existing, LoadDelay, LoadOptions, LoadProgress, Loaded, LoadedFiles, MemoryGuard, ProgressLogger,
     load_locked, load_stream,
 };
-use crate::{HistoryKeeper, Persistence, saving};
+use crate::{Persistence, saving};
 
 /// Size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 1 << 20;
@@ -81,41 +81,61 @@ const TRUNCATED_HINT: &str = " You can: 1) Make a backup of your AOF file, then 
 const NOT_LAST: &str = " The truncated file is not the last one: later files cannot be replayed without \
                         the missing data. Restore the file from a backup or a replica.";
 
-/// Loads the existing data and starts the AOF writer if `appendonly` is set. The append-only file takes precedence over
-/// a snapshot. If only a snapshot exists, it becomes the first AOF base.
+/// Opens the AOF directory at startup. Returns `None` if `appendonly` is off.
 ///
 /// # Errors
 /// See [`StartError`].
-pub fn at_start(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> Result<(), StartError> {
+pub fn open_dir(persistence: &Arc<Persistence>) -> Result<Option<AofDir>, StartError> {
     if !persistence.engine.config.appendonly() {
-        load_snapshot(persistence, history)?;
-        return Ok(());
+        return Ok(None);
     }
-    let mut dir = persistence.aof.open_dir(persistence)?;
+    let dir = persistence.aof.open_dir(persistence)?;
     dir.unnamed().iter().for_each(log_unlisted);
     if let Err(error) = dir.remove_temporary() {
         tracing::warn!("Failed to remove files left by a killed server: {error}");
     }
-    if dir.is_empty() {
-        if load_snapshot(persistence, history)? {
-            tracing::warn!(
-                "Found a snapshot but no append only file: creating the append only file from the snapshot"
-            );
-        }
-        return rewrite::create_at_startup(persistence, dir).map_err(StartError::Begin);
-    }
-    let AofEnd { place, position } = load_parts(persistence, &dir, None)?;
+    Ok(Some(dir))
+}
+
+/// Loads the snapshot file at startup. Returns `None` if the file does not exist.
+///
+/// # Errors
+/// See [`StartError`].
+pub fn load_snapshot(persistence: &Arc<Persistence>) -> Result<Option<Loaded>, StartError> {
+    let loaded = loading::load(persistence, None, Existing::Refuse);
+    loaded.map_err(|error| StartError::Rdb(saving::path(persistence), error))
+}
+
+/// Writes the loaded data to the empty directory `dir` as the first base, and starts the AOF writer.
+///
+/// # Errors
+/// See [`StartError`].
+pub fn create_aof(persistence: &Arc<Persistence>, dir: AofDir) -> Result<(), StartError> {
+    rewrite::create_at_startup(persistence, dir).map_err(StartError::Begin)
+}
+
+/// Loads the append-only file at startup.
+///
+/// # Errors
+/// See [`StartError`].
+pub fn load_aof(persistence: &Arc<Persistence>, dir: &AofDir) -> Result<AofEnd, StartError> {
+    let end = load_parts(persistence, dir, None)?;
+    if let (None, Some((_, offset))) = (end.place, end.position)
+        && persistence.engine.routing.get().is_some()
     {
-        let all = persistence.engine.keyspace.lock(&ShardSet::All);
-        match (place, position) {
-            (Some(place), _) => history.restore_position(&all, place),
-            // Continue the offsets under a new replication ID, so that the cluster can compare them.
-            (None, Some((_, offset))) if persistence.engine.routing.get().is_some() => {
-                persistence.engine.log.start_at(offset);
-            }
-            (None, _) => {}
-        }
+        // Continue the offsets under a new replication ID, so that the cluster can compare them.
+        let _all = persistence.engine.keyspace.lock(&ShardSet::All);
+        persistence.engine.log.start_at(offset);
     }
+    Ok(end)
+}
+
+/// Starts the AOF writer after [`load_aof`]. The log must already be at its final offset.
+///
+/// # Errors
+/// See [`StartError`].
+pub fn resume_aof(persistence: &Arc<Persistence>, mut dir: AofDir, end: AofEnd) -> Result<(), StartError> {
+    let AofEnd { place, position } = end;
     let position = place.map(|place| (place.id, place.offset)).or(position);
     *persistence.loading.at_start.lock() = LoadedFiles {
         is_aof: true,
@@ -157,17 +177,6 @@ fn log_unlisted(part: &Unnamed) {
     }
 }
 
-/// Loads the snapshot file, including its replication position. Returns `false` if the file does not exist.
-fn load_snapshot(persistence: &Arc<Persistence>, history: &dyn HistoryKeeper) -> Result<bool, StartError> {
-    history.before_snapshot_load();
-    let loaded = loading::load(persistence, None, Existing::Refuse);
-    let loaded = loaded.map_err(|error| StartError::Rdb(saving::path(persistence), error))?;
-    let all = persistence.engine.keyspace.lock(&ShardSet::All);
-    history.after_snapshot_load(&all, loaded.as_ref());
-    persistence.loading.at_start.lock().position = loaded.as_ref().and_then(loading::Loaded::place);
-    Ok(loaded.is_some())
-}
-
 /// The caller's lock on all shards, plus a buffer that collects the side effects of commands. The caller processes the
 /// side effects after unlocking.
 pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
@@ -176,7 +185,7 @@ pub type Held<'h, 'k> = (&'h mut Locked<'k>, &'h mut Effects);
 #[derive(Debug)]
 pub struct AofEnd {
     /// The position from which replication can resume, if a clean shutdown has recorded it.
-    place: Option<LogPosition>,
+    pub place: Option<LogPosition>,
     /// The approximate replication ID and offset, if a cluster node has written the file.
     position: Option<(ReplId, u64)>,
 }

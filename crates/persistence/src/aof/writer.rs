@@ -356,11 +356,11 @@ impl Writer {
     /// Returns the `#POSITION` line to put after `commands`, which end at log offset `end`. Returns `None` if no line
     /// is needed, which is always the case outside a cluster.
     fn position_line(&mut self, commands: &[Bytes], end: u64) -> Result<Option<Bytes>, WriteFailure> {
-        let engine = &self.persistence.engine;
-        let Some(owner) = engine.routing.get().and_then(|_| engine.role.owner()) else {
+        if self.persistence.engine.routing.get().is_none() {
             return Ok(None);
-        };
-        let line = self.position.line_after(commands, owner.id_at(end), end);
+        }
+        let id = self.persistence.history.lock().id_at(end);
+        let line = self.position.line_after(commands, id, end);
         if line.is_some() {
             // Fail if a full sync has just replaced the log, because the ID then belongs to other data.
             self.reader.read_changes(end, 0)?;

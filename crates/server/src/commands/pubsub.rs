@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_cluster::in_sync::messages::OutgoingMessage;
 use holdfast_commands::args::Args;
 use holdfast_commands::cost::Cost;
 use holdfast_commands::flags;
@@ -10,10 +11,10 @@ use holdfast_commands::spec::{Arg, ChannelArgs, CommandGroup, Spec};
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::pubsub::PubSub;
 use holdfast_engine::registry::Registry;
-use holdfast_engine::routing::OutgoingMessage;
 use holdfast_engine::session::{Flow, Replies, Session};
+use holdfast_engine::worker::Source;
 use holdfast_engine::{acl, execute};
-use holdfast_resp::{OwnedFrame, Reply};
+use holdfast_resp::{OwnedFrame, Reply, encode_command};
 
 use super::{Call, ServerCommand, ServerResult, help};
 use crate::commands::Action;
@@ -393,15 +394,24 @@ pub(super) fn forward_to_cluster(call: &mut Call<'_, '_>, args: Args<'_>, sharde
         Some(cluster) if call.session.client.has_flag(flag::NO_REPLICATION_ACKS) => {
             cluster.plane().publish(args.get(1), args.get(2), sharded);
         }
-        Some(_) => {
+        Some(cluster) => {
             let message = OutgoingMessage {
                 channel: args.get(1).to_vec(),
                 payload: args.get(2).to_vec(),
                 is_sharded: sharded,
             };
-            execute::publish_to_cluster(call.w, message);
+            let cluster = Arc::clone(cluster);
+            execute::after_logging(call.w, move |_| cluster.in_sync.send_message(&cluster, message));
         }
-        None => execute::log_message(call.w, args),
+        // There is no need to log the message if the server keeps no backlog for replicas.
+        None if call.w.source != Source::Clients || !server.engine.role.has_backlog() => {}
+        None => {
+            let mut command = Vec::new();
+            encode_command(&mut command, &args.frame().iter().collect::<Vec<_>>());
+            execute::after_logging(call.w, move |w| {
+                w.logged |= server.replication.append_message(&command).is_some();
+            });
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use holdfast_config::{Appendfsync, Param};
-use holdfast_engine::role::RoleOwner;
 use holdfast_engine::session::Session;
 use holdfast_persistence::aof::{load, *};
 use holdfast_persistence::snapshots::{Purpose, QueuePosition};
@@ -32,7 +31,7 @@ struct Run {
 impl Run {
     fn start(fs: Arc<dyn Fs>, words: &[&str]) -> Result<Self, load::StartError> {
         let mut fixture = ServerFixture::with_files(fs, words);
-        load::at_start(&fixture.server.persistence, &*fixture.server.replication)?;
+        holdfast_replication::files::load(&fixture.server.replication)?;
         let session = fixture.session();
         let next = fixture.run(&mut fixture.session(), "LLEN l");
         let next = next.trim().trim_start_matches(':').parse().expect("a number");
@@ -461,7 +460,7 @@ fn write_until_shutdown(fs: Arc<dyn Fs>) -> (u32, u32, u64) {
     let server = Arc::clone(&run.fixture.server);
     server.replication.primary.keep_backlog(&server.replication);
     run.write(5);
-    end(&server.persistence, &*server.replication);
+    holdfast_replication::files::close_aof(&server.replication);
     (run.acknowledged, run.next, server.engine.log.end_offset())
 }
 
@@ -489,7 +488,11 @@ fn late_replica_resumes_from_its_file_unless_it_has_written() {
         let old = own.second().expect("the file's");
         assert!(!writes || run.write(1));
         let all = server.engine.keyspace.lock(&ShardSet::All);
-        let known = server.replication.id_at(server.engine.log.end_offset());
+        let known = server
+            .persistence
+            .history
+            .lock()
+            .id_at(server.engine.log.end_offset());
         server
             .replication
             .become_replica(&all, "primary".to_owned(), 1, None);

@@ -90,7 +90,7 @@ pub(super) fn load_aof(call: &mut Call<'_, '_>, _: Args<'_>) -> ServerResult {
             .aof
             .reload_aof(&server.persistence, (locked, &mut w.command.effects))
     });
-    server.engine.set_loading(false);
+    server.replication.finish_loading();
     drop(claim);
     loaded.map_err(|error| {
         tracing::warn!("Error trying to load the AOF files: {error}");
