@@ -12,6 +12,7 @@ const WRITE_BUFFER_BYTES: usize = 256 << 10;
 /// A backup file is synced each time this many bytes have been written. Syncing the whole file at the end could keep
 /// the disk busy and delay the AOF.
 const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
+const MAX_CREATE_ATTEMPTS: usize = 100;
 
 pub struct DirectoryStore {
     root: PathBuf,
@@ -32,16 +33,8 @@ impl DirectoryStore {
         file: &str,
         content: &mut dyn Read,
     ) -> io::Result<()> {
-        ignore(
-            ErrorKind::AlreadyExists,
-            DirBuilder::new().mode(0o700).create(folder),
-        )?;
         let temporary = folder.join(temporary);
-        let out = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&temporary)?;
+        let out = create_in(folder, &temporary)?;
         let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, out);
         while io::copy(&mut (&mut *content).take(SYNC_INTERVAL_BYTES), &mut out)? == SYNC_INTERVAL_BYTES {
             out.get_ref().sync_data()?;
@@ -86,6 +79,29 @@ impl BackupStore for DirectoryStore {
     }
 }
 
+/// Creates `folder` if it is missing, and then the new file `path` in it. Another node removes the folder when it deletes
+/// the last file there, which can happen between these two steps.
+fn create_in(folder: &Path, path: &Path) -> io::Result<File> {
+    let mut attempts = 1;
+    loop {
+        ignore(
+            ErrorKind::AlreadyExists,
+            DirBuilder::new().mode(0o700).create(folder),
+        )?;
+        match File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path)
+        {
+            Err(error) if error.kind() == ErrorKind::NotFound && attempts < MAX_CREATE_ATTEMPTS => {
+                attempts += 1
+            }
+            created => return created,
+        }
+    }
+}
+
 /// Returns the names and sizes of the wanted entries. Skips entries that are deleted during the listing.
 fn entries(path: &Path, is_wanted: fn(&fs::Metadata) -> bool) -> io::Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
@@ -107,4 +123,27 @@ fn ignore<T: Default>(kind: ErrorKind, result: io::Result<T>) -> io::Result<T> {
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> BackupError + '_ {
     move |error| failed(error).about(path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_created_while_another_node_empties_the_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let store = DirectoryStore::new(root.path().to_owned()).unwrap();
+        let folder = root.path().join("backup");
+        std::thread::scope(|scope| {
+            for file in ["first", "second"] {
+                let (store, folder) = (&store, &folder);
+                scope.spawn(move || {
+                    for _ in 0..3000 {
+                        create_in(folder, &folder.join(file)).unwrap();
+                        store.delete("backup", file).unwrap();
+                    }
+                });
+            }
+        });
+    }
 }
