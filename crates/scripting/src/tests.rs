@@ -199,6 +199,20 @@ fn nothing_can_be_changed_for_other_scripts() {
     );
 }
 
+/// Checks that the build uses vendor/lua-src. The sandbox never passes such a reader to Lua.
+#[test]
+fn the_parser_keeps_the_chunk_name_during_a_collection() {
+    let source = r#"
+        local strings = {}
+        local function reader()
+            collectgarbage()
+            for i = 1, 1000 do strings[#strings + 1] = ("%05d"):format(#strings) end
+        end
+        return string.dump(load(reader, "chunk\0ignored")):find("chu" .. "nk") ~= nil
+    "#;
+    assert!(mlua::Lua::new().load(source).eval::<bool>().unwrap());
+}
+
 #[test]
 fn sandbox_hides_the_host() {
     for name in [
