@@ -11,6 +11,7 @@ const TOLERANCE_PERCENT: u64 = 5;
 const PIPELINE: u64 = 16;
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_benchmark_runs() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let tables = dir.path().join("benchmarks.md");
@@ -40,6 +41,7 @@ fn the_benchmark_runs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
     let original = include_str!("../../docs/reference/benchmarks.md");
     let page = tempfile::NamedTempFile::new()?;
@@ -68,6 +70,7 @@ fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
 /// Checks instruction counts against the baseline. A decrease fails the test too, so that every improvement gets
 /// recorded in the baseline.
 #[test]
+#[ignore = "needs valgrind"]
 fn instruction_counts_match_needs_baseline() -> Result<()> {
     ensure!(
         cfg!(debug_assertions) && std::env::var_os("HOLDFAST_BIN").is_none(),

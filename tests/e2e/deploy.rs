@@ -27,6 +27,7 @@ fn with_tools(program: &str) -> Result<Command> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn packages_run_under_systemd_and_never_delete_data() -> Result<()> {
     let [build, install, status] = page::block::<3>(INSTALL, "Debian package")?;
     let install = [install, status].join("\n");
@@ -72,11 +73,13 @@ fn check_chart(mode: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn chart_runs_a_standalone_server_needs_helm() -> Result<()> {
     check_chart("standalone")
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn chart_runs_a_cluster_with_tls_needs_helm() -> Result<()> {
     check_chart("cluster")
 }

@@ -217,6 +217,7 @@ fn users_survive_in_a_file_of_their_own() -> Result<()> {
 /// Checks that rewriting a file keeps its owner and mode. An operator may run the server by hand as a different user.
 /// The service's own user must still be able to read the file afterwards.
 #[test]
+#[ignore = "needs root"]
 fn a_rewritten_file_keeps_its_owner_and_mode() -> Result<()> {
     let home = tempfile::tempdir()?;
     let (config, users) = (home.path().join("h.conf"), home.path().join("users.acl"));

@@ -49,6 +49,7 @@ fn follower(cluster: &Cluster) -> Result<(usize, Vec<usize>, String)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
     let _one = run_exclusively();
     let cluster = Cluster::start(setup())?;
@@ -77,6 +78,7 @@ fn isolated_primary_loses_no_acknowledged_write() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
     let _one = run_exclusively();
     let durable = setup()
@@ -114,6 +116,7 @@ fn a_replica_that_is_behind_is_not_promoted() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()> {
     let _one = run_exclusively();
     let mut setup = setup();
@@ -145,6 +148,7 @@ fn with_two_replicas_no_write_is_confirmed_that_one_of_them_lacks() -> Result<()
 }
 
 #[test]
+#[ignore = "needs root"]
 fn primary_without_in_sync_replica_refuses_writes_if_configured() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = Cluster::start(setup().directive("min-in-sync-replicas", "1"))?;
@@ -197,6 +201,7 @@ fn connect_with_long_timeout(cluster: &Cluster, node: usize) -> Result<Client> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup().directive("notify-keyspace-events", "E$"))?;
@@ -256,6 +261,7 @@ fn nothing_shows_a_write_before_the_replica_has_it() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup())?;
@@ -285,6 +291,7 @@ fn ask_waits_until_the_replica_knows_that_the_key_has_left() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result<()> {
     let _one = run_exclusively();
     let cluster = start_with_long_timeouts(
@@ -304,6 +311,7 @@ fn with_appendfsync_always_a_reply_waits_for_the_disk_of_the_replica() -> Result
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_member_that_restarts_from_an_old_file_synchronizes_fully() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = start_with_long_timeouts(setup())?;
@@ -337,6 +345,7 @@ fn start_endless_read(cluster: &Cluster, replica: usize, key: &str) -> Result<Cl
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_slow_read_on_a_replica_delays_no_writer_and_loses_no_write() -> Result<()> {
     let _one = run_exclusively();
     let setup = setup()
@@ -395,6 +404,7 @@ fn a_slow_read_on_a_replica_delays_no_writer_and_loses_no_write() -> Result<()> 
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_promoted_replica_that_fails_to_apply_a_stored_write_leaves_the_slots_to_another() -> Result<()> {
     let _one = run_exclusively();
     let mut setup = setup()
@@ -433,6 +443,7 @@ fn a_promoted_replica_that_fails_to_apply_a_stored_write_leaves_the_slots_to_ano
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_replica_that_cannot_apply_a_write_synchronizes_again_even_after_a_restart() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = Cluster::start(setup())?;

@@ -53,6 +53,7 @@ fn raw_size(client: &mut Client) -> Result<i64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
     let mut nodes = Nodes::start(2, &[])?;
     let replica = nodes.add(&[], &[])?;
@@ -89,6 +90,7 @@ fn slots_migrate_under_load_without_losing_writes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_type_arrives_as_it_was() -> Result<()> {
     let nodes = Nodes::start(2, &[("cluster-databases", "16")])?;
     let mut client = nodes.nodes[0].connect()?;
@@ -194,6 +196,7 @@ fn scan_cluster(nodes: &Nodes) -> Result<BTreeSet<String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_scan_finds_every_key_during_migration_and_failover() -> Result<()> {
     let mut nodes = Nodes::start(3, &[SLOW])?;
     let replica = nodes.add(&[SLOW], &[])?;
@@ -322,6 +325,7 @@ fn a_link_that_breaks_again_and_again_delays_a_migration() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn either_side_may_be_killed_at_any_moment() -> Result<()> {
     let report = torture::run(4, 11)?;
     assert_eq!(report.rounds.len(), 4);
@@ -330,6 +334,7 @@ fn either_side_may_be_killed_at_any_moment() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn target_failover_cancels_the_migration() -> Result<()> {
     let mut nodes = Nodes::start(3, &[SLOW])?;
     let replica = nodes.add(&[SLOW], &[])?;

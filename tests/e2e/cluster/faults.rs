@@ -33,6 +33,7 @@ fn check_no_loss(outcome: Outcome) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()> {
     let _one = run_exclusively();
     let report = campaign(setup(), 3)?;
@@ -44,6 +45,7 @@ fn killed_primaries_are_replaced_and_nothing_acknowledged_is_lost() -> Result<()
 /// Scenario: a primary restarts without its data files, before the cluster has detected the failure. A node that has
 /// the data must take over.
 #[test]
+#[ignore = "needs redis-cli"]
 fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
     let _one = run_exclusively();
     let mut cluster = Cluster::start(setup())?;
@@ -71,6 +73,7 @@ fn primary_restarted_empty_fails_over_to_a_node_with_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Result<()> {
     let _one = run_exclusively();
     check_no_loss(cut_off(setup(), Cut::Both)?)
@@ -79,6 +82,7 @@ fn a_primary_that_is_cut_off_acknowledges_nothing_once_another_serves() -> Resul
 /// Cuts only the link between a primary and the Raft leader, for longer than the failover time. The primary must keep
 /// its role.
 #[test]
+#[ignore = "needs root"]
 fn one_broken_link_replaces_no_primary() -> Result<()> {
     const LINK_DOWN_TIME: Duration = Duration::from_secs(6);
     let _one = run_exclusively();
@@ -107,6 +111,7 @@ fn one_broken_link_replaces_no_primary() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn primary_with_one_way_partition_is_replaced() -> Result<()> {
     let _one = run_exclusively();
     check_no_loss(cut_off(setup(), Cut::Deaf)?)?;
@@ -114,12 +119,14 @@ fn primary_with_one_way_partition_is_replaced() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn resumed_primary_rejects_queued_writes() -> Result<()> {
     let _one = run_exclusively();
     check_no_loss(freeze_primary(setup())?)
 }
 
 #[test]
+#[ignore = "needs root"]
 fn slow_links_cause_no_failover() -> Result<()> {
     let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
@@ -127,6 +134,7 @@ fn slow_links_cause_no_failover() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
     let _one = run_exclusively();
     let mut setup = Setup::new(Role::Subject).on_hosts();
@@ -152,6 +160,7 @@ fn the_failover_time_grows_until_a_round_trip_of_250_ms_works() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs faketime"]
 fn wall_clock_jumps_cause_no_failover() -> Result<()> {
     let _one = run_exclusively();
     let patient = Setup::new(Role::Subject).directive("cluster-failover-time", "20000");
@@ -163,6 +172,7 @@ fn wall_clock_jumps_cause_no_failover() -> Result<()> {
 /// Checks that failover works when the nodes' wall clocks differ. Failure detection and leases must not depend on
 /// wall-clock time.
 #[test]
+#[ignore = "needs faketime"]
 fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
     let _one = run_exclusively();
     let report = campaign(setup().clocks(&CLOCKS), 3)?;
@@ -171,6 +181,7 @@ fn primaries_are_replaced_as_well_where_wall_clocks_differ() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs unshare"]
 fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
     let _one = run_exclusively();
     let (acked, lost) = log_on_a_full_disk(setup())?;
@@ -181,6 +192,7 @@ fn node_with_full_log_disk_reports_it_fails_over_and_recovers() -> Result<()> {
 /// For the long version of this test, run `cargo run --release -p holdfast-tests --bin torture --
 /// cluster-failover --moved 20`.
 #[test]
+#[ignore = "needs redis-cli"]
 fn nodes_that_return_with_each_others_addresses_keep_their_data() -> Result<()> {
     let _one = run_exclusively();
     let report = moved::campaign(setup(), 1..=3, Duration::ZERO)?;

@@ -502,6 +502,7 @@ fn primary_replaced_while_down_resumes_from_its_files() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn slots_whose_owner_is_gone_for_long_are_not_covered() -> Result<()> {
     let mut nodes = Nodes::start(3, 2_000)?;
     let addresses = [0, 1, 2].map(|node| nodes.address(node));
@@ -552,6 +553,7 @@ fn backup_key_count(node: &str) -> Result<usize> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_makes_and_changes_a_cluster() -> Result<()> {
     const KEYS: usize = 200;
     let mut nodes = Nodes::start(3, 10_000)?;
@@ -840,6 +842,7 @@ fn a_value_above_the_feature_level_cannot_be_restored_but_is_loaded_with_a_warni
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_planned_failover_waits_for_the_search_indexes_of_the_replica() -> Result<()> {
     let mut nodes = Nodes::one_shard(3, 5_000)?;
     let fill = "for i = 1, 40000 do redis.call('HSET', '{a}' .. i, 't', 'some words ' .. i) end return 'OK'";

@@ -33,6 +33,7 @@ fn all_nodes_including_new_ones_report_a_dead_node() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_removes_a_replica_with_data() -> Result<()> {
     let nodes = one_shard(1)?;
     let address = nodes[0].address()?.to_string();

@@ -272,6 +272,7 @@ fn with_a_required_replica_a_late_one_is_promoted_without_loss() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_primary_whose_disk_hangs_is_replaced() -> Result<()> {
     let shard = Shard::start(&[AOF, ("appendfsync", "always")])?;
     let _hung = Failing::begin(
@@ -293,6 +294,7 @@ fn a_primary_whose_disk_hangs_is_replaced() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_primary_whose_disk_hangs_keeps_a_late_replica_in_sync() -> Result<()> {
     let shard = Shard::start(&[AOF, ("appendfsync", "always"), ("replica-lag-max", "2000")])?;
     let _hung = Failing::begin(shard.primary.server()?, "fdatasync", None, "delay_enter=60s")?;
@@ -311,6 +313,7 @@ fn a_primary_whose_disk_hangs_keeps_a_late_replica_in_sync() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_primary_says_why_writes_wait_while_most_disks_hang() -> Result<()> {
     let shard = Shard::start(&[AOF, ("appendfsync", "always"), ("cluster-failover-time", "6000")])?;
     let hang = |node: &Node| Failing::begin(node.server()?, "fsync,fdatasync", None, "delay_enter=20s");

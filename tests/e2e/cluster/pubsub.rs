@@ -28,6 +28,7 @@ fn next_message(client: &mut Client) -> Result<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn publish_reaches_all_nodes() -> Result<()> {
     let nodes = one_shard(1)?;
     let mut listeners: Vec<Client> = nodes

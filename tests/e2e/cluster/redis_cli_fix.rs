@@ -8,6 +8,7 @@ use holdfast_tests::wait::wait_until;
 /// Scenario: a slot's keys are split between two nodes. The node with more keys must become the owner and receive the
 /// remaining keys.
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_fixes_an_interrupted_reshard() -> Result<()> {
     const KEYS: usize = 10;
     let nodes = nodes::start(2, &[])?;

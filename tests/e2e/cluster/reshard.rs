@@ -125,6 +125,7 @@ fn survives(fault: impl FnOnce(&mut Nodes) -> Result<()>) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn no_write_is_lost_if_the_source_fails_over() -> Result<()> {
     survives(|nodes| {
         nodes.nodes[SOURCE].kill();
@@ -134,6 +135,7 @@ fn no_write_is_lost_if_the_source_fails_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn no_write_is_lost_if_all_nodes_restart() -> Result<()> {
     survives(|nodes| {
         nodes.nodes.iter_mut().for_each(|node| node.kill());
@@ -142,6 +144,7 @@ fn no_write_is_lost_if_all_nodes_restart() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn no_write_is_lost_in_a_planned_failover() -> Result<()> {
     survives(|nodes| {
         let mut replica = nodes.nodes[REPLICA].connect()?;
@@ -153,11 +156,13 @@ fn no_write_is_lost_in_a_planned_failover() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_moves_every_key_and_finds_the_cluster_consistent() -> Result<()> {
     reshard::measure(Role::Subject, 40, 25).map(drop)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn valkey_cli_reshards_and_rebalances_with_atomic_migration_needs_oracles() -> Result<()> {
     let nodes = Nodes::start(2, &[])?;
     let (from, to) = (&nodes.nodes[SOURCE], &nodes.nodes[TARGET]);

@@ -173,6 +173,7 @@ fn a_node_takes_the_slots_of_the_keys_that_it_has() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_checks_and_fixes_a_node() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let server = node(dir.path())?;

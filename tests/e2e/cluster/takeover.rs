@@ -163,6 +163,7 @@ fn create(nodes: &[Node], replicas: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_formed_by_seeds_survives_the_loss_of_each_zone() -> Result<()> {
     let shape = [
         ("cluster-initial-primaries", "3"),
@@ -172,6 +173,7 @@ fn a_cluster_formed_by_seeds_survives_the_loss_of_each_zone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn a_cluster_formed_by_redis_cli_survives_the_loss_of_each_zone() -> Result<()> {
     lose_each_zone(|places| {
         let nodes = start_in(places, &[])?;

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::cluster::torture::{self, FaultSchedule, FixedSettings, RunLength, TortureSettings};
 
 #[test]
+#[ignore = "needs root"]
 fn single_faults_leave_every_slot_writable() -> Result<()> {
     let fixed = FixedSettings {
         schedule: Some(FaultSchedule::Single),
@@ -22,6 +23,7 @@ fn single_faults_leave_every_slot_writable() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn overlapping_faults_cause_no_anomaly() -> Result<()> {
     let fixed = FixedSettings {
         schedule: Some(FaultSchedule::Overlapping),

@@ -41,6 +41,7 @@ fn arrays_survive_an_aof_rewrite() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn dump_payloads_move_to_and_from_redis_needs_oracles() -> Result<()> {
     for (from, to) in BOTH_DIRECTIONS {
         let (source, target) = (
@@ -63,6 +64,7 @@ fn dump_payloads_move_to_and_from_redis_needs_oracles() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn arrays_replicate_to_and_from_redis_needs_oracles() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
     for (from, to) in BOTH_DIRECTIONS {

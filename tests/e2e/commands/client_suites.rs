@@ -31,36 +31,43 @@ fn run(suite: &str, arguments: &[&str]) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn redis_py_suite_with_resp2() -> Result<()> {
     run("redis-py", &["--protocol", "2"])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn redis_py_suite_with_resp3() -> Result<()> {
     run("redis-py", &["--protocol", "3"])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn clients_of_ten_languages() -> Result<()> {
     run("languages", &[])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn cluster_clients_see_no_error_while_the_cluster_changes() -> Result<()> {
     run("cluster", &["--slots", "30"])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn frameworks_do_their_jobs() -> Result<()> {
     run("frameworks", &[])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn web_console_works_in_chromium() -> Result<()> {
     run("console", &[])
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn libraries_for_documents_and_search_pass_their_tests() -> Result<()> {
     run("documents", &[])
 }

@@ -36,6 +36,7 @@ fn port(server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-benchmark"]
 fn redis_benchmark_runs_its_tests() -> Result<()> {
     let benchmark = tool("redis-benchmark", "apt-get install redis-tools")?;
     let server = server()?;
@@ -70,6 +71,7 @@ fn redis_benchmark_runs_its_tests() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_works() -> Result<()> {
     let cli = tool("redis-cli", "apt-get install redis-tools")?;
     let server = server()?;
@@ -89,6 +91,7 @@ fn redis_cli_works() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_pipes_a_file() -> Result<()> {
     const COMMANDS: usize = 20_000;
     let cli = tool("redis-cli", "apt-get install redis-tools")?;
@@ -113,6 +116,7 @@ fn redis_cli_pipes_a_file() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn redis_py_works() -> Result<()> {
     let python = python_with_redis()?;
     let server = server()?;
@@ -148,6 +152,7 @@ print("goes on with", primary.get("k").decode())
 "#;
 
 #[test]
+#[ignore = "needs redis-sentinel"]
 fn a_client_that_asks_sentinels_follows_the_primary() -> Result<()> {
     let deployment = Deployment::start(Role::Subject)?;
     let sentinels = deployment

@@ -34,21 +34,25 @@ fn differential(against: Oracle, seed: u64) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn matches_redis_7_with_seed_1() -> Result<()> {
     differential(Oracle::Redis7, 1)
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn matches_redis_7_with_seed_2() -> Result<()> {
     differential(Oracle::Redis7, 2)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn matches_redis_8_needs_oracles() -> Result<()> {
     differential(Oracle::Redis8, 3)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn matches_valkey_9_needs_oracles() -> Result<()> {
     differential(Oracle::Valkey9, 4)
 }
@@ -66,6 +70,7 @@ fn matches_the_recording_of_valkey_9() -> Result<()> {
 /// Gives the two servers different values for `hash-max-listpack-value`, and checks that the differential test reports
 /// a difference.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_planted_difference_is_found_and_shortened() -> Result<()> {
     let mut config = Config::new(Oracle::Redis7, 5, 20_000);
     config.planted = Some(("hash-max-listpack-value".to_owned(), "20".to_owned()));

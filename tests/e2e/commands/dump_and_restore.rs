@@ -49,11 +49,13 @@ fn check(from: &Server, to: &Server, compressed: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn values_transfer_to_and_from_redis_7() -> Result<()> {
     transfer(Role::Oracle)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn values_transfer_to_and_from_current_servers_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(transfer)
 }

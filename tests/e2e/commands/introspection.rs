@@ -167,6 +167,7 @@ const KEYS: &[&str] = &[
 
 /// Checks that `rename-command` can disable a command or give it another name.
 #[test]
+#[ignore = "needs redis-server"]
 fn rename_command_is_applied() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("redis.conf");
@@ -203,6 +204,7 @@ fn rename_command_is_applied() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn reference_servers_match_their_recordings_needs_oracles() -> Result<()> {
     for reference in REFERENCES {
         let server = Server::start(reference.role, &Options::new())?;
@@ -292,6 +294,7 @@ fn the_compatibility_table_is_current() -> Result<()> {
 /// Compares the COMMAND DOCS replies of Holdfast and Redis 7.0. Holdfast uses the argument names of Redis 7.0, because
 /// that version's licence allows reuse of its documentation.
 #[test]
+#[ignore = "needs redis-server"]
 fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::oracle()?);
     let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);
@@ -323,6 +326,7 @@ fn command_docs_match_redis7_unless_the_options_have_changed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn command_list_filters_agree_with_redis_needs_oracles() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::start(Role::Redis8, &Options::new())?);
     let (mut ours, mut theirs) = (subject.connect()?, oracle.connect()?);

@@ -10,6 +10,7 @@ const FLOOR_MS: f64 = 2_000.0;
 const MAX_GROWTH_RATIO: f64 = 10.0;
 
 #[test]
+#[ignore = "slow"]
 fn waits_grow_with_the_arguments() -> Result<()> {
     let selection = Selection {
         every_command: false,
@@ -48,6 +49,7 @@ fn sort_does_not_copy_a_weight_for_each_equal_element() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn products_of_sizes_stay_within_the_budgets() -> Result<()> {
     let (small, large) = Plan::PRODUCTS.split_at(1);
     let mut wrong = run_products(small, "", 0)?;

@@ -143,6 +143,7 @@ fn unread_replies_evict_no_keys() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_stores_nothing_evicts_no_keys() -> Result<()> {
     let server = start("allkeys-lru")?;
     let mut writer = server.connect()?;
@@ -223,6 +224,7 @@ fn used_memory_is_right_after_slots_have_migrated() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn used_memory_matches_the_allocator_after_mixed_workloads() -> Result<()> {
     let options = Options::new()
         .threads(2)

@@ -78,6 +78,7 @@ fn answers(from: &Server, to: &Server) -> Result<Vec<(String, String)>> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn keys_move_between_servers_of_both_kinds() -> Result<()> {
     let (subject, oracle) = (Server::subject()?, Server::oracle()?);
     let expected = answers(&oracle, &Server::oracle()?)?;

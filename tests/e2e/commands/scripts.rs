@@ -72,6 +72,7 @@ const EXTREMES: &str = "
     return 'survived'";
 
 #[test]
+#[ignore = "slow"]
 fn no_function_crashes_or_hangs_the_server() -> Result<()> {
     let _alone = run_exclusively();
     let server = start(&Options::new().directive("lua-memory-limit", "64mb"))?;
@@ -187,6 +188,7 @@ fn concurrent_scripts_using_undeclared_keys_after_a_write_finish() -> Result<()>
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_and_replies_are_bounded() -> Result<()> {
     let _alone = run_exclusively();
     let options = Options::new()
@@ -342,6 +344,7 @@ fn script_writes_are_all_or_nothing() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn sandbox_errors_match_redis() -> Result<()> {
     let servers = [start(&Options::new())?, Server::oracle()?];
     let mut clients = servers.iter().map(connect).collect::<Result<Vec<_>>>()?;

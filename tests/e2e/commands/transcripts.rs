@@ -42,16 +42,19 @@ fn expected_replies_match_a_reference_server_or_have_a_reason() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis7_matches_its_recording() -> Result<()> {
     check_recording(REDIS_7)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn redis8_matches_its_recording_needs_oracles() -> Result<()> {
     check_recording(REDIS_8)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn valkey9_matches_its_recording_needs_oracles() -> Result<()> {
     check_recording(VALKEY_9)
 }

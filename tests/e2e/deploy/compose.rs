@@ -17,6 +17,7 @@ const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 const SENTINELS: [&str; 3] = ["sentinel-1", "sentinel-2", "sentinel-3"];
 
 #[test]
+#[ignore = "needs Docker"]
 fn single_server_keeps_its_data() -> Result<()> {
     let project = Project::start("single", &["single"])?;
     poll_slowly("the host writes", || {
@@ -38,12 +39,14 @@ fn single_server_keeps_its_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn cluster_loses_no_acknowledged_write() -> Result<()> {
     let project = Project::start("cluster", &NODES)?;
     exercise_cluster(&project).with_context(|| project.logs())
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn sentinel_loses_no_replicated_write() -> Result<()> {
     let project = Project::start("sentinel", &[SERVERS, SENTINELS].concat())?;
     exercise_sentinel(&project).with_context(|| project.logs())

@@ -24,6 +24,7 @@ fn shell(container: &Container, script: &str) -> Result<String> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn runs_as_the_guide_describes() -> Result<()> {
     let [_build, launch, ping] = page::block::<3>(INSTALL, "Docker")?;
     let image = &Images::get()?.server;
@@ -44,6 +45,7 @@ fn runs_as_the_guide_describes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn fixes_the_owner_of_a_bind_mount_and_drops_root() -> Result<()> {
     let data = tempfile::tempdir()?;
     let mount = format!("--volume={}:/data", data.path().display());
@@ -75,6 +77,7 @@ fn fixes_the_owner_of_a_bind_mount_and_drops_root() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn takes_a_configuration_file_a_password_file_and_extra_flags() -> Result<()> {
     let files = tempfile::tempdir()?;
     fs::set_permissions(files.path(), fs::Permissions::from_mode(0o755))?;
@@ -110,6 +113,7 @@ fn takes_a_configuration_file_a_password_file_and_extra_flags() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Docker"]
 fn the_health_check_follows_the_port_option_of_sentinel() -> Result<()> {
     let script =
         "echo port 26000 >s.conf; exec docker-entrypoint.sh redis-sentinel /data/s.conf --port 26001";

@@ -72,11 +72,13 @@ fn holds(server: &Server, writers: &[Writer], models: &mut [Model]) -> Result<()
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn documented_steps_work_with_redis_7() -> Result<()> {
     follow_page(Role::Oracle)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn documented_steps_work_with_current_servers_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(follow_page)
 }

@@ -99,11 +99,13 @@ fn on_each(cluster: &Cluster, dirs: &[std::path::PathBuf], lines: &[Line]) -> Re
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cluster_is_converted_and_rolled_back_with_its_files() -> Result<()> {
     convert_and_return(Role::Oracle)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn clusters_of_current_servers_move_in_and_out_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(convert_and_return)
 }
@@ -304,6 +306,7 @@ impl Two {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replica_with_data_replaces_an_empty_primary() -> Result<()> {
     let lines = [
         "master - 0 0 1 connected 0-16383",
@@ -316,6 +319,7 @@ fn replica_with_data_replaces_an_empty_primary() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn open_slot_migration_is_restored() -> Result<()> {
     let slot = slot_of(b"moved");
     let lines = [
@@ -335,6 +339,7 @@ fn open_slot_migration_is_restored() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_node_that_has_lost_its_file_does_not_take_the_others_in() -> Result<()> {
     let lines = [
         "master - 0 0 1 connected 0-8000",

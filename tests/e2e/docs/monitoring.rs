@@ -8,6 +8,7 @@ use holdfast_tests::server::{Options, Role, Server};
 const MONITORING: &str = include_str!("../../../docs/operations/monitoring.md");
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn the_commands_of_the_guide_return_metrics() -> Result<()> {
     assert_eq!(
         page::blocks(MONITORING).len(),

@@ -13,21 +13,25 @@ use tempfile::TempDir;
 const EXAMPLE_PORTS: [&str; 7] = ["6379", "6380", "7001", "7002", "7003", "7004", "26379"];
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn one_server() -> Result<()> {
     run(include_str!("../../../docs/operations/README.md"))
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn security() -> Result<()> {
     run(include_str!("../../../docs/operations/security.md"))
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn replication() -> Result<()> {
     run(include_str!("../../../docs/operations/replication.md"))
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn cluster() -> Result<()> {
     // Prevent unplanned failovers on a busy machine.
     let tolerant = "'cluster-enabled yes' 'cluster-failover-time 5000'";

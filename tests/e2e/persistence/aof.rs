@@ -107,6 +107,7 @@ fn check_aof(dir: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn directories_are_read_by_both() -> Result<()> {
     for (writer, preamble) in [
         (Role::Subject, "yes"),
@@ -157,6 +158,7 @@ fn directories_are_read_by_both() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn acknowledged_writes_survive_a_kill() -> Result<()> {
     let dir = TempDir::new()?;
     let mut total = 0;
@@ -211,6 +213,7 @@ fn holdfast_check(dir: &Path, option: &[&str]) -> Result<(bool, String)> {
 /// Simulates a power loss during the last AOF write. The start and the end of that write reach the disk, but the middle
 /// does not.
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn torn_group_is_truncated_but_corrupt_group_is_not() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(
@@ -294,6 +297,7 @@ fn reads_return_only_durable_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn aof_is_toggled_at_runtime() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
@@ -380,6 +384,7 @@ fn the_append_only_file_wins_and_a_snapshot_alone_is_its_first_base() -> Result<
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn torn_tail_is_truncated_and_writing_resumes() -> Result<()> {
     let dir = TempDir::new()?;
     let server = start(Role::Subject, dir.path())?;
@@ -466,6 +471,7 @@ fn unloadable_files_are_reported_and_left_unchanged() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn legacy_single_file_aof_is_adopted() -> Result<()> {
     let dir = TempDir::new()?;
     let source = start(Role::Subject, dir.path())?;
@@ -541,6 +547,7 @@ fn aof_is_rewritten_on_growth_and_after_a_save() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn the_data_are_loaded_again_from_the_file() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let dir = TempDir::new()?;
@@ -609,6 +616,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
     let disk = SmallDisk::new(512 << 10)?;
     let dir = disk.0.path();
@@ -655,6 +663,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_rewrite_while_it_is_off_is_for_the_next_start() -> Result<()> {
     let dir = TempDir::new()?;
     let server = Server::start(Role::Subject, &Options::new().dir(dir.path()))?;
@@ -675,6 +684,7 @@ fn a_rewrite_while_it_is_off_is_for_the_next_start() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn growth_is_measured_from_the_base_after_a_restart() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let dir = TempDir::new()?;

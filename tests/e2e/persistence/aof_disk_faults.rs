@@ -118,6 +118,7 @@ fn check_disk_failure<F>(
 }
 
 #[test]
+#[ignore = "needs unshare"]
 fn a_full_disk() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let disk = OnSmallDisk::start(role, options("everysec"), 4096)?;
@@ -143,6 +144,7 @@ fn increment(dir: &Path) -> Result<std::path::PathBuf> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn writes_and_syncs_that_fail() -> Result<()> {
     for (calls, fault) in [
         ("write", "error=EIO"),
@@ -160,6 +162,7 @@ fn writes_and_syncs_that_fail() -> Result<()> {
 
 /// Checks that with `appendfsync always`, the server replies to a write only after the write is on disk.
 #[test]
+#[ignore = "needs unshare"]
 fn always_waits_for_the_disk() -> Result<()> {
     for fault in ["full", "fsync"] {
         let disk = OnSmallDisk::start(Role::Subject, options("always"), 4096)?;
@@ -212,6 +215,7 @@ fn always_waits_for_the_disk() -> Result<()> {
 
 /// A failed rewrite must leave the AOF unchanged, and the next rewrite must succeed.
 #[test]
+#[ignore = "needs strace"]
 fn rewrites_that_fail() -> Result<()> {
     for (calls, fault) in [
         ("rename,renameat,renameat2", "error=EIO"),
@@ -249,6 +253,7 @@ fn rewrites_that_fail() -> Result<()> {
 
 /// Checks that a second server refuses to start on an AOF that another server is using.
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn a_second_server_on_the_same_files() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let options = options("always").dir(dir.path());
@@ -275,6 +280,7 @@ fn a_second_server_on_the_same_files() -> Result<()> {
 /// Scenario: the server's threads start slowly, so the keyspace stays empty for a while before loading begins. Checks
 /// that the AOF is not rewritten during that time, because the new file would be empty.
 #[test]
+#[ignore = "needs strace"]
 fn a_slow_start_rewrites_nothing() -> Result<()> {
     tool("strace", "apt-get install strace")?;
     let dir = tempfile::tempdir()?;
@@ -306,6 +312,7 @@ fn a_slow_start_rewrites_nothing() -> Result<()> {
 /// Scenario: the AOF is enabled at runtime, but the initial file cannot be created. The server must refuse to shut
 /// down, because the data exists only in memory.
 #[test]
+#[ignore = "needs unshare"]
 fn file_creation_failure_prevents_shutdown() -> Result<()> {
     let disk = OnSmallDisk::start(Role::Subject, Options::new().threads(2), 100)?;
     let mut client = disk.server.connect()?;

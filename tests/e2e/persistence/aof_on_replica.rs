@@ -35,6 +35,7 @@ fn wait_until_synced(primary: &mut Client, replica: &mut Client) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_restart_after_a_full_synchronization_finds_the_new_data() -> Result<()> {
     for (role, policy) in [
         (Role::Subject, "always"),

@@ -111,6 +111,7 @@ fn variants() -> [Options; 3] {
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn from_holdfast_to_redis_and_back() -> Result<()> {
     variants()
         .iter()
@@ -118,6 +119,7 @@ fn from_holdfast_to_redis_and_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn from_redis_to_holdfast_and_back() -> Result<()> {
     variants()
         .iter()
@@ -127,6 +129,7 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
 /// Checks that the server loads a single-file AOF, as written by Redis 6 or older. The file holds either commands only,
 /// or a snapshot followed by commands.
 #[test]
+#[ignore = "needs redis-server"]
 fn legacy_single_file_aof_is_adopted() -> Result<()> {
     let saver = Server::oracle()?;
     send(&mut saver.connect()?, &edge_cases())?;

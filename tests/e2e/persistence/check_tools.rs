@@ -95,6 +95,7 @@ fn number_after(words: &str, name: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn both_tools_agree_on_valid_files() -> Result<()> {
     let dir = redis_files()?;
     let dump = dir.path().join("dump.rdb");
@@ -142,6 +143,7 @@ fn both_tools_agree_on_valid_files() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn both_refuse_the_same_damaged_snapshots() -> Result<()> {
     let dir = redis_files()?;
     let whole = fs::read(dir.path().join("dump.rdb"))?;
@@ -194,6 +196,7 @@ fn is_protocol(bytes: &[u8], at: usize) -> bool {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn both_tools_find_the_same_valid_prefix() -> Result<()> {
     let dir = redis_files()?;
     let whole = fs::read(increment(dir.path())?)?;
@@ -237,6 +240,7 @@ fn both_tools_find_the_same_valid_prefix() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn truncated_log_is_repaired_after_its_last_complete_transaction() -> Result<()> {
     let dir = redis_files()?;
     let manifest = dir.path().join("appendonlydir/appendonly.aof.manifest");
@@ -283,6 +287,7 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn only_the_last_part_is_truncated() -> Result<()> {
     let dir = redis_files()?;
     let folder = dir.path().join("appendonlydir");
@@ -314,6 +319,7 @@ fn only_the_last_part_is_truncated() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn log_is_truncated_to_a_timestamp() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("times.aof");
@@ -348,6 +354,7 @@ fn log_is_truncated_to_a_timestamp() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn file_encryption_round_trips() -> Result<()> {
     let dir = redis_files()?;
     let path = |name: &str| dir.path().join(name);
@@ -427,6 +434,7 @@ fn file_encryption_round_trips() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn encrypted_log_with_torn_tail_is_repaired() -> Result<()> {
     let dir = redis_files()?;
     let path = |name: &str| dir.path().join(name);

@@ -307,6 +307,7 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_log_with_faults() -> Result<()> {
     let mut wrong = String::new();
     for case in CASES {

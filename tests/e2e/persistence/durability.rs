@@ -88,6 +88,7 @@ fn logged(policy: &str) -> Options {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn kill_loses_no_acknowledged_write_under_any_appendfsync() -> Result<()> {
     for policy in ["no", "everysec", "always"] {
         let (answered, _, found) = fail(Failure::ProcessKilled, &logged(policy))?;
@@ -97,6 +98,7 @@ fn kill_loses_no_acknowledged_write_under_any_appendfsync() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn lost_power_loses_no_answered_write_with_always() -> Result<()> {
     let (answered, _, found) = fail(Failure::PowerLost, &logged("always"))?;
     ensure!(found >= answered.len(), "{found} of {}", answered.len());
@@ -104,6 +106,7 @@ fn lost_power_loses_no_answered_write_with_always() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn lost_power_loses_the_last_two_seconds_with_everysec() -> Result<()> {
     let (answered, moment, found) = fail(Failure::PowerLost, &logged("everysec"))?;
     let safe = answered
@@ -118,6 +121,7 @@ fn lost_power_loses_the_last_two_seconds_with_everysec() -> Result<()> {
 /// With `appendfsync no`, the kernel decides when data reaches the disk. The only guarantee is that the surviving file
 /// loads.
 #[test]
+#[ignore = "needs root"]
 fn lost_power_leaves_a_file_that_loads_without_syncs() -> Result<()> {
     let (answered, _, found) = fail(Failure::PowerLost, &logged("no"))?;
     ensure!(found <= answered.len() + 1, "{found} of {}", answered.len());
@@ -125,6 +129,7 @@ fn lost_power_leaves_a_file_that_loads_without_syncs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_an_append_only_file_the_last_snapshot_survives() -> Result<()> {
     for failure in [Failure::ProcessKilled, Failure::PowerLost] {
         let disk = Disk::new(64)?;

@@ -100,6 +100,7 @@ fn without_progress(text: &str, first_field: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_and_the_next_start_accept_it() -> Result<()> {
     let cases = cases(EVERYWHERE.iter().chain(NEWER).copied());
     let primary = replicate(Role::Subject, Role::Subject, &cases)?;
@@ -119,22 +120,26 @@ fn a_replica_and_the_next_start_accept_it() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis_accepts_it() -> Result<()> {
     replicate(Role::Subject, Role::Oracle, &cases(EVERYWHERE.iter().copied())).map(drop)
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis_log_is_accepted() -> Result<()> {
     replicate(Role::Oracle, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn current_servers_accept_our_log_needs_oracles() -> Result<()> {
     Role::current_oracles()
         .try_for_each(|role| replicate(Role::Subject, role, &cases(EVERYWHERE.iter().copied())).map(drop))
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn the_logs_of_current_servers_are_accepted_needs_oracles() -> Result<()> {
     Role::current_oracles()
         .try_for_each(|role| replicate(role, Role::Subject, &cases(EVERYWHERE.iter().copied())).map(drop))

@@ -87,6 +87,7 @@ fn round_trip(first: Role, second: Role, clock: Clock, compressed: bool) -> Resu
 }
 
 #[test]
+#[ignore = "needs redis-check-rdb"]
 fn from_holdfast_to_redis_and_back() -> Result<()> {
     round_trip(Role::Subject, Role::Oracle, Clock::None, true)?;
     round_trip(Role::Subject, Role::Oracle, Clock::Idle, false)?;
@@ -94,6 +95,7 @@ fn from_holdfast_to_redis_and_back() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn from_redis_to_holdfast_and_back() -> Result<()> {
     round_trip(Role::Oracle, Role::Subject, Clock::None, false)?;
     round_trip(Role::Oracle, Role::Subject, Clock::Idle, true)?;
@@ -102,6 +104,7 @@ fn from_redis_to_holdfast_and_back() -> Result<()> {
 
 /// Checks that identical commands produce identical data on both servers. The round-trip tests rely on this.
 #[test]
+#[ignore = "needs redis-server"]
 fn same_commands_produce_the_same_data() -> Result<()> {
     let subject = Server::start(Role::Subject, &options(Clock::None, true))?;
     let oracle = Server::start(Role::Oracle, &options(Clock::None, true))?;

@@ -185,6 +185,7 @@ fn start(role: Role, file: &[u8], policy: &str) -> Result<Server> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn files_of_versions_1_to_10_are_read_as_redis_reads_them() -> Result<()> {
     for version in 1..=10 {
         let file = file_of(version);

@@ -55,6 +55,7 @@ fn start(role: Role, more: &[(&str, &str)]) -> Result<Server> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn while_a_snapshot_is_written() -> Result<()> {
     same(|role| {
         let server = start(role, &[("appendonly", "yes")])?;
@@ -115,6 +116,7 @@ fn kill_child(server: &Server) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn while_the_append_only_file_is_rewritten() -> Result<()> {
     same(|role| {
         let server = start(role, &[("appendonly", "yes")])?;
@@ -157,6 +159,7 @@ fn block(dir: &Path, name: &str) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn on_a_disk_that_fails() -> Result<()> {
     same(|role| {
         let server = start(role, &[("save", "3600 1000000")])?;
@@ -186,6 +189,7 @@ fn on_a_disk_that_fails() -> Result<()> {
 const BASES: [&str; 2] = ["appendonly.aof.2.base.rdb", "temp-rewriteaof-appendonly.aof.base"];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn failed_rewrite_is_reported_and_aof_continues() -> Result<()> {
     same(|role| {
         let server = start(role, &[("appendonly", "yes")])?;

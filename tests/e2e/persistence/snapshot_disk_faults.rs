@@ -31,6 +31,7 @@ fn bgsave(client: &mut Client) -> Result<String> {
 /// Scenario: a replica's disk is full. The replica must still apply commands, but must not report them as fsynced. Once
 /// there is space again, it must append the commands to its AOF.
 #[test]
+#[ignore = "needs unshare"]
 fn replica_with_full_disk_replicates_and_reports_unsynced_data() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-delay", "0");
     let primary = Server::start(Role::Subject, &options)?;
@@ -145,6 +146,7 @@ fn on_small_disk(
 }
 
 #[test]
+#[ignore = "needs unshare"]
 fn a_full_disk() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         on_small_disk(role, |disk| disk.fill(), |disk| disk.free())?;
@@ -153,6 +155,7 @@ fn a_full_disk() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs unshare"]
 fn a_read_only_disk() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         on_small_disk(role, |disk| disk.remount("ro"), |disk| disk.remount("rw"))?;
@@ -161,6 +164,7 @@ fn a_read_only_disk() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn calls_that_fail() -> Result<()> {
     for (calls, fault) in [
         ("fsync,fdatasync", "error=EIO"),
@@ -223,6 +227,7 @@ fn a_folder_that_is_gone() -> Result<()> {
 const HANG: &str = "delay_enter=600s";
 
 #[test]
+#[ignore = "needs strace"]
 fn writers_do_not_wait_for_a_slow_fsync_with_everysec() -> Result<()> {
     let server = Server::start(Role::Subject, &Options::new().directive("appendonly", "yes"))?;
     let mut client = server.connect()?;

@@ -27,6 +27,7 @@ fn fill(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-check-rdb"]
 fn files_are_read_by_both() -> Result<()> {
     for (from, to) in [
         (Role::Subject, Role::Oracle),
@@ -66,6 +67,7 @@ fn files_are_read_by_both() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn background_save_is_point_in_time() -> Result<()> {
     let saver = Server::subject()?;
     let mut client = saver.connect()?;
@@ -107,6 +109,7 @@ fn background_save_is_point_in_time() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_background_save_ends_in_the_directory_in_which_it_began() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let other = tempfile::tempdir()?;
@@ -187,6 +190,7 @@ fn save_points_save() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn flushed_data_stays_deleted_after_a_crash() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let dir = tempfile::tempdir()?;

@@ -26,6 +26,7 @@ fn overwrite(client: &mut Client, count: usize) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn old_values_take_no_more_memory_than_allowed() -> Result<()> {
     const LIMIT: u64 = 400_000;
     let saver = Server::subject()?;
@@ -112,6 +113,7 @@ fn long_values_count_toward_the_limit() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
     // The old values of these keys exceed the default limit.
     const KEYS: usize = 15_000;
@@ -135,6 +137,7 @@ fn a_stalled_disk_neither_blocks_writers_nor_aborts_the_save() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_stalled_disk_without_free_memory_aborts_the_save_but_refuses_no_write() -> Result<()> {
     const KEYS: usize = 15_000;
     let options = Options::new()

@@ -296,6 +296,7 @@ fn lose_the_primary(pair: &mut Pair, writer: &Writer) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
     let rounds = std::env::var("REPLICATION_ROUNDS").ok();
     let rounds: usize = rounds.map_or(Ok(1), |text| text.parse())?;
@@ -326,6 +327,7 @@ fn replicated_writes_survive_link_and_host_failures() -> Result<()> {
 /// Checks that a replica recovers from forced disconnects with partial resyncs only. For the long version of this test,
 /// run `cargo run --release -p holdfast-tests --bin torture -- resync`.
 #[test]
+#[ignore = "needs redis-server"]
 fn forced_disconnects_under_load_use_partial_resync() -> Result<()> {
     for (of, at) in [(Role::Subject, Role::Oracle), (Role::Oracle, Role::Subject)] {
         let report = run(Plan {

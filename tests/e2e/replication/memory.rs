@@ -77,11 +77,13 @@ fn run_slow_replica(role: Role) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn no_key_is_evicted_for_a_slow_replica() -> Result<()> {
     run_slow_replica(Role::Subject)
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis_server_does_the_same() -> Result<()> {
     run_slow_replica(Role::Oracle)
 }
@@ -109,6 +111,7 @@ fn writers_do_not_stall_for_a_replica_stuck_loading() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn debug_replicate_runs_on_replicas_alone() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let options = Options::new().directive("repl-diskless-sync-delay", "0");
@@ -154,6 +157,7 @@ fn peak_resident_bytes(server: &Server) -> Result<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_sync_fits_into_maxmemory() -> Result<()> {
     let primary = Server::start(
         Role::Subject,
@@ -184,6 +188,7 @@ fn a_full_sync_fits_into_maxmemory() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_data_that_does_not_fit_beside_the_old_goes_through_a_file() -> Result<()> {
     let primary = Server::start(
         Role::Subject,

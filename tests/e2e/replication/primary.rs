@@ -109,6 +109,7 @@ fn change(client: &mut Client, round: usize) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis_follows_with_a_snapshot_from_memory_and_from_disk() -> Result<()> {
     for (load, diskless) in [("disabled", "yes"), ("swapdb", "yes"), ("disabled", "no")] {
         let primary = primary(Options::new().directive("repl-diskless-sync", diskless))?;
@@ -148,6 +149,7 @@ fn redis_follows_with_a_snapshot_from_memory_and_from_disk() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replica_resumes_at_its_offset() -> Result<()> {
     let primary = primary(Options::new())?;
     let mut ours = primary.connect()?;
@@ -183,6 +185,7 @@ fn replica_resumes_at_its_offset() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_share_a_snapshot_and_have_replicas_of_their_own() -> Result<()> {
     let options = Options::new().directive("repl-diskless-sync-max-replicas", "2");
     let primary = Server::start(Role::Subject, &options)?;
@@ -222,6 +225,7 @@ fn replicas_share_a_snapshot_and_have_replicas_of_their_own() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn writes_wait_for_good_replicas() -> Result<()> {
     let primary = primary(Options::new().directive("min-replicas-to-write", "1"))?;
     let mut ours = primary.connect()?;
@@ -242,6 +246,7 @@ fn writes_wait_for_good_replicas() -> Result<()> {
 /// Checks that messages published on the primary reach subscribers on replicas, including chained replicas, as in Redis
 /// 7.0.15. When a message arrives, all earlier writes must be visible on that replica.
 #[test]
+#[ignore = "needs redis-server"]
 fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let primary = Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?;
@@ -288,6 +293,7 @@ fn messages_reach_subscribers_on_replicas() -> Result<()> {
 /// Scenario: a client reads a value that another client wrote, and then calls WAIT. As in Redis 7.0.15, WAIT must block
 /// until the other client's write is replicated.
 #[test]
+#[ignore = "needs redis-server"]
 fn wait_covers_writes_the_client_has_seen() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let primary = Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?;
@@ -330,6 +336,7 @@ fn wait_covers_writes_the_client_has_seen() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn stalled_replica_is_dropped_at_its_limit() -> Result<()> {
     let primary = primary(
         Options::new()
@@ -411,6 +418,7 @@ fn load(primary: &Server) -> Result<impl FnOnce() -> Result<u64>> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn writers_are_slowed_for_a_full_synchronization_that_takes_long() -> Result<()> {
     const BUFFER: u64 = 16 << 20;
     let options = Options::new()
@@ -497,6 +505,7 @@ fn writers_are_not_slowed_for_long_for_a_replica_that_is_gone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn shutdown_waits_for_lagging_replicas() -> Result<()> {
     for command in ["SHUTDOWN NOSAVE", "a signal"] {
         let primary = primary(Options::new())?;
@@ -537,6 +546,7 @@ fn shutdown_waits_for_lagging_replicas() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn no_write_is_lost_when_the_first_replica_turns_the_log_on() -> Result<()> {
     let primary = primary(Options::new().threads(2))?;
     let replica = redis(Options::new())?;

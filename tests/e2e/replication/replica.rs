@@ -99,6 +99,7 @@ fn write_a_bit_of_everything(client: &mut Client, round: usize) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn full_sync_and_stream_from_redis() -> Result<()> {
     for (diskless, sync) in [("yes", "EOF"), ("no", "bytes from master")] {
         let primary = redis_with(Options::new().directive("repl-diskless-sync", diskless))?;
@@ -127,6 +128,7 @@ fn full_sync_and_stream_from_redis() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn broken_links_under_load_use_partial_resync() -> Result<()> {
     let primary = redis_with(Options::new().directive("repl-backlog-size", "1gb"))?;
     fill(&primary)?;
@@ -176,6 +178,7 @@ fn broken_links_under_load_use_partial_resync() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn primary_controls_expiry() -> Result<()> {
     let primary = redis()?;
     let replica = Server::subject()?;
@@ -215,6 +218,7 @@ fn primary_controls_expiry() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn primary_controls_eviction() -> Result<()> {
     let primary = redis_with(Options::new().directive("maxmemory-policy", "allkeys-random"))?;
     let replica = Server::start(Role::Subject, &Options::new().directive("maxmemory", "1"))?;
@@ -235,6 +239,7 @@ fn primary_controls_eviction() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn clients_of_a_replica_read_and_do_not_write() -> Result<()> {
     let primary = redis()?;
     let replica = Server::subject()?;
@@ -310,6 +315,7 @@ fn clients_of_a_replica_read_and_do_not_write() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_writable_replica_keeps_its_writes_to_itself() -> Result<()> {
     let primary = redis()?;
     let replica = Server::start(
@@ -341,6 +347,7 @@ fn a_writable_replica_keeps_its_writes_to_itself() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn disconnected_replica_can_refuse_stale_reads() -> Result<()> {
     let options = Options::new().directive("replica-serve-stale-data", "no");
     let replica = Server::start(Role::Subject, &options)?;
@@ -374,6 +381,7 @@ fn disconnected_replica_can_refuse_stale_reads() -> Result<()> {
 
 /// A promoted replica must keep its backlog, because the other replicas need it for a partial resync.
 #[test]
+#[ignore = "needs redis-server"]
 fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
@@ -394,6 +402,7 @@ fn promoted_replica_keeps_its_backlog_for_the_ttl() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn link_log_messages_match_redis() -> Result<()> {
     let unused_address = unused_address()?;
     for role in [Role::Subject, Role::Oracle] {
@@ -418,6 +427,7 @@ fn link_log_messages_match_redis() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn promotion_preserves_history_for_other_replicas() -> Result<()> {
     let primary = redis()?;
     fill(&primary)?;
@@ -441,6 +451,7 @@ fn promotion_preserves_history_for_other_replicas() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn config_reports_the_current_primary() -> Result<()> {
     let primary = redis()?;
     let dir = tempfile_dir()?;
@@ -477,6 +488,7 @@ fn tempfile_dir() -> Result<std::path::PathBuf> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replica_authenticates() -> Result<()> {
     let primary = redis_with(Options::new().directive("requirepass", "secret"))?;
     let mut p = primary.connect()?;
@@ -504,6 +516,7 @@ fn replica_authenticates() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn wait_counts_this_replica_and_new_data_triggers_watch() -> Result<()> {
     let primary = redis()?;
     let replica = Server::subject()?;
@@ -539,6 +552,7 @@ fn wait_counts_this_replica_and_new_data_triggers_watch() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn mixed_replica_chains_have_equal_data() -> Result<()> {
     let top = redis()?;
     fill(&top)?;
@@ -605,6 +619,7 @@ fn old_primary_resumes_as_replica_of_the_new_one() -> Result<()> {
 /// keep showing the time since the replica was last connected to any primary. Sentinel reads it when it chooses a
 /// replica to promote.
 #[test]
+#[ignore = "needs redis-server"]
 fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let (primary, replica) = (redis()?, Server::start(role, &Options::new())?);
@@ -625,6 +640,7 @@ fn another_primary_does_not_make_a_replica_fresh() -> Result<()> {
 /// Scenario: a server that has replicas receives REPLICAOF with a wrong address. Its replicas must stay connected until
 /// its replication history changes.
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_stay_with_a_server_that_follows_another() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let options = Options::new()
@@ -680,6 +696,7 @@ fn unused_address() -> Result<std::net::SocketAddr> {
 
 /// A partial resync works even if the replication offset is still 0.
 #[test]
+#[ignore = "needs redis-server"]
 fn primary_with_empty_log_resumes_from_its_replica() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let options = Options::new()
@@ -704,6 +721,7 @@ fn primary_with_empty_log_resumes_from_its_replica() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn restart_resumes_from_the_file() -> Result<()> {
     let primary = redis()?;
     fill(&primary)?;
@@ -732,6 +750,7 @@ fn restart_resumes_from_the_file() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
     for primary in [redis()?, Server::start(Role::Subject, &Options::new())?] {
         let dir = tempfile::tempdir()?;
@@ -778,6 +797,7 @@ fn a_replicas_append_only_file_has_what_the_primary_sent() -> Result<()> {
 
 /// The primary must list a replica under its `replica-announce-ip` and `replica-announce-port`.
 #[test]
+#[ignore = "needs redis-server"]
 fn the_primary_knows_a_replica_by_the_address_that_it_announces() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let primary = Server::start(role, &Options::new().directive("repl-diskless-sync-delay", "0"))?;

@@ -97,12 +97,14 @@ fn run_restart(first: Role, second: Role, at: Role) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_of_both_kinds_resume_after_primary_restart() -> Result<()> {
     run_restart(Role::Subject, Role::Subject, Role::Subject)?;
     run_restart(Role::Subject, Role::Subject, Role::Oracle)
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_resume_after_swapping_the_server_binary() -> Result<()> {
     run_restart(Role::Oracle, Role::Subject, Role::Oracle)?;
     run_restart(Role::Oracle, Role::Subject, Role::Subject)
@@ -111,6 +113,7 @@ fn replicas_resume_after_swapping_the_server_binary() -> Result<()> {
 /// Scenario: a replica restarts from its snapshot as a primary. The other replicas must be able to follow it with a
 /// partial resync, because the snapshot records the replication ID and offset.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> {
     for other in [Role::Subject, Role::Oracle] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
@@ -141,6 +144,7 @@ fn a_replica_that_starts_as_a_primary_is_followed_by_the_others() -> Result<()> 
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_ahead_of_the_file_need_a_full_sync() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
@@ -177,6 +181,7 @@ fn with_log(dir: &Path) -> Options {
 /// Checks that replicas get a partial resync after the primary restarts from its AOF. This works because Holdfast
 /// stores the replication ID and offset at the end of the AOF, in a form that other programs ignore.
 #[test]
+#[ignore = "needs redis-server"]
 fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
     for at in [Role::Subject, Role::Oracle] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
@@ -220,6 +225,7 @@ fn replicas_resume_after_primary_restarts_from_aof() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-check-aof"]
 fn modified_aof_prevents_partial_resync() -> Result<()> {
     let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;
     let primary = Server::start(Role::Subject, &with_log(dir.path()))?;
@@ -263,6 +269,7 @@ fn modified_aof_prevents_partial_resync() -> Result<()> {
 /// After a partial resync, the primary does not repeat SELECT. A restarted replica must therefore remember the selected
 /// database.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Result<()> {
     for of in [Role::Oracle, Role::Subject] {
         for log in ["no", "yes"] {
@@ -306,6 +313,7 @@ fn a_replica_that_starts_again_twice_knows_the_database_of_its_stream() -> Resul
 /// Checks that the replication offset is 0 after a restart if the server never had a replica. As in Redis 7.0.15, such
 /// a server does not save its replication history.
 #[test]
+#[ignore = "needs redis-server"]
 fn a_server_without_replicas_starts_without_a_history() -> Result<()> {
     for role in [Role::Oracle, Role::Subject] {
         let dir = tempfile::Builder::new().prefix("holdfast-restart-").tempdir()?;

@@ -8,6 +8,7 @@ use holdfast_tests::sentinel::{Deployment, campaign};
 use holdfast_tests::server::Role;
 
 #[test]
+#[ignore = "needs redis-sentinel"]
 fn killed_or_frozen_primary_is_replaced_without_losing_acknowledged_writes() -> Result<()> {
     let report = campaign(Role::Subject, 2)?;
     assert!(report.acked > 20, "{report:?}");
@@ -16,6 +17,7 @@ fn killed_or_frozen_primary_is_replaced_without_losing_acknowledged_writes() -> 
 }
 
 #[test]
+#[ignore = "needs redis-sentinel"]
 fn a_primary_that_restarts_without_its_files_gets_its_data_back_from_a_replica() -> Result<()> {
     let mut deployment = Deployment::start(Role::Subject)?;
     let restarted = deployment.primary()?;

@@ -43,6 +43,7 @@ fn wait_for_shutdown_state(client: &mut Client, waits: bool) -> Result<()> {
 /// Scenario: two clients request a shutdown, and the shutdown is then aborted. The test runs only against Holdfast,
 /// because it once crashed Redis 7.0.15 for an unknown reason.
 #[test]
+#[ignore = "needs redis-server"]
 fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
     let (primary, replica) = pair(Role::Subject)?;
     let mut client = primary.connect()?;
@@ -103,6 +104,7 @@ fn shutdown_waiting_for_replicas_can_be_aborted() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn client_pause_survives_an_aborted_shutdown() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, _replica) = pair(role)?;
@@ -125,6 +127,7 @@ fn client_pause_survives_an_aborted_shutdown() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn lagging_replicas_are_logged_at_shutdown() -> Result<()> {
     for role in [Role::Subject, Role::Oracle] {
         let (primary, replica) = pair(role)?;

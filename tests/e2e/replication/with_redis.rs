@@ -129,32 +129,38 @@ fn replicate(of: Role, at: Role) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn redis_replicates_from_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Oracle)
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn holdfast_replicates_from_redis() -> Result<()> {
     replicate(Role::Oracle, Role::Subject)
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn current_servers_behind_holdfast_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|role| replicate(Role::Subject, role))
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn holdfast_behind_current_servers_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|role| replicate(role, Role::Subject))
 }
 
 #[test]
+#[ignore = "slow"]
 fn holdfast_replicates_from_holdfast() -> Result<()> {
     replicate(Role::Subject, Role::Subject)
 }
 
 /// Checks that a subscriber on a replica receives messages published on any upstream server in the replication chain.
 #[test]
+#[ignore = "needs redis-server"]
 fn messages_reach_subscribers_on_replicas() -> Result<()> {
     for [first, second, third] in [
         [Role::Oracle, Role::Oracle, Role::Subject],

@@ -18,6 +18,7 @@ fn indexes_and_scans_give_the_same_answers() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Kvrocks"]
 fn kvrocks_stops_at_the_time_limit_needs_kvrocks() -> Result<()> {
     Binary::find(Role::Kvrocks)?;
     let tables = run("--documents 300 --vectors 100 --limit-ms 0")?;

@@ -17,6 +17,7 @@ use holdfast_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use shop::{PRODUCTS, Shop, ask, expect_ok};
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn answers_survive_a_failover_and_a_restart_of_all_nodes() -> Result<()> {
     let setup = Setup::new(Role::Subject)
         .directive("appendonly", "yes")
@@ -52,6 +53,7 @@ fn answers_survive_a_failover_and_a_restart_of_all_nodes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn answers_survive_both_kinds_of_slot_migration() -> Result<()> {
     let cluster = Cluster::start(without_failovers())?;
     let mut shop = Shop::open(&cluster)?;
@@ -94,6 +96,7 @@ fn answers_survive_both_kinds_of_slot_migration() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn a_half_moved_slot_is_counted_once_and_a_dead_primary_is_an_error() -> Result<()> {
     let setup = Setup {
         replicas: 0,

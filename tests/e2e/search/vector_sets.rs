@@ -127,6 +127,7 @@ fn a_slot_migration_moves_the_graph() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn replication_and_restore_work_in_both_directions_with_redis_needs_oracles() -> Result<()> {
     for (from, to) in [(Role::Redis8, Role::Subject), (Role::Subject, Role::Redis8)] {
         let (primary, replica) = (start(from)?, start(to)?);

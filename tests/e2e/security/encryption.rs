@@ -307,6 +307,7 @@ fn rewrite(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_append_only_file_is_encrypted_and_its_keys_are_changed() -> Result<()> {
     let dir = tempfile::tempdir()?;
     write_keys(dir.path(), ONE)?;

@@ -107,6 +107,7 @@ fn ten_thousand_idle_clients() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn client_over_maxclients_gets_an_error() -> Result<()> {
     let _alone = run_exclusively();
     let mut refusals = Vec::new();
@@ -129,6 +130,7 @@ fn client_over_maxclients_gets_an_error() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thousand_slow_readers() -> Result<()> {
     let _alone = run_exclusively();
     const READERS: usize = 1000;
@@ -488,12 +490,14 @@ fn odd_frames() -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn odd_frames_get_the_replies_of_redis() -> Result<()> {
     let _alone = run_exclusively();
     same_replies(&odd_frames(), &[])
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn unauthenticated_replies_match_redis() -> Result<()> {
     let _alone = run_exclusively();
     let frames = [

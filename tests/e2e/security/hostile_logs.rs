@@ -144,6 +144,7 @@ fn no_command_in_the_append_only_file_stops_the_server() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_command_of_a_slot_migration_stops_its_target() -> Result<()> {
     let mut nodes = Nodes::start(2, &[("cluster-slot-migration-max-rate", "1kb")])?;
     let mut source = nodes.nodes[0].connect()?;

@@ -47,6 +47,7 @@ fn says(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn real_clients_speak_tls() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
@@ -107,6 +108,7 @@ fn real_clients_speak_tls() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn client_certificate_requirements() -> Result<()> {
     let (authority, stranger) = (Authority::new()?, Authority::new()?);
     authority.sign("server", &["localhost"])?;
@@ -155,6 +157,7 @@ fn non_tls_connection_is_closed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn certificates_change_while_the_server_runs() -> Result<()> {
     let (old, new) = (Authority::new()?, Authority::new()?);
     for authority in [&old, &new] {
@@ -214,6 +217,7 @@ fn certificates_change_while_the_server_runs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn a_key_with_a_password() -> Result<()> {
     let authority = Authority::new()?;
     let key = authority.sign("server", &["localhost"])?;
@@ -250,6 +254,7 @@ fn a_key_with_a_password() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_replica_follows_over_tls() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
@@ -285,6 +290,7 @@ fn a_replica_follows_over_tls() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn keys_migrate_over_tls_between_servers_of_both_kinds() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
@@ -316,6 +322,7 @@ fn keys_migrate_over_tls_between_servers_of_both_kinds() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn a_certificate_logs_its_user_in() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;
@@ -343,6 +350,7 @@ fn a_certificate_logs_its_user_in() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn changed_certificates_are_reloaded_automatically() -> Result<()> {
     let (old, new) = (Authority::new()?, Authority::new()?);
     old.sign("server", &["localhost"])?;

@@ -61,6 +61,7 @@ fn files_start_and_their_ignored_directives_are_logged() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn the_recorded_lists_are_complete_needs_oracles() -> Result<()> {
     for (role, name) in RECORDED {
         let recorded = fs::read_to_string(file(name))?;

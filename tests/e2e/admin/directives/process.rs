@@ -124,6 +124,7 @@ fn the_oom_score_follows_the_role() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_unix_socket_gets_its_group() -> Result<()> {
     assert!(Uid::effective().is_root(), "this test needs root");
     let gid = Gid::from_raw(1);

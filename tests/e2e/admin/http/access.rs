@@ -151,6 +151,7 @@ fn other_sites_are_refused() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn https_uses_the_certificate_of_the_server() -> Result<()> {
     let authority = Authority::new()?;
     authority.sign("server", &["localhost"])?;

@@ -96,6 +96,7 @@ fn start_each_role() -> Result<[AdminFixture; 3]> {
 }
 
 #[test]
+#[ignore = "needs prometheus-redis-exporter"]
 fn every_series_of_redis_exporter_is_served() -> Result<()> {
     let port = free_port()?;
     let _exporter = Command::new(tool(
@@ -141,6 +142,7 @@ fn every_series_of_redis_exporter_is_served() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn the_dashboard_and_the_alerts_are_valid_and_use_existing_metrics() -> Result<()> {
     let servers = start_each_role()?;
     // Run a backup first. The metric for the last backup's status does not exist until then.

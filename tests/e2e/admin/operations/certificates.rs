@@ -112,6 +112,7 @@ impl OpensslFiles {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn default_certificates_work_for_servers_and_clients() -> Result<()> {
     let files = OpensslFiles::new("")?;
     for name in ["ca", "leaf"] {
@@ -131,6 +132,7 @@ fn default_certificates_work_for_servers_and_clients() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn untrusted_certificates_are_refused_with_a_reason() -> Result<()> {
     let files = OpensslFiles::new(
         "self_signed stranger; issue foreign stranger
@@ -176,6 +178,7 @@ fn untrusted_certificates_are_refused_with_a_reason() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_certificate_is_useless_without_its_key() -> Result<()> {
     let files = OpensslFiles::new("echo subjectAltName=DNS:localhost > ext; issue server ca -extfile ext")?;
     let port = free_port()?;
@@ -193,6 +196,7 @@ fn a_certificate_is_useless_without_its_key() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_key_loads_or_the_error_says_what_to_change() -> Result<()> {
     let files = OpensslFiles::new(
         "openssl pkcs8 -topk8 -v2 des3 -in leaf.key -passout pass:secret -out des3.key
@@ -221,6 +225,7 @@ fn a_key_loads_or_the_error_says_what_to_change() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_bus_uses_reloaded_certificates() -> Result<()> {
     let files = OpensslFiles::new("")?;
     let first = files.node("leaf")?;

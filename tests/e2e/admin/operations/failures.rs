@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use super::{assert_refused, wait_for_log};
 
 #[test]
+#[ignore = "needs unshare"]
 fn an_unwritable_directory_stops_a_server_that_must_save() -> Result<()> {
     let disk = SmallDisk::new(64)?;
     disk.remount("ro")?;
@@ -29,6 +30,7 @@ fn an_unwritable_directory_stops_a_server_that_must_save() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs unshare"]
 fn messages_lost_to_a_full_disk_are_counted() -> Result<()> {
     let disk = SmallDisk::new(256)?;
     let options = Options::new()

@@ -66,6 +66,7 @@ fn start_upload(source: &Server) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs MinIO"]
 fn a_store_that_goes_away_fails_only_the_running_backup_needs_minio() -> Result<()> {
     let (_dir, dir) = directory()?;
     let ((cert, _), address) = (certificate(&dir)?, format!("127.0.0.1:{}", free_port()?));

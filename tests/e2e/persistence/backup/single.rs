@@ -8,6 +8,7 @@ use holdfast_tests::wait::wait_until;
 use super::support::*;
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn the_guide_works() -> Result<()> {
     let (_dir, path) = directory()?;
     let source = start(&[("backup-destination", &path)])?;

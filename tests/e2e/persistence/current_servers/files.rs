@@ -57,11 +57,13 @@ fn exchange_files(from: Role, to: Role, peer: Role) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn holdfast_loads_their_files_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|peer| exchange_files(peer, Role::Subject, peer))
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn they_load_the_files_of_holdfast_needs_oracles() -> Result<()> {
     Role::current_oracles().try_for_each(|peer| exchange_files(Role::Subject, peer, peer))
 }

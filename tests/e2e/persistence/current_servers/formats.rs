@@ -35,6 +35,7 @@ fn a_file_has_the_lowest_version_that_holds_the_data() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn migrate_names_the_data_that_the_target_lacks() -> Result<()> {
     let (source, target) = (Server::subject()?, Server::oracle()?);
     run(&source, "XADD s IDMP p m * f v")?;

@@ -59,6 +59,7 @@ fn switch_over(from: &Server, to: &Server, peer: Role, round: u32) -> Result<()>
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn data_moves_to_holdfast_and_back_under_load_needs_oracles() -> Result<()> {
     for peer in Role::current_oracles() {
         let [first, holdfast, last] =
@@ -75,6 +76,7 @@ fn data_moves_to_holdfast_and_back_under_load_needs_oracles() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn migrate_works_in_both_directions_needs_oracles() -> Result<()> {
     for peer in Role::current_oracles() {
         for (from, to) in [(peer, Role::Subject), (Role::Subject, peer)] {

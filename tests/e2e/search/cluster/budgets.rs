@@ -57,6 +57,7 @@ fn start_endless_query(cluster: &Cluster) -> Result<(Client, String)> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn client_kill_stops_a_query_on_all_primaries() -> Result<()> {
     let cluster = start(3000, "x", &[0, 1, 2])?;
     let (_victim, kill) = start_endless_query(&cluster)?;
@@ -66,6 +67,7 @@ fn client_kill_stops_a_query_on_all_primaries() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn results_that_wait_for_a_slow_primary_evict_no_keys() -> Result<()> {
     let cluster = start(1200, &"x".repeat(50_000), &[2])?;
     let mut client = shop::connect(&cluster, 0)?;

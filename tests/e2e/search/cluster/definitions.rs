@@ -13,6 +13,7 @@ use super::without_failovers;
 const KEYS: i64 = 30;
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn changes_through_any_primary_apply_to_all() -> Result<()> {
     let cluster = Cluster::start(without_failovers())?;
     let (nodes, primaries) = (0..cluster.count(), cluster.primaries());
@@ -112,6 +113,7 @@ fn a_new_node_gets_the_definitions_and_removed_slots_leave_the_index() -> Result
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn the_first_definitions_come_from_the_files() -> Result<()> {
     let standalone = Server::subject()?;
     let mut client = standalone.connect()?;

@@ -169,6 +169,7 @@ fn the_conditional_commands_of_a_primary_are_applied() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 8.8 and Valkey 9.1"]
 fn a_server_without_search_can_be_a_replica_needs_oracles() -> Result<()> {
     for role in Role::current_oracles() {
         let (primary, mut client) = start(Options::new())?;

@@ -139,6 +139,7 @@ fn read_matching_documents(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_reply_waits_until_the_writes_that_it_shows_are_durable() -> Result<()> {
     const SYNC_DELAY: Duration = Duration::from_millis(500);
     let options = Options::new()
