@@ -4,7 +4,6 @@ use std::panic::PanicHookInfo;
 use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_base_os::bug_report;
-use holdfast_base_threads::{control, jobs};
 use holdfast_engine::crash;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -18,18 +17,19 @@ pub fn install() {
     std::panic::set_hook(Box::new(report));
 }
 
-/// Registers the server with the panic hook, and starts a task that logs a report on SIGABRT. The task runs on the
-/// control runtime, because systemd's watchdog sends SIGABRT when the workers are stuck.
+/// Registers the server with the panic hook, and starts a thread that logs a report on SIGABRT. A dedicated thread is
+/// needed because systemd's watchdog sends SIGABRT when the server's other threads are stuck.
 pub fn watch(server: &Arc<Server>) -> std::io::Result<()> {
     let _first = SERVER.set(Arc::downgrade(server));
-    let mut aborts = control::block_on(async { signal(SignalKind::from_raw(nix::libc::SIGABRT)) })?;
+    let runtime = holdfast_base_threads::runtime().enable_io().build()?;
+    let mut aborts = runtime.block_on(async { signal(SignalKind::from_raw(nix::libc::SIGABRT)) })?;
     let server = Arc::clone(server);
-    control::spawn(async move {
-        if aborts.recv().await.is_some() {
+    let thread = holdfast_base_threads::spawn("abort-report", move || {
+        if runtime.block_on(aborts.recv()).is_some() {
             bug_report::on_abort_signal(|| server.engine.activity.describe_busy(&server.engine.clients));
         }
     });
-    Ok(())
+    thread.map(drop)
 }
 
 /// A guard that aborts the server if an essential task panics. The task must hold the guard for as long as it runs.
@@ -51,7 +51,7 @@ fn report(panic: &PanicHookInfo<'_>) {
         (Some(server), Some(row)) => server.engine.activity.describe(&server.engine.clients, row),
         _ => "no command".to_owned(),
     };
-    bug_report::log_panic(panic, &command, jobs::current_name());
+    bug_report::log_panic(panic, &command, holdfast_base_threads::jobs::current_name());
     // The runtime catches a panic in a worker's task and drops that task's connection. Such a panic is fatal only if a
     // change to the data has not been logged.
     let is_task = holdfast_base_threads::event_loop::in_task();
