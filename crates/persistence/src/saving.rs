@@ -333,10 +333,11 @@ pub fn cron(persistence: &Arc<Persistence>) {
 /// Also removes the temporary file of a cancelled save. The thread that created the file may be blocked on the disk and
 /// unable to remove it.
 pub fn save_remaining_changes(persistence: &Persistence) {
-    if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed)
-        && changes(persistence) > 0
-        && let Some(claim) = persistence.snapshots.claim(Purpose::Save)
-    {
+    if persistence.saving.saved_for_shutdown.load(Ordering::Relaxed) && changes(persistence) > 0 {
+        // A client's SAVE may have waited in the queue behind the first save.
+        let claim = persistence
+            .snapshots
+            .claim_when_free(Purpose::Save, QueuePosition::First);
         let _logged = save(persistence, &claim, || {});
     }
     let _mostly_none = persistence.saving.fs.remove(&temporary(&path(persistence)));
