@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use holdfast_base_net::client::{ClientLimits, RespClient};
+use holdfast_base_net::client::{ClientError, ClientLimits, RespClient};
 use holdfast_engine::apply::Applier;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
@@ -181,6 +181,19 @@ pub(super) async fn connect(replication: &Replication, link: &PrimaryLink) -> Re
     Ok(RespClient::connect_to_node(&engine.config, &engine.tls, address, timeout, limits).await?)
 }
 
+/// Reads a line of the handshake. A change of `repl-timeout` also applies to a read that is already waiting.
+async fn next_line(replication: &Replication, client: &mut RespClient) -> Result<Vec<u8>, ClientError> {
+    let began = Instant::now();
+    loop {
+        client.limits.timeout = POLL_INTERVAL;
+        let line = client.line().await;
+        client.limits.timeout = replication.engine.config.repl_timeout();
+        if !matches!(line, Err(ClientError::Timeout)) || began.elapsed() >= client.limits.timeout {
+            return line;
+        }
+    }
+}
+
 /// Connects and performs the handshake. Returns the connection, the PSYNC reply, and a flag that is `true` if this
 /// replica asked for a full sync.
 async fn perform_handshake(
@@ -196,8 +209,7 @@ async fn perform_handshake(
     client.queue_encoded(&first);
     let mut alive = false;
     loop {
-        client.limits.timeout = replication.engine.config.repl_timeout();
-        match handshake.line(&client.line().await?)? {
+        match handshake.line(&next_line(replication, &mut client).await?)? {
             HandshakeStep::Wait => {}
             HandshakeStep::Send(bytes) => {
                 if !std::mem::replace(&mut alive, true) {
