@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use holdfast_config::{Config, Param, SetError, Update};
+use tokio_util::sync::CancellationToken;
 
 use crate::commands::cluster_wide::users;
 use crate::server::Server;
@@ -21,9 +22,12 @@ pub fn set(
     may_snapshot: bool,
 ) -> Result<(), SetError> {
     let config = &server.engine.config;
+    // A new listener must not accept clients under the old password, protected mode or TLS settings.
+    let ended = CancellationToken::new();
+    let _ends_on_return = ended.clone().drop_guard();
     let update = |pairs: &[(&[u8], &[u8])]| {
         config.update(pairs, is_local_client, |update| {
-            prepare(server, may_snapshot, update)
+            prepare(server, may_snapshot, &ended, update)
         })
     };
     let current = |&(name, _): &(_, _)| Some((name, config.print(Param::find(name)?)));
@@ -42,6 +46,11 @@ pub fn set(
         }
         return Err(SetError::failed(Param::Appendonly.name().as_bytes(), reason));
     }
+    // The password changes last, because restoring `requirepass` would erase a password that ACL SETUSER has set.
+    // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
+    if changed.contains(&Param::Requirepass) && !users::is_default_cluster_wide(server) {
+        server.engine.acl.apply_requirepass(config);
+    }
     for param in changed {
         if let Some(reason) = config.why_ignored(param) {
             tracing::warn!("CONFIG SET {} has no effect: {reason}", param.name());
@@ -52,7 +61,12 @@ pub fn set(
 
 /// Adds the effects of all layers to `update`. The system offers no way to test most changes to the process, so they
 /// are made here and undone if a later step fails.
-fn prepare<'a>(server: &'a Server, may_snapshot: bool, update: &mut Update<'a>) -> Result<(), SetError> {
+fn prepare<'a>(
+    server: &'a Server,
+    may_snapshot: bool,
+    ended: &CancellationToken,
+    update: &mut Update<'a>,
+) -> Result<(), SetError> {
     let config = &server.engine.config;
     // The directory changes first, because the paths of certificates and keys can be relative to it.
     update.prepare(&[Param::Dir], |next| change_dir(next))?;
@@ -76,17 +90,11 @@ fn prepare<'a>(server: &'a Server, may_snapshot: bool, update: &mut Update<'a>) 
     update.on_commit(&oom_score, || {
         server.update_oom_score(config);
     });
-    update.on_commit(&[Param::Requirepass], || {
-        // A cluster-wide user changes only through Raft, so that all nodes apply its changes in the same order.
-        if !users::is_default_cluster_wide(server) {
-            server.engine.acl.apply_requirepass(config);
-        }
-    });
     // This step must be the last one that can fail, because it closes the old sockets.
     let addresses = [Param::Bind, Param::Port, Param::TlsPort];
     let is_bind = update.changed(&addresses) == Some(Param::Bind);
     update.prepare(&addresses, |next| {
-        server.rebind(Arc::clone(next)).map_err(|error| {
+        server.rebind(Arc::clone(next), ended.clone()).map_err(|error| {
             tracing::warn!("{error}");
             match is_bind {
                 true => "Failed to bind to specified addresses.".to_owned(),

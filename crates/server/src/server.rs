@@ -20,13 +20,19 @@ use holdfast_replication::Replication;
 use holdfast_search::SearchService;
 use holdfast_storage::effects::Garbage;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 use crate::cron::Rates;
 use crate::net::workers::Workers;
 use crate::shutdown::Shutdown;
 
-/// A request to the listener thread: the configuration with the new addresses, and the channel for the result.
-pub type Rebind = (Arc<Config>, std::sync::mpsc::Sender<Result<(), String>>);
+/// A request to the listener thread: the configuration with the new addresses, the signal that CONFIG SET has ended, and
+/// the channel for the result.
+pub type Rebind = (
+    Arc<Config>,
+    CancellationToken,
+    std::sync::mpsc::Sender<Result<(), String>>,
+);
 
 /// A running server.
 pub struct Server {
@@ -138,17 +144,18 @@ impl Server {
         *self.rates.lock() = Rates::default();
     }
 
-    /// Rebinds the listeners to the addresses and ports in `config`. On failure, the old listeners stay active.
+    /// Rebinds the listeners to the addresses and ports in `config`. On failure, the old listeners stay active. The new
+    /// listeners accept no client until `ended` is cancelled.
     ///
     /// # Errors
     /// Returns an error naming the address that could not be bound.
-    pub fn rebind(&self, config: Arc<Config>) -> Result<(), String> {
+    pub fn rebind(&self, config: Arc<Config>, ended: CancellationToken) -> Result<(), String> {
         let Some(control) = self.rebinds.get() else {
             return Ok(());
         };
         let (done, result) = std::sync::mpsc::channel();
         let gone = || "the listening thread does not answer".to_owned();
-        control.send((config, done)).map_err(|_| gone())?;
+        control.send((config, ended, done)).map_err(|_| gone())?;
         result
             .recv_timeout(std::time::Duration::from_secs(10))
             .map_err(|_| gone())?

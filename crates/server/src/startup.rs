@@ -21,6 +21,7 @@ use holdfast_replication::{files, replica};
 use holdfast_storage::keyspace::ShardSet;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::CancellationToken;
 
 use crate::net::{listener, workers};
 use crate::server::{Rebind, Server};
@@ -148,7 +149,7 @@ fn serve(config: Config) -> anyhow::Result<()> {
     let (rebind, mut rebinds) = tokio::sync::mpsc::unbounded_channel::<Rebind>();
     let _first = server.rebinds.set(rebind);
     runtime.block_on(async {
-        let mut accepting = spawn_acceptors(&server, tcp)?;
+        let mut accepting = spawn_acceptors(&server, tcp, None)?;
         if let Some(l) = unix {
             let l = tokio::net::UnixListener::from_std(l)?;
             tokio::spawn(listener::accept_unix(Arc::clone(&server), l));
@@ -182,12 +183,12 @@ server.update_oom_score(&server.engine.config);
                     log_ready(&server.engine.config);
                     server.supervisor.ready();
                 }
-                Some((next, reply)) = rebinds.recv() => {
-                    let result = rebind_now(&server, &next, &mut accepting, loading.is_none()).await;
+                Some((next, ended, reply)) = rebinds.recv() => {
+                    let result = rebind_now(&server, &next, &ended, &mut accepting, loading.is_none()).await;
                     if let Err(SendError(Ok(()))) = reply.send(result.map_err(|e| e.to_string())) {
                         // CONFIG SET has timed out, so the old addresses are still the configured ones.
                         let config = &server.engine.config;
-                        if let Err(error) = rebind_now(&server, config, &mut accepting, loading.is_none()).await {
+                        if let Err(error) = rebind_now(&server, config, &ended, &mut accepting, loading.is_none()).await {
                             tracing::warn!("{error}");
                         }
                     }
@@ -237,11 +238,25 @@ struct Accepting {
     sockets: Vec<Listening>,
 }
 
-fn spawn_acceptors(server: &Arc<Server>, sockets: Vec<Listening>) -> io::Result<Accepting> {
+/// Starts a task for each socket. If `after` is given, clients wait in the kernel's backlog until it is cancelled.
+fn spawn_acceptors(
+    server: &Arc<Server>,
+    sockets: Vec<Listening>,
+    after: Option<&CancellationToken>,
+) -> io::Result<Accepting> {
     let mut tasks = tokio::task::JoinSet::new();
     for Listening { socket, tls } in &sockets {
         let listener = tokio::net::TcpListener::from_std(socket.try_clone()?)?;
-        tasks.spawn(listener::accept_tcp(Arc::clone(server), listener, *tls));
+        let (accept, after) = (
+            listener::accept_tcp(Arc::clone(server), listener, *tls),
+            after.cloned(),
+        );
+        tasks.spawn(async move {
+            if let Some(after) = after {
+                after.cancelled().await;
+            }
+            accept.await
+        });
     }
     Ok(Accepting { tasks, sockets })
 }
@@ -252,6 +267,7 @@ fn spawn_acceptors(server: &Arc<Server>, sockets: Vec<Listening>) -> io::Result<
 async fn rebind_now(
     server: &Arc<Server>,
     config: &Config,
+    ended: &CancellationToken,
     accepting: &mut Accepting,
     is_ready: bool,
 ) -> io::Result<()> {
@@ -275,14 +291,14 @@ async fn rebind_now(
                             Some(Listening { socket, tls })
                         })
                         .collect();
-                    *accepting = spawn_acceptors(server, old)?;
+                    *accepting = spawn_acceptors(server, old, None)?;
                     return Err(e);
                 }
             }
         }
         Err(e) => return Err(e),
     };
-    *accepting = spawn_acceptors(server, new)?;
+    *accepting = spawn_acceptors(server, new, Some(ended))?;
     note_port(server, config);
     holdfast_base_os::health_file::write(config, is_ready);
     Ok(())

@@ -393,7 +393,10 @@ fn config_set_is_undone_if_the_aof_cannot_start() {
     let failing = FailingFs::new(MemoryFs::new(), u64::MAX, InjectedFault::Full);
     let mut run = Run::start(Arc::new(failing.clone()), &[]).expect("it starts");
     failing.fail_from_now_on();
-    let refused = run.run("CONFIG SET hz 11 appendonly yes");
+    assert_eq!(run.run("ACL SETUSER default >secret"), "+OK ");
+    let refused = run.run("CONFIG SET hz 11 requirepass other appendonly yes");
+    assert!(run.run("AUTH default other").contains("WRONGPASS"));
+    assert_eq!(run.run("AUTH default secret"), "+OK ");
     assert!(refused.contains("Unable to turn on AOF"), "{refused}");
     let config = &run.fixture.server.engine.config;
     assert_eq!((config.hz(), config.appendonly()), (10, false));
