@@ -5,7 +5,9 @@ use nix::sys::resource::{Usage, UsageWho};
 use nix::sys::time::{TimeVal, TimeValLike};
 
 use super::row::InfoUnit::Seconds;
-use super::row::{InfoLines, InfoValue, counter, gauge};
+#[cfg(target_os = "linux")]
+use super::row::gauge;
+use super::row::{InfoLines, InfoValue, counter};
 use super::snapshot::Snapshot;
 
 pub(super) fn lines(s: &Snapshot<'_>, out: &mut InfoLines) {
