@@ -177,7 +177,9 @@ impl SlotRouting {
             0 => 0,
             since => holdfast_cluster_state::monotonic_ms().saturating_sub(since.unsigned_abs()),
         };
-        failover_ms.checked_sub(down_ms).unwrap_or(failover_ms)
+        // The time can have passed since the caller decided to wait. The result is then small, but it grows, so that a
+        // command that waits for longer does not spin.
+        failover_ms.abs_diff(down_ms).min(failover_ms)
     }
 
     /// Returns the failover time in use. It is above the configured one while the network or the nodes are slow.

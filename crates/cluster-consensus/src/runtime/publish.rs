@@ -56,6 +56,7 @@ pub(super) struct Publisher {
     queue: mpsc::Sender<Publish>,
     bytes: Arc<AtomicUsize>,
     shared: Arc<DriverShared>,
+    publishers: Arc<Notifier>,
 }
 
 impl Publisher {
@@ -76,6 +77,8 @@ impl Publisher {
                 .is_err();
         if lost {
             self.bytes.fetch_sub(size, Ordering::Relaxed);
+            // The sending task may have seen these bytes as congestion after its last message.
+            self.publishers.notify();
             Peers::count(&self.shared.peers.dropped);
         }
     }
@@ -108,10 +111,15 @@ pub(super) fn start(security: Security, shared: Arc<DriverShared>, publishers: A
         sender: BusSender::new(security, Arc::clone(&shared), Arc::default()),
         shared: Arc::clone(&shared),
         slow: BTreeSet::new(),
-        publishers,
+        publishers: Arc::clone(&publishers),
     };
     control::spawn(delivery.run(published, Arc::clone(&bytes)));
-    Publisher { queue, bytes, shared }
+    Publisher {
+        queue,
+        bytes,
+        shared,
+        publishers,
+    }
 }
 
 /// Starts the thread that delivers messages from other nodes to local subscribers. A separate thread is used because

@@ -254,6 +254,10 @@ impl Session {
                 frame,
             ) {
                 drop(locked);
+                // The slow command that held the key has ended. Another one may hold it at the next attempt.
+                if let Some(delayed) = &mut self.delayed {
+                    delayed.slow_command = None;
+                }
                 return self.deny(entry, denial, w).into_interruption();
             }
             if entry.may_narrow {
