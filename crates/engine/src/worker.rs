@@ -362,7 +362,7 @@ impl Worker {
         }
     }
 
-    /// Publishes the counters and frees oversized buffers.
+    /// Ends a batch of commands. Every change must be complete.
     pub fn end_batch(&mut self) {
         let effects = &self.command.effects;
         debug_assert!(
@@ -372,6 +372,11 @@ impl Worker {
         );
         // Do not attribute the changes of this thread's background tasks to the last client.
         self.command.issuer.client_id = 0;
+        self.publish();
+    }
+
+    /// Publishes the counters and frees oversized buffers. A transaction or a script may be running.
+    pub fn publish(&mut self) {
         if std::mem::replace(&mut self.in_batch, false)
             && let Some(nanos) = self.meter.end_batch()
         {

@@ -83,7 +83,7 @@ impl<'a> Snapshot<'a> {
     /// Collects all statistics. A caller that already holds all shard locks passes them in `locked`. Otherwise this
     /// function locks the shards one at a time.
     pub fn take(server: &'a Server, w: &mut Worker, locked: Option<&mut Locked<'_>>) -> Self {
-        w.end_batch();
+        w.publish();
         Self::collect(server, w.now_ms, w.steady_ms, &mut w.rng, |visit| match locked {
             Some(locked) => locked.each().for_each(|(_, shard)| visit(shard)),
             None => for_each_shard(&server.engine.keyspace, visit),

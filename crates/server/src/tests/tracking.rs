@@ -15,6 +15,16 @@ fn pair(fixture: &mut ServerFixture, how: &str) -> (Session, Session) {
 }
 
 #[test]
+fn info_inside_a_transaction_does_not_end_its_change() {
+    let mut fixture = ServerFixture::new();
+    let (mut reader, _) = pair(&mut fixture, "NOLOOP");
+    fixture.run(&mut reader, "CONFIG SET notify-keyspace-events KEA\nGET k");
+    let replies = fixture.run(&mut reader, "MULTI\nSET k v\nINFO keyspace\nEXEC\nPING");
+    assert!(!replies.contains(K), "{replies}");
+    assert_eq!(fixture.run(&mut reader, "PING"), "+PONG ");
+}
+
+#[test]
 fn another_client_gets_the_messages_until_it_is_gone() {
     let mut fixture = ServerFixture::new();
     let (mut reader, mut writer) = (fixture.session(), fixture.session());
