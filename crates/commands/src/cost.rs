@@ -40,8 +40,21 @@ impl Cost {
             false => limit(args).unwrap_or(all),
         }
     });
-    /// Visits all elements, unless the arguments include `COUNT n` or `LIMIT offset n`.
+    /// Visits all elements, unless `COUNT n` or `LIMIT offset n` follows the key and the two bounds.
     pub const LIMITED: Self = Self::Part(|args, all| limit(args).unwrap_or(all));
+    /// Visits the entries that XREAD or XREADGROUP may return. The IDs `$` and `+` select at most one, and COUNT 0 is
+    /// no limit.
+    pub(crate) const STREAM_READ: Self = Self::Part(|args, all| {
+        let streams = (1..args.len()).find(|&i| args.is(i, "STREAMS")).unwrap_or(0);
+        let first_id = (streams + 1 + args.len()) / 2;
+        if (first_id..args.len()).all(|i| args.is(i, "$") || args.is(i, "+")) {
+            return 1;
+        }
+        let limit = (1..streams)
+            .rfind(|&i| args.is(i, "COUNT"))
+            .and_then(|i| count(args, i + 1));
+        limit.filter(|limit| *limit > 0).unwrap_or(all)
+    });
     /// Visits a few elements, or as many as the option COUNT asks for.
     pub const COUNT_OPTION: Self = Self::Part(|args, _| option(args, "COUNT", 1).unwrap_or(1));
     /// Visits one element, or as many as argument 2 asks for.
@@ -101,8 +114,10 @@ pub(crate) fn index_range(args: Args<'_>) -> Option<usize> {
         .filter(|_| (start < 0) == (stop < 0))
 }
 
+/// Returns the limit of a range command. Its options follow the key and the two bounds.
 fn limit(args: Args<'_>) -> Option<usize> {
-    option(args, "COUNT", 1).or_else(|| option(args, "LIMIT", 2))
+    let option = |name, offset| count(args, (4..args.len()).rfind(|&i| args.is(i, name))? + offset);
+    option("COUNT", 1).or_else(|| option("LIMIT", 2))
 }
 
 fn integer(args: Args<'_>, index: usize) -> Option<i64> {
@@ -142,6 +157,9 @@ mod tests {
             "ltrim k 900000 -1",
             "xtrim k MAXLEN ~ 9",
             "xread STREAMS k 0",
+            "xread COUNT 0 STREAMS k 0",
+            "xread STREAMS k count $ 1",
+            "zrangebyscore count 0 +inf",
             "getrange k 0 -1",
         ] {
             assert!(is_slow(line, 1_000_000), "{line}");
@@ -158,6 +176,9 @@ mod tests {
             "zrange k 0 9 BYSCORE LIMIT 0 9 WITHSCORES",
             "xrange k - + COUNT 10",
             "xread COUNT 10 STREAMS k 0",
+            "xread BLOCK 0 STREAMS k l $ +",
+            "xpending k g - + 10",
+            "delex k",
             "lpop k",
             "hscan k 0",
             "hscan k 0 COUNT",

@@ -41,7 +41,11 @@ pub(crate) const XPENDING: Command = Command {
         ],
         ..Spec::DEFAULT
     },
-    cost: Cost::Value,
+    // With IDLE, the count is elsewhere, and any number of entries may be skipped.
+    cost: Cost::Part(|args, all| match args.is(3, "IDLE") {
+        true => all,
+        false => crate::cost::count(args, 5).unwrap_or(all),
+    }),
     run: xpending,
 };
 

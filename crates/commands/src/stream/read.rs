@@ -47,7 +47,7 @@ pub(crate) const XREAD: Command = Command {
         ],
         ..Spec::DEFAULT
     },
-    cost: Cost::LIMITED,
+    cost: Cost::STREAM_READ,
     run: xread,
 };
 

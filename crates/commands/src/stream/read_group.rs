@@ -56,7 +56,7 @@ pub(crate) const XREADGROUP: Command = Command {
         ],
         ..Spec::DEFAULT
     },
-    cost: Cost::LIMITED,
+    cost: Cost::STREAM_READ,
     run: xreadgroup,
 };
 

@@ -37,7 +37,7 @@ pub(crate) const DELEX: Command = Command {
         ],
         ..Spec::DEFAULT
     },
-    cost: Cost::Value,
+    cost: Cost::Part(|args, all| if args.len() == 2 { 1 } else { all }),
     run: delex,
 };
 
