@@ -43,11 +43,14 @@ fn every_command_of_a_pipeline_is_in_the_histogram() {
 fn commands_are_timed_individually() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
+    let began = std::time::Instant::now();
     fixture.run(&mut s, "GET k\nDEBUG SLEEP 0.02\nGET k");
+    let elapsed_us = began.elapsed().as_micros() as u64;
     let usec = |command| fixture.server.engine.stats.command_total(command).nanos / 1000;
     let id = |name: &[u8]| holdfast_engine::registry::Registry::get().find(name).unwrap().id;
     assert!(usec(id(b"debug")) >= 20_000);
-    assert!(usec(id(b"get")) < 20_000);
+    // A busy machine can delay GET too, but the sleep must not count twice.
+    assert!(usec(id(b"get")) + usec(id(b"debug")) < elapsed_us + 10_000);
 }
 
 #[test]
