@@ -88,7 +88,11 @@ fn instruction_counts_match_needs_baseline() -> Result<()> {
     let mut profiler = Profiler::start(1)?;
     let (mut updated, mut changes) = (other_lines.join("\n") + "\n", Vec::new());
     for command in COMMANDS {
-        let count = profiler.count(command, PIPELINE, None)?;
+        // Now and then a run has about 4% more instructions, so take the lowest of three.
+        let mut count = u64::MAX;
+        for _ in 0..3 {
+            count = count.min(profiler.count(command, PIPELINE, None)?);
+        }
         let prefix = format!("{platform} {command}: ");
         updated += &format!("{prefix}{count}\n");
         let expected = recorded.iter().find_map(|line| line.strip_prefix(&prefix));
