@@ -83,6 +83,7 @@ mod tests {
     use crate::wait::wait_until;
 
     #[test]
+    #[ignore = "needs faketime"]
     fn a_server_sees_the_clock_that_it_is_given_and_how_it_jumps() -> Result<()> {
         let clock = WallClock::new(3600)?;
         let server = Server::start(Role::Subject, &Options::new().wrapper(&clock.wrapper()))?;

@@ -361,6 +361,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn hosts_reach_each_other_and_links_are_cut_one_way_and_both_ways() -> Result<()> {
         let network = Network::new(3)?;
         let server = network.host(0).start(Role::Oracle, &Options::new())?;
@@ -393,6 +394,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_slow_host_answers_late_and_big_values_come_through_whole() -> Result<()> {
         let network = Network::new(2)?;
         let server = network.host(0).start(Role::Oracle, &Options::new())?;
@@ -411,6 +413,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn networks_do_not_see_each_other_and_leave_nothing_behind() -> Result<()> {
         let (a, b) = (Network::new(2)?, Network::new(2)?);
         let server = a.host(0).start(Role::Oracle, &Options::new())?;

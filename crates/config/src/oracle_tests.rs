@@ -119,6 +119,7 @@ fn is_listed(list: &[(&str, &str)], name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn names_and_defaults_match_redis() {
     let theirs = Oracle::start().get("*");
     let ours = ours(&Config::default(), "*");
@@ -192,6 +193,7 @@ const KNOWN_REPLY_DIFFERENCES: &[(&str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn config_set_answers_as_redis_does() {
     let mut oracle = Oracle::start();
     let mut settings = Settings::default();
