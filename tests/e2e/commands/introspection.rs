@@ -244,7 +244,7 @@ fn command_info_matches_a_reference_server() -> Result<()> {
             if differs && !explained && !is_module_acl {
                 problems.push(format!("{name}, {field}: {ours:?} is not in {theirs:?}"));
             } else if explained && !differs {
-                problems.push(format!("{name}, {field}: remove the entry from EXPLAINED"));
+                problems.push(format!("{name}, {field}: remove it from KNOWN_DIFFERENCES"));
             }
         }
     }
