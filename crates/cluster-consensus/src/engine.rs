@@ -149,6 +149,8 @@ pub struct ConsensusEngine {
     awaiting: VecDeque<Awaiting>,
     /// Queued membership changes. Only one change can be in progress at a time.
     waiting: VecDeque<(proto::Proposal, ClusterEntry)>,
+    /// The proposals that this node has appended as leader, by origin and number. Each value is the term and the index.
+    appended: std::collections::BTreeMap<(RaftId, u64), (u64, u64)>,
     persist_number: u64,
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
@@ -258,6 +260,7 @@ impl ConsensusEngine {
             named: BTreeMap::new(),
             awaiting: VecDeque::new(),
             waiting: VecDeque::new(),
+            appended: Default::default(),
             persist_number: 0,
             persisted_number: 0,
             commit_unwritten: false,

@@ -345,6 +345,14 @@ impl ConsensusEngine {
             // result when it applies the first copy.
             return;
         }
+        // Also drop a copy of a proposal that is in the log but not applied yet. On slow nodes, such copies delay the
+        // commit, which causes still more copies.
+        let (term, applied) = (self.raft.raft.term, self.raft.raft.raft_log.applied);
+        self.appended.retain(|_, at| at.0 == term && at.1 > applied);
+        let id = (proposal.origin, proposal.number);
+        if self.appended.contains_key(&id) {
+            return;
+        }
         let Some(Ok(mut entry)) = proposal.entry.as_ref().map(codec::decode_entry) else {
             return;
         };
@@ -363,8 +371,11 @@ impl ConsensusEngine {
         } else if proposal.encoded_len() < LARGE_PROPOSAL_BYTES
             || self.raft.store().bytes_after(self.state.index) < self.log_budget()
         {
-            // Ignore the error: `propose` fails if too many entries are already pending.
-            let _ = self.raft.propose(Vec::new(), proposal.encode_to_vec());
+            // `propose` fails if too many entries are already pending.
+            if self.raft.propose(Vec::new(), proposal.encode_to_vec()).is_ok() {
+                self.appended
+                    .insert(id, (term, self.raft.raft.raft_log.last_index()));
+            }
         }
     }
 
