@@ -4,31 +4,38 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use holdfast_tests::bench::Effort;
-use holdfast_tests::bench::compare::{Comparison, Table, replace_table};
+use holdfast_tests::bench::compare::{Comparison, Outcome, Table, replace_table};
+use holdfast_tests::bench::matrix::Matrix;
 use holdfast_tests::bench::samples::Product;
+use holdfast_tests::bench::{Effort, build_subject};
 use holdfast_tests::server::Binary;
 
-use crate::{PAGE, Scope, prepare};
+use crate::{PAGE, Scope};
 
 /// Compares Holdfast with Redis 8.8 and Valkey 9.1.
 #[derive(Args)]
 pub struct Arguments {
     #[command(flatten)]
     scope: Scope,
-    /// The tables to measure. --rows does not apply to the summary.
-    #[arg(long, value_delimiter = ',', default_value = "summary,cpu,memory,churn,waits")]
+    /// The tables to measure. --rows does not apply to the table about saving.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "matrix,saving,memory,churn,waits"
+    )]
     tables: Vec<Table>,
     /// The servers to measure.
     #[arg(long, value_delimiter = ',', default_value = "holdfast,redis,valkey")]
     servers: Vec<Product>,
+    #[command(flatten)]
+    matrix: Matrix,
     /// Write each table between its markers in docs/reference/benchmarks.md, or in FILE.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = PAGE)]
     write: Option<PathBuf>,
 }
 
 pub fn main(arguments: &Arguments) -> Result<()> {
-    prepare()?;
+    build_subject()?;
     for server in &arguments.servers {
         eprintln!(
             "{}: {}",
@@ -41,18 +48,16 @@ pub fn main(arguments: &Arguments) -> Result<()> {
         rows: arguments.scope.rows.clone(),
         rounds: arguments.scope.rounds(),
         effort: arguments.scope.effort(),
+        matrix: arguments.matrix.clone(),
     };
     for &table in &arguments.tables {
-        let samples = comparison.measure(table)?;
-        if samples.is_empty() {
-            eprintln!("  no row matches --rows");
+        let Some(Outcome { text, missed_targets }) = comparison.measure(table)? else {
+            eprintln!("{}: no row matches --rows", table.name());
             continue;
-        }
-        let text = comparison.to_markdown(table, &samples);
+        };
         println!("## {}\n\n{text}", table.title());
-        let missed = table.missed_targets(&samples);
-        if comparison.effort == Effort::Full && !missed.is_empty() {
-            println!("Missed targets:\n\n{missed}");
+        if comparison.effort == Effort::Full && !missed_targets.is_empty() {
+            println!("Missed targets:\n\n{missed_targets}");
         }
         if let Some(path) = &arguments.write {
             let page =

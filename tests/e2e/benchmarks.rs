@@ -27,10 +27,7 @@ fn the_benchmark_runs() -> Result<()> {
     );
     let text = std::fs::read_to_string(tables)?;
     for part in [
-        "## Server CPU per command",
-        "| GET, pipeline 16 |",
         "## Memory",
-        "## One worker and two",
         "## Persistence",
         "| longest answer during BGSAVE, ms |",
         "## Encryption at rest",
@@ -47,7 +44,7 @@ fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
     let page = tempfile::NamedTempFile::new()?;
     std::fs::write(&page, original)?;
     let output = Command::new(env!("CARGO_BIN_EXE_bench"))
-        .args(["compare", "--smoke", "--write"])
+        .args(["compare", "--smoke", "--threads", "2", "--write"])
         .arg(page.path())
         .env("HOLDFAST_BIN", Binary::find(Role::Subject)?.path())
         .output()?;
@@ -57,11 +54,12 @@ fn the_comparison_updates_each_table_of_the_page_needs_oracles() -> Result<()> {
         String::from_utf8_lossy(&output.stderr)
     );
     let text = std::fs::read_to_string(&page)?;
-    for part in [
-        "| | Holdfast | Redis 8.8 | Valkey 9.1 |",
-        "smaller than their names say",
+    for (part, count) in [
+        ("| | Holdfast | Redis 8.8 | Valkey 9.1 |", 4),
+        ("Median of all rows with 2 threads", 1),
+        ("smaller than their names say", 5),
     ] {
-        assert_eq!(text.matches(part).count(), 5, "{text}");
+        assert_eq!(text.matches(part).count(), count, "{text}");
     }
     assert_eq!(text.rsplit("-->").next(), original.rsplit("-->").next());
     Ok(())

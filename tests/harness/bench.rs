@@ -1,16 +1,13 @@
 //! Benchmarks the server under test against `redis-server`, on one machine and in one run.
 //!
-//! Absolute numbers from one machine mean little, but the ratio of two servers taking turns on the same core is
-//! reliable.
+//! Absolute numbers from one machine mean little, but the ratio of two servers taking turns is reliable.
 //!
-//! - [`rows`]: the workloads
-//! - [`cpu`]: CPU time per command
+//! - [`matrix`]: CPU time and throughput in real configurations
+//! - [`rows`], [`load`], [`cpu`]: initial data, `redis-benchmark` and CPU time, for the other benchmarks
 //! - [`memory`]: resident set size per item
 //! - [`churn`]: resident memory after overwrites and deletions
-//! - [`workers`]: one worker versus two
 //! - [`persistence`]: saving and loading
 //! - [`encryption`]: the cost of encryption
-//! - [`aof`]: the append-only file
 //! - [`replication`]: a primary with replicas
 //! - [`migration`]: slot migration
 //! - [`report`]: the result tables
@@ -20,13 +17,13 @@
 //! - [`search`]: search indexes, compared with Kvrocks and with a scan
 
 pub mod acknowledged;
-pub mod aof;
 pub mod churn;
 pub mod compare;
 pub mod cpu;
 pub mod encryption;
 pub mod instructions;
 pub mod load;
+pub mod matrix;
 pub mod memory;
 pub mod migration;
 pub mod persistence;
@@ -37,13 +34,10 @@ pub mod rows;
 pub mod samples;
 pub mod search;
 pub mod waits;
-pub mod workers;
 
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-
-use crate::server::{Options, Role, Server};
 
 /// The size of a benchmark run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,29 +57,6 @@ impl Effort {
             Effort::Full => full,
             Effort::Quick => (full / 10).max(1000),
             Effort::Smoke => (full / 500).max(1000),
-        }
-    }
-}
-
-/// Separate CPU cores for the servers and the load generator, so that they do not disturb each other. Nothing is pinned
-/// on a single-core machine.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Cores {
-    /// The CPU core that the servers are pinned to.
-    pub server: Option<usize>,
-    /// The load generator's core.
-    pub load: Option<usize>,
-}
-
-impl Cores {
-    /// Assigns separate cores if the machine has at least two.
-    pub fn apart() -> Cores {
-        match std::thread::available_parallelism() {
-            Ok(cores) if cores.get() > 1 => Cores {
-                server: Some(0),
-                load: Some(1),
-            },
-            _ => Cores::default(),
         }
     }
 }
@@ -118,26 +89,6 @@ pub fn build_subject() -> Result<()> {
         bail!("the server does not build");
     }
     Ok(())
-}
-
-/// Starts a benchmark server with `threads` workers, pinned to `core` if given.
-///
-/// # Errors
-/// Fails if [`Server::start`] fails.
-pub fn start(role: Role, core: Option<usize>, threads: usize) -> Result<Server> {
-    Server::start(role, &pinned(Options::new().threads(threads), core)?)
-}
-
-/// Returns options that pin the server to `core`, if given.
-///
-/// # Errors
-/// Fails if `taskset` is not installed.
-pub fn pinned(options: Options, core: Option<usize>) -> Result<Options> {
-    let Some(core) = core else {
-        return Ok(options);
-    };
-    crate::server::tool("taskset", "apt-get install util-linux")?;
-    Ok(options.wrapper(&["taskset", "-c", &core.to_string()]))
 }
 
 /// Returns `true` if `name` contains one of `words`, ignoring case. An empty list selects every name.

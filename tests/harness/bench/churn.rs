@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::Effort;
 use super::rows::fill;
-use super::{Effort, start};
 use crate::ask;
 use crate::client::Client;
-use crate::server::{Role, Server};
+use crate::server::{Options, Role, Server};
 use crate::wait::wait_within;
 
 /// The goal for the ratio of resident memory to used memory.
@@ -71,7 +71,7 @@ impl Churn {
     /// Runs the workload and returns two ratios, measured before and after defragmentation. Each is the growth of
     /// resident memory divided by the growth of used memory. The second is missing if the server cannot defragment.
     pub(super) fn measure(&self, role: Role, effort: Effort) -> Result<Vec<f64>> {
-        let server = start(role, None, 1)?;
+        let server = Server::start(role, &Options::new().threads(1))?;
         let mut client = server.connect()?;
         let empty = Footprint::read(&server, &mut client)?;
         self.run(&mut client, effort.scale(ITEMS))?;

@@ -3,22 +3,18 @@
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
-use super::load::Load;
+use super::matrix::Matrix;
 use super::probe::{self, Access};
-use super::rows::{ROWS, Row};
 use super::samples::{Detail, Product, Samples};
-use super::{Cores, Effort, churn, cpu, is_selected, memory, persistence, report, start, waits};
-
-/// The workloads whose throughput and CPU time appear in the summary.
-const SUMMARY_ROWS: [&str; 3] = ["GET, no pipeline", "GET, pipeline 16", "SET, pipeline 16"];
+use super::{Effort, churn, is_selected, memory, persistence, report, waits};
 
 /// A table of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Table {
-    /// Throughput, CPU time, latency during a save, and memory.
-    Summary,
-    /// CPU time per command.
-    Cpu,
+    /// CPU time and throughput in real configurations.
+    Matrix,
+    /// Latency and memory during a save.
+    Saving,
     /// Memory per item.
     Memory,
     /// Resident memory after churn.
@@ -31,49 +27,19 @@ impl Table {
     /// Returns the table's name, as used in the `<!-- begin NAME -->` marker in docs/reference/benchmarks.md.
     pub fn name(self) -> &'static str {
         match self {
-            Table::Summary => "summary",
-            Table::Cpu => "cpu",
+            Table::Matrix => "matrix",
+            Table::Saving => "saving",
             Table::Memory => "memory",
             Table::Churn => "churn",
             Table::Waits => "waits",
         }
     }
 
-    /// Lists the benchmarks in which Holdfast did not meet its performance target, as Markdown.
-    pub fn missed_targets(self, samples: &Samples) -> String {
-        let miss = |name, target| samples.miss(name, target, self.detail());
-        match self {
-            Table::Summary => String::new(),
-            Table::Cpu => ROWS.iter().filter_map(|row| miss(row.name, row.target)).collect(),
-            Table::Memory => memory::SHAPES
-                .iter()
-                .filter_map(|shape| miss(shape.name, shape.target))
-                .collect(),
-            Table::Churn => churn::CHURNS
-                .iter()
-                .flat_map(churn::Churn::row_names)
-                .filter_map(|name| samples.miss(&name, churn::TARGET_RATIO, self.detail()))
-                .collect(),
-            Table::Waits => waits::EVENTS
-                .iter()
-                .filter_map(|event| miss(event.name, event.target_ms))
-                .collect(),
-        }
-    }
-
-    fn detail(self) -> Detail {
-        match self {
-            Table::Summary | Table::Memory | Table::Churn => Detail::None,
-            Table::Cpu => Detail::Ratios,
-            Table::Waits => Detail::Ranges,
-        }
-    }
-
     /// Returns the heading, including the unit.
     pub fn title(self) -> &'static str {
         match self {
-            Table::Summary => "Summary",
-            Table::Cpu => "CPU time per command, µs",
+            Table::Matrix => "CPU time per command and throughput",
+            Table::Saving => "Saving",
             Table::Memory => "Memory per item, bytes",
             Table::Churn => "Resident / used memory after churn",
             Table::Waits => "Longest wait of other clients, ms",
@@ -86,69 +52,94 @@ impl Table {
 pub struct Comparison {
     /// The servers, in column order. Must not be empty.
     pub servers: Vec<Product>,
-    /// Selects the table rows to measure (see [`is_selected`]). The summary table ignores this filter.
+    /// Selects the table rows to measure (see [`is_selected`]). The table about saving ignores this filter.
     pub rows: Vec<String>,
     /// Number of samples per row and server.
     pub rounds: usize,
     /// The size of the workloads.
     pub effort: Effort,
+    /// The settings of [`Table::Matrix`].
+    pub matrix: Matrix,
+}
+
+/// A measured table.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The table as Markdown, with a note on how it was measured.
+    pub text: String,
+    /// The rows in which Holdfast did not meet its performance target, as a Markdown list.
+    pub missed_targets: String,
 }
 
 impl Comparison {
-    /// Measures all rounds of a table. Prints progress to stderr.
+    /// Measures all rounds of a table. Prints progress to stderr. Returns `None` if no row is selected.
     ///
     /// # Errors
     /// Fails if a server or the load generator fails.
-    pub fn measure(&self, table: Table) -> Result<Samples> {
+    pub fn measure(&self, table: Table) -> Result<Option<Outcome>> {
+        match table {
+            Table::Matrix => {
+                let results = self
+                    .matrix
+                    .measure(&self.servers, &self.rows, self.rounds, self.effort)?;
+                Ok((!results.is_empty())
+                    .then(|| self.outcome(&results.to_markdown(), results.missed_targets())))
+            }
+            Table::Saving => self.run_rounds(table, Self::saving, Detail::None, []),
+            Table::Memory => {
+                let targets = memory::SHAPES.iter().map(|it| (it.name.to_owned(), it.target));
+                self.run_rounds(table, Self::memory, Detail::None, targets)
+            }
+            Table::Churn => {
+                let names = churn::CHURNS.iter().flat_map(churn::Churn::row_names);
+                let targets = names.map(|name| (name, churn::TARGET_RATIO));
+                self.run_rounds(table, Self::churn, Detail::None, targets)
+            }
+            Table::Waits => {
+                let targets = waits::EVENTS.iter().map(|it| (it.name.to_owned(), it.target_ms));
+                self.run_rounds(table, Self::waits, Detail::Ranges, targets)
+            }
+        }
+    }
+
+    fn run_rounds(
+        &self,
+        table: Table,
+        run_round: fn(&Self, &[Product], &mut Samples) -> Result<()>,
+        detail: Detail,
+        targets: impl IntoIterator<Item = (String, f64)>,
+    ) -> Result<Option<Outcome>> {
         let (mut samples, mut order) = (Samples::default(), self.servers.clone());
         for round in 1..=self.rounds {
             eprintln!("{}: round {round} of {}", table.title(), self.rounds);
-            match table {
-                Table::Summary => self.summary(&order, &mut samples)?,
-                Table::Cpu => self.cpu(&order, &mut samples)?,
-                Table::Memory => self.memory(&order, &mut samples)?,
-                Table::Churn => self.churn(&order, &mut samples)?,
-                Table::Waits => self.waits(&order, &mut samples)?,
-            }
+            run_round(self, &order, &mut samples)?;
             // Rotate the order of the servers in each round, so that gradual changes in machine speed affect all of
             // them equally.
             order.rotate_left(1);
         }
-        Ok(samples)
+        let missed = targets
+            .into_iter()
+            .filter_map(|(name, target)| samples.miss(&name, target));
+        let table = samples.to_markdown(&self.servers, detail);
+        Ok((!samples.is_empty()).then(|| self.outcome(&table, missed.collect())))
     }
 
-    /// Renders a table, with a note on how it was measured.
-    pub fn to_markdown(&self, table: Table, samples: &Samples) -> String {
+    fn outcome(&self, table: &str, missed_targets: String) -> Outcome {
         let caveat = match self.effort {
             Effort::Full => "",
             Effort::Quick | Effort::Smoke => " The workloads were smaller than their names say.",
         };
-        format!(
-            "{}\nMedian of {} round{}; {}; {}.{caveat}\n",
-            samples.to_markdown(&self.servers, table.detail()),
+        let text = format!(
+            "{table}\nMedian of {} round{}; {}; {}.{caveat}\n",
             self.rounds,
             if self.rounds == 1 { "" } else { "s" },
             report::date(),
             report::hardware()
-        )
+        );
+        Outcome { text, missed_targets }
     }
 
-    fn summary(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
-        let mut cpu_times = Vec::new();
-        for row in ROWS.iter().filter(|row| SUMMARY_ROWS.contains(&row.name)) {
-            for &product in order {
-                let (cpu_us, load) = self.run_load(row, product)?;
-                samples.record(
-                    &format!("Throughput: {} (1000/s)", row.name),
-                    product,
-                    load.per_second / 1000.0,
-                );
-                cpu_times.push((row.name, product, cpu_us));
-            }
-        }
-        for (name, product, cpu_us) in cpu_times {
-            samples.record(&format!("CPU per command: {name} (µs)"), product, cpu_us);
-        }
+    fn saving(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
         let keys = self.effort.scale(persistence::KEYS);
         for &product in order {
             let server = waits::start_filled(product.role(), self.effort)?;
@@ -167,28 +158,6 @@ impl Comparison {
             samples.record("Peak memory during a save (MB)", product, peak as f64 / 1e6);
         }
         Ok(())
-    }
-
-    fn cpu(&self, order: &[Product], samples: &mut Samples) -> Result<()> {
-        for row in ROWS.iter().filter(|row| is_selected(&self.rows, row.name)) {
-            for &product in order {
-                samples.record(row.name, product, self.run_load(row, product)?.0);
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs one workload for about a second, using half its usual number of commands. Each run starts a new server. A
-    /// reused server would still be freeing the previous workload's data, which would inflate the measured CPU time.
-    fn run_load(&self, row: &Row, product: Product) -> Result<(f64, Load)> {
-        let cores = Cores::apart();
-        let server = start(product.role(), cores.server, 1)?;
-        let row = Row {
-            commands: row.commands / 2,
-            ..*row
-        };
-        cpu::one_round(&row, &server, self.effort, cores.load)
-            .with_context(|| format!("{}: {}", product.name(), row.name))
     }
 
     fn memory(&self, order: &[Product], samples: &mut Samples) -> Result<()> {

@@ -71,7 +71,7 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
     let mut lines = Vec::new();
     for row in ROWS {
         let one = |server: &Server| -> Result<[f64; 2]> {
-            prepare(&mut server.connect()?, Ground::Empty, 0)?;
+            prepare(&mut server.connect()?, Ground::Empty)?;
             let commands = effort.scale(row.commands);
             let shape = Shape {
                 command: &["SET", "key:__rand_int__", VALUE],
@@ -79,7 +79,6 @@ pub fn measure(rounds: usize, effort: Effort) -> Result<Vec<Line>> {
                 pipeline: row.pipeline,
                 keys: KEYS,
                 clients: 50,
-                core: None,
             };
             let before = cpu_ns(server.pid())?;
             let load = load::run(server, &shape)?;

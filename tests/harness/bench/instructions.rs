@@ -72,7 +72,7 @@ impl Profiler {
         ensure!(pipeline > 0, "the pipeline depth must be at least 1");
         let row = ROWS
             .iter()
-            .find(|row| row.name.starts_with(command))
+            .find(|row| command.starts_with(row.command[0]))
             .with_context(|| format!("no workload for {command}"))?;
         let (warm_up, measured) = match row.command[0] {
             "INCR" | "HSET" => (KEYS, 1024),
@@ -81,7 +81,7 @@ impl Profiler {
             "LRANGE" => (64, 192),
             _ => (256, 1024),
         };
-        prepare_keys(&mut self.clients[0], row.ground, measured, KEYS)?;
+        prepare_keys(&mut self.clients[0], row.ground, KEYS)?;
         // Warm up: create the keys, grow the buffers and compile the script.
         self.send(row, pipeline, warm_up)?;
         self.control("zero")?;
@@ -120,7 +120,11 @@ impl Profiler {
             for client in &mut self.clients {
                 let batch: Vec<_> = (sent..sent + pipeline).map(command).collect();
                 for reply in client.pipeline(&batch)? {
-                    ensure!(!reply.is_error() && !reply.is_null(), "{}: {reply:?}", row.name);
+                    ensure!(
+                        !reply.is_error() && !reply.is_null(),
+                        "{}: {reply:?}",
+                        row.command[0]
+                    );
                 }
                 sent += pipeline;
             }

@@ -1,4 +1,4 @@
-//! Runs the load generator, `redis-benchmark`, pinned to its own core, and parses its output.
+//! Runs the load generator, `redis-benchmark`, and parses its output.
 
 use std::process::Command;
 
@@ -28,8 +28,6 @@ pub struct Shape<'a> {
     pub keys: u64,
     /// Number of connections.
     pub clients: u64,
-    /// The core to run on.
-    pub core: Option<usize>,
 }
 
 /// Runs the workload to completion.
@@ -38,14 +36,7 @@ pub struct Shape<'a> {
 /// Fails if `redis-benchmark` is missing or fails.
 pub fn run(server: &Server, shape: &Shape<'_>) -> Result<Load> {
     let program = tool("redis-benchmark", "apt-get install redis-tools")?;
-    let mut command = match shape.core {
-        None => Command::new(program),
-        Some(core) => {
-            let mut command = Command::new(tool("taskset", "apt-get install util-linux")?);
-            command.arg("-c").arg(core.to_string()).arg(program);
-            command
-        }
-    };
+    let mut command = Command::new(program);
     command
         .args([
             "--csv",

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
+use super::Effort;
 use super::rows::fill;
-use super::{Effort, start};
-use crate::server::Role;
+use crate::server::{Options, Role, Server};
 
 /// Number of items stored for each kind of data.
 const ITEMS: u64 = 1_000_000;
@@ -164,7 +164,7 @@ pub fn measure(shape: &Shape, effort: Effort) -> Result<Measured> {
 /// Measures the bytes per item for one kind of data, on a new server. If the server rejects the command, the inner
 /// `Result` holds its error reply.
 pub(super) fn bytes_per_item(role: Role, shape: &Shape, effort: Effort) -> Result<Result<f64, String>> {
-    let server = start(role, None, 1)?;
+    let server = Server::start(role, &Options::new().threads(1))?;
     let mut client = server.connect()?;
     let reply = client.call(&(shape.command)(0))?;
     if reply.is_error() {

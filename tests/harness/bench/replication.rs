@@ -148,11 +148,9 @@ fn run(primary: &Server, commands: u64) -> Result<(f64, f64)> {
             pipeline: 16,
             keys: WRITTEN_KEYS,
             clients: 20,
-            core: None,
         },
     )?;
-    // Saturate at 0, because the total can decrease: `cpu_ns` does not count threads that have exited.
-    let used = cpu::cpu_ns(primary.pid())?.saturating_sub(before);
+    let used = cpu::cpu_ns(primary.pid())? - before;
     Ok((used as f64 / 1000.0 / commands as f64, load.per_second / 1000.0))
 }
 

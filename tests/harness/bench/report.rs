@@ -2,24 +2,18 @@
 
 use std::process::Command;
 
-use super::{Spread, aof, cpu, encryption, memory, migration, persistence, replication, workers};
+use super::{Spread, encryption, memory, migration, persistence, replication};
 use crate::server::{Binary, Role};
 
 /// Everything that was measured.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// CPU per command.
-    pub cpu: Vec<cpu::Measured>,
     /// Memory per item.
     pub memory: Vec<memory::Measured>,
-    /// Throughput with one worker and with two.
-    pub workers: Vec<workers::Measured>,
     /// Results of the benchmarks for saving and loading data.
     pub persistence: Option<persistence::Measured>,
     /// Results of the benchmarks with encrypted files.
     pub encryption: Vec<encryption::Line>,
-    /// Results of the AOF benchmarks.
-    pub aof: Vec<aof::Line>,
     /// Results of the replication benchmark.
     pub replication: Option<replication::Measured>,
     /// Results of the slot migration benchmark.
@@ -34,14 +28,8 @@ impl Report {
         let mut text = String::from("# Benchmarks\n\n");
         text.push_str("Written by `cargo run --release -p holdfast-tests --bin bench -- report`. Ratios are Holdfast / Redis in the same\n");
         text.push_str("run; below 1 is better for CPU and memory. Absolute figures apply only to this machine and run.\n");
-        if !self.cpu.is_empty() {
-            text.push_str(&format!("{}\n{}", self.cpu_table(), machine()));
-        }
         if !self.memory.is_empty() {
             text.push_str(&format!("{}\n{}", self.memory_table(), machine()));
-        }
-        if !self.workers.is_empty() {
-            text.push_str(&format!("{}\n{}", self.workers_table(), machine()));
         }
         if let Some(measured) = &self.persistence {
             text.push_str(&persistence_table(measured, self.rounds));
@@ -49,50 +37,11 @@ impl Report {
         if !self.encryption.is_empty() {
             text.push_str(&encryption::table(&self.encryption, self.rounds));
         }
-        if !self.aof.is_empty() {
-            text.push_str(&aof::table(&self.aof, self.rounds));
-        }
         if let Some(measured) = &self.replication {
             text.push_str(&replication_table(measured, self.rounds));
         }
         if !self.migration.is_empty() {
             text.push_str(&migration::table(&self.migration, self.rounds));
-        }
-        text
-    }
-
-    fn cpu_table(&self) -> String {
-        let mut text = format!(
-            "\n## Server CPU per command\n\nBoth servers pinned to one core with one worker, `redis-benchmark` (50 clients, 64-byte values, \
-             100,000 keys) to another,\n{} alternating rounds. Median, and the range of the rounds.\n\n",
-            self.rounds
-        );
-        text.push_str("| | Holdfast, us | Redis, us | ratio | Holdfast, 1000/s | Redis, 1000/s | Holdfast p99, ms | Redis p99, ms |\n");
-        text.push_str("|---|---|---|---|---|---|---|---|\n");
-        for measured in &self.cpu {
-            let (row, oracle) = (&measured.row, &measured.oracle);
-            let line = match (&measured.subject, measured.ratio) {
-                (Ok(subject), Some(ratio)) => format!(
-                    "| {} | {} | {} | {} | {:.0} | {:.0} | {:.2} | {:.2} |\n",
-                    row.name,
-                    range(subject.cpu_us),
-                    range(oracle.cpu_us),
-                    range(ratio),
-                    subject.thousand_per_second.median,
-                    oracle.thousand_per_second.median,
-                    subject.p99_ms.median,
-                    oracle.p99_ms.median
-                ),
-                (Err(refusal), _) => format!(
-                    "| {} | not yet: `{refusal}` | {} | | | {:.0} | | {:.2} |\n",
-                    row.name,
-                    range(oracle.cpu_us),
-                    oracle.thousand_per_second.median,
-                    oracle.p99_ms.median
-                ),
-                (Ok(_), None) => format!("| {} | no round | | | | | | |\n", row.name),
-            };
-            text.push_str(&line);
         }
         text
     }
@@ -120,23 +69,6 @@ impl Report {
                 }
             };
             text.push_str(&line);
-        }
-        text
-    }
-
-    fn workers_table(&self) -> String {
-        let mut text = String::from(
-            "\n## One worker and two\n\nThousands of commands per second. The load generator shares the cores, so a row in which it is the \
-             bottleneck cannot gain.\n\n| | one worker | two workers | gain |\n|---|---|---|---|\n",
-        );
-        for measured in &self.workers {
-            text.push_str(&format!(
-                "| {} | {} | {} | {:.2} |\n",
-                measured.row.name,
-                range(measured.one),
-                range(measured.two),
-                measured.two.median / measured.one.median
-            ));
         }
         text
     }

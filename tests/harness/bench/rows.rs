@@ -1,4 +1,4 @@
-//! The benchmark workloads, one per row in the table of performance targets.
+//! The commands whose instructions are counted, and the initial data of benchmarks.
 
 use anyhow::Result;
 
@@ -16,184 +16,37 @@ pub enum Ground {
     Empty,
     /// String keys. The number of keys is [`KEYS`].
     Strings,
-    /// A single list with one element for each command that the benchmark will send.
-    LongList,
     /// One list of 1,000 elements.
     List,
-    /// String keys with 4 KB values. The number of keys is [`KEYS`].
-    BigStrings,
 }
 
-/// One benchmark workload.
+/// A command with the data that it needs.
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
-    /// The display name, also matched by `--rows`.
-    pub name: &'static str,
     /// The command.
     pub command: &'static [&'static str],
-    /// Pipeline depth.
-    pub pipeline: u64,
-    /// How many commands a round sends.
-    pub commands: u64,
     /// The initial data.
     pub ground: Ground,
-    /// The performance target. Holdfast's CPU time per command, divided by that of Redis 8.8 or Valkey 9.1, must not
-    /// exceed this value.
-    pub target: f64,
 }
 
 const KEY: &str = "key:__rand_int__";
 
-const fn row(
-    name: &'static str,
-    command: &'static [&'static str],
-    pipeline: u64,
-    commands: u64,
-    ground: Ground,
-    target: f64,
-) -> Row {
-    Row {
-        name,
-        command,
-        pipeline,
-        commands,
-        ground,
-        target,
-    }
+const fn row(command: &'static [&'static str], ground: Ground) -> Row {
+    Row { command, ground }
 }
 
-/// All workloads.
+/// The commands whose instructions are counted.
 pub const ROWS: &[Row] = &[
+    row(&["GET", KEY], Ground::Strings),
+    row(&["SET", KEY, VALUE], Ground::Strings),
+    row(&["INCR", "counter:__rand_int__"], Ground::Empty),
+    row(&["LPUSH", "mylist", VALUE], Ground::Empty),
+    row(&["HSET", "myhash", "element:__rand_int__", VALUE], Ground::Empty),
+    row(&["LRANGE", "mylist", "0", "99"], Ground::List),
+    row(&["XADD", "mystream", "*", "field", VALUE], Ground::Empty),
     row(
-        "GET, no pipeline",
-        &["GET", KEY],
-        1,
-        200_000,
-        Ground::Strings,
-        0.85,
-    ),
-    row(
-        "SET, no pipeline",
-        &["SET", KEY, VALUE],
-        1,
-        200_000,
-        Ground::Strings,
-        0.85,
-    ),
-    row(
-        "GET, pipeline 16",
-        &["GET", KEY],
-        16,
-        1_500_000,
-        Ground::Strings,
-        0.60,
-    ),
-    row(
-        "SET, pipeline 16",
-        &["SET", KEY, VALUE],
-        16,
-        1_500_000,
-        Ground::Strings,
-        0.60,
-    ),
-    row(
-        "GET, pipeline 64",
-        &["GET", KEY],
-        64,
-        2_000_000,
-        Ground::Strings,
-        0.45,
-    ),
-    row(
-        "SET, pipeline 64",
-        &["SET", KEY, VALUE],
-        64,
-        2_000_000,
-        Ground::Strings,
-        0.45,
-    ),
-    row(
-        "INCR, pipeline 16",
-        &["INCR", "counter:__rand_int__"],
-        16,
-        1_000_000,
-        Ground::Empty,
-        0.65,
-    ),
-    row(
-        "LPUSH, pipeline 16",
-        &["LPUSH", "mylist", VALUE],
-        16,
-        1_000_000,
-        Ground::Empty,
-        0.65,
-    ),
-    row(
-        "RPOP, pipeline 16",
-        &["RPOP", "mylist"],
-        16,
-        1_000_000,
-        Ground::LongList,
-        0.65,
-    ),
-    row(
-        "SADD, pipeline 16",
-        &["SADD", "myset", "element:__rand_int__"],
-        16,
-        1_000_000,
-        Ground::Empty,
-        0.55,
-    ),
-    row(
-        "HSET, pipeline 16",
-        &["HSET", "myhash", "element:__rand_int__", VALUE],
-        16,
-        1_000_000,
-        Ground::Empty,
-        0.55,
-    ),
-    row(
-        "ZADD, pipeline 16",
-        &["ZADD", "myzset", "__rand_int__", "element:__rand_int__"],
-        16,
-        500_000,
-        Ground::Empty,
-        0.55,
-    ),
-    row(
-        "LRANGE 100, pipeline 16",
-        &["LRANGE", "mylist", "0", "99"],
-        16,
-        100_000,
-        Ground::List,
-        0.65,
-    ),
-    row(
-        "MSET 10, pipeline 16",
-        &[
-            "MSET", KEY, VALUE, KEY, VALUE, KEY, VALUE, KEY, VALUE, KEY, VALUE, KEY, VALUE, KEY, VALUE, KEY,
-            VALUE, KEY, VALUE, KEY, VALUE,
-        ],
-        16,
-        200_000,
-        Ground::Strings,
-        0.65,
-    ),
-    row(
-        "XADD, pipeline 16",
-        &["XADD", "mystream", "*", "field", VALUE],
-        16,
-        500_000,
-        Ground::Empty,
-        0.65,
-    ),
-    row(
-        "EVAL of one line, pipeline 16",
         &["EVAL", "return redis.call('GET', KEYS[1])", "1", KEY],
-        16,
-        200_000,
         Ground::Strings,
-        0.65,
     ),
 ];
 
@@ -201,26 +54,20 @@ pub const ROWS: &[Row] = &[
 ///
 /// # Errors
 /// Fails if the connection breaks.
-pub fn prepare(client: &mut Client, ground: Ground, commands: u64) -> Result<()> {
-    prepare_keys(client, ground, commands, KEYS)
+pub fn prepare(client: &mut Client, ground: Ground) -> Result<()> {
+    prepare_keys(client, ground, KEYS)
 }
 
 /// Flushes the server and loads the initial data, like [`prepare`]. `keys` sets the number of keys.
-pub(super) fn prepare_keys(client: &mut Client, ground: Ground, commands: u64, keys: u64) -> Result<()> {
+pub(super) fn prepare_keys(client: &mut Client, ground: Ground, keys: u64) -> Result<()> {
     client.command("FLUSHALL")?;
     match ground {
         Ground::Empty => Ok(()),
         Ground::Strings => fill(client, keys, |n| {
             vec![b"SET".to_vec(), format!("key:{n:012}").into(), VALUE.into()]
         }),
-        Ground::LongList => fill(client, commands, |_| {
-            vec![b"LPUSH".to_vec(), b"mylist".to_vec(), VALUE.into()]
-        }),
         Ground::List => fill(client, 1000, |_| {
             vec![b"LPUSH".to_vec(), b"mylist".to_vec(), VALUE.into()]
-        }),
-        Ground::BigStrings => fill(client, keys / 10, |n| {
-            vec![b"SET".to_vec(), format!("key:{n:012}").into(), vec![b'x'; 4096]]
         }),
     }
 }

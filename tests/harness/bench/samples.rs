@@ -45,9 +45,6 @@ pub enum Detail {
     None,
     /// Shows the lowest and the highest sample in addition to the median.
     Ranges,
-    /// Shows the lowest and the highest sample. For every other server, also shows Holdfast's result divided by that
-    /// server's result.
-    Ratios,
 }
 
 /// The samples of one table, grouped by row.
@@ -80,38 +77,24 @@ impl Samples {
 
     /// Renders the table with a column for each of `servers`.
     pub fn to_markdown(&self, servers: &[Product], detail: Detail) -> String {
-        let has_ratios = detail == Detail::Ratios && servers.contains(&Product::Holdfast);
-        let peers = || {
-            servers
-                .iter()
-                .filter(|&&server| has_ratios && server != Product::Holdfast)
-        };
-        let mut headings: Vec<String> = servers.iter().map(|server| server.name().to_owned()).collect();
-        headings.extend(peers().map(|peer| format!("Holdfast / {}", peer.name())));
+        let headings: Vec<_> = servers.iter().map(|server| server.name()).collect();
         let mut text = format!(
             "| | {} |\n|---|{}\n",
             headings.join(" | "),
             "--:|".repeat(headings.len())
         );
         for row in &self.0 {
-            let mut cells: Vec<String> = servers.iter().map(|&server| row.cell(server, detail)).collect();
-            cells.extend(peers().map(|&peer| number(row.ratio(peer))));
+            let cells: Vec<String> = servers.iter().map(|&server| row.cell(server, detail)).collect();
             text += &format!("| {} | {} |\n", row.name, cells.join(" | "));
         }
         text
     }
 
-    /// Returns a Markdown list item that reports a missed target, if Holdfast's result in the row `name` is above
+    /// Returns a Markdown list item that reports a missed target, if Holdfast's median in the row `name` is above
     /// `target`.
-    ///
-    /// With [`Detail::Ratios`], the checked value is the ratio of Holdfast to the best other server. Otherwise it is
-    /// Holdfast's median.
-    pub fn miss(&self, name: &str, target: f64, detail: Detail) -> Option<String> {
+    pub fn miss(&self, name: &str, target: f64) -> Option<String> {
         let row = self.0.iter().find(|row| row.name == name)?;
-        let value = match detail {
-            Detail::Ratios => row.ratio(Product::Redis).max(row.ratio(Product::Valkey)),
-            Detail::None | Detail::Ranges => Spread::of(row.of(Product::Holdfast)).median,
-        };
+        let value = Spread::of(row.of(Product::Holdfast)).median;
         (value > target).then(|| format!("- {name}: {} (target {target})\n", number(value)))
     }
 }
@@ -121,13 +104,6 @@ impl SampleRow {
         self.values
             .iter()
             .filter_map(move |&(source, value)| (source == server).then_some(value))
-    }
-
-    /// For each round, divides Holdfast's sample by the sample of `peer`. Returns the median of these ratios, or 0 if
-    /// either server has no samples.
-    fn ratio(&self, peer: Product) -> f64 {
-        let rounds = self.of(Product::Holdfast).zip(self.of(peer));
-        Spread::of(rounds.map(|(ours, theirs)| ours / theirs)).median
     }
 
     fn cell(&self, server: Product, detail: Detail) -> String {
@@ -150,18 +126,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_compare_samples_of_the_same_round() {
+    fn cells_show_the_median_and_the_range() {
         let mut samples = Samples::default();
         for (ours, theirs) in [(1.0, 2.0), (2.0, 1.0), (3.0, 6.0)] {
             samples.record("GET", Product::Holdfast, ours);
             samples.record("GET", Product::Valkey, theirs);
         }
-        let text = samples.to_markdown(&[Product::Holdfast, Product::Valkey], Detail::Ratios);
+        let text = samples.to_markdown(&[Product::Holdfast, Product::Valkey], Detail::Ranges);
         assert!(
-            text.ends_with("| GET | 2.00 (1.00-3.00) | 2.00 (1.00-6.00) | 0.50 |\n"),
+            text.ends_with("| GET | 2.00 (1.00-3.00) | 2.00 (1.00-6.00) |\n"),
             "{text}"
         );
-        assert!(samples.miss("GET", 0.5, Detail::Ratios).is_none());
-        assert!(samples.miss("GET", 0.4, Detail::Ratios).is_some());
+        assert!(samples.miss("GET", 2.0).is_none());
+        assert!(samples.miss("GET", 1.9).is_some());
     }
 }

@@ -1,0 +1,149 @@
+//! A non-blocking client socket, with or without TLS.
+//!
+//! Must not know: RESP.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
+
+pub(super) struct Transport {
+    socket: TcpStream,
+    tls: Option<Box<ClientConnection>>,
+}
+
+impl Transport {
+    pub(super) fn connect(
+        address: SocketAddr,
+        tls: Option<&Arc<ClientConfig>>,
+        registry: &Registry,
+        token: Token,
+    ) -> Result<Transport> {
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_nodelay(true)?;
+        registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE)?;
+        let tls = tls.map(|config| ClientConnection::new(Arc::clone(config), address.ip().into()));
+        let mut tls = tls.transpose()?.map(Box::new);
+        if let Some(tls) = &mut tls {
+            tls.set_buffer_limit(None);
+        }
+        Ok(Transport { socket, tls })
+    }
+
+    /// Sends as much as the socket accepts. Returns the number of bytes that were taken from `bytes`.
+    pub(super) fn send(&mut self, bytes: &[u8]) -> Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            let mut sent = 0;
+            while sent < bytes.len()
+                && let Some(count) = ready(self.socket.write(&bytes[sent..]))?
+            {
+                sent += count;
+            }
+            return Ok(sent);
+        };
+        tls.writer().write_all(bytes)?;
+        while tls.wants_write() && ready(tls.write_tls(&mut self.socket))?.is_some() {}
+        Ok(bytes.len())
+    }
+
+    /// Passes all input that has arrived to `consume`. Fails if the server has closed the connection.
+    pub(super) fn receive(
+        &mut self,
+        buffer: &mut [u8],
+        mut consume: impl FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        while let Some(count) = ready(self.socket.read(buffer))? {
+            ensure!(count > 0, "the server closed the connection");
+            let mut input = &buffer[..count];
+            match &mut self.tls {
+                None => consume(input)?,
+                Some(tls) => {
+                    while !input.is_empty() {
+                        ensure!(tls.read_tls(&mut input)? > 0, "the server ended the TLS session");
+                        tls.process_new_packets()?;
+                        while let Some(chunk @ [_, ..]) = ready(tls.reader().into_first_chunk())? {
+                            let length = chunk.len();
+                            consume(chunk)?;
+                            io::BufRead::consume(&mut tls.reader(), length);
+                        }
+                    }
+                }
+            }
+            // After a short read the socket is empty, and new input causes a new event.
+            if count < buffer.len() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` if the operation would block.
+fn ready<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Returns the TLS configuration of one client, with its own session cache if it `resumes` sessions.
+pub(super) fn tls_config(resumes: bool) -> Result<Arc<ClientConfig>> {
+    #[expect(deprecated, reason = "the server uses ring too")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyServer(provider)))
+        .with_no_client_auth();
+    if !resumes {
+        config.resumption = Resumption::disabled();
+    }
+    Ok(Arc::new(config))
+}
+
+/// Skips the verification of signatures, because it would make the load generator slower than the server.
+#[derive(Debug)]
+struct AcceptAnyServer(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AcceptAnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
