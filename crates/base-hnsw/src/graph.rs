@@ -9,6 +9,7 @@ mod insert;
 mod load;
 mod prune;
 mod remove;
+mod salvage;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,25 @@ pub struct NodeLinks {
     pub upper: Box<[Box<[u32]>]>,
 }
 
+impl NodeLinks {
+    #[inline]
+    fn layer(&self, layer: usize) -> &[u32] {
+        if layer == 0 {
+            &self.base
+        } else {
+            &self.upper[layer - 1]
+        }
+    }
+
+    fn layer_mut(&mut self, layer: usize) -> &mut Box<[u32]> {
+        if layer == 0 {
+            &mut self.base
+        } else {
+            &mut self.upper[layer - 1]
+        }
+    }
+}
+
 impl Graph {
     /// Creates an empty graph. The soft limit on a node's links is `2 * m` in layer 0, and `m` in the other layers. `m`
     /// is clamped to `4..=128`.
@@ -74,6 +94,11 @@ impl Graph {
         self.nodes.unshare();
     }
 
+    /// Returns the number of nodes.
+    pub fn node_count(&self) -> u32 {
+        self.nodes.len()
+    }
+
     /// Returns the highest non-empty layer, or 0 if the graph is empty.
     pub fn max_level(&self) -> usize {
         self.entry.map_or(0, |entry| self.level(entry))
@@ -87,12 +112,7 @@ impl Graph {
     /// Returns a node's neighbors in one layer.
     #[inline]
     pub fn links(&self, id: u32, layer: usize) -> &[u32] {
-        let node = &self.nodes[id];
-        if layer == 0 {
-            &node.base
-        } else {
-            &node.upper[layer - 1]
-        }
+        self.nodes[id].layer(layer)
     }
 
     /// Returns the soft limit on the number of links per node in `layer`.
@@ -133,12 +153,7 @@ impl Graph {
     }
 
     fn links_mut(&mut self, id: u32, layer: usize) -> &mut Box<[u32]> {
-        let node = &mut self.nodes[id];
-        if layer == 0 {
-            &mut node.base
-        } else {
-            &mut node.upper[layer - 1]
-        }
+        self.nodes[id].layer_mut(layer)
     }
 
     fn is_linked(&self, a: u32, b: u32, layer: usize) -> bool {

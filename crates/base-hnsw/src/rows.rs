@@ -84,6 +84,13 @@ impl<T: Clone> SharedRows<T> {
         }
     }
 
+    /// Exchanges two rows.
+    pub fn swap(&mut self, a: u32, b: u32) {
+        let mut items = self.row(a).to_vec();
+        self.row_mut(b).swap_with_slice(&mut items);
+        self.row_mut(a).swap_with_slice(&mut items);
+    }
+
     fn row_mut(&mut self, row: u32) -> &mut [T] {
         let (chunk, items) = self.locate(row);
         &mut Arc::make_mut(&mut self.chunks[chunk])[items]

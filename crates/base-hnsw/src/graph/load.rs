@@ -36,7 +36,7 @@ impl Graph {
         Ok(graph)
     }
 
-    fn is_connected(&self, layer: usize) -> bool {
+    pub(super) fn is_connected(&self, layer: usize) -> bool {
         let members = (0..self.nodes.len()).filter(|&id| self.level(id) >= layer);
         self.entry
             .is_none_or(|entry| self.reachable(entry, layer).len() == members.count())

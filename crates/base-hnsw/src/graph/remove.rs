@@ -45,11 +45,20 @@ impl Graph {
         }
     }
 
+    /// Links `nodes` to each other, as if a neighbor that they share in `layer` had been removed. Ignores IDs that are
+    /// not in that layer.
+    pub fn bridge(&mut self, mut nodes: Vec<u32>, layer: usize, distance: PairDistance<'_>) {
+        nodes.retain(|&id| id < self.nodes.len() && self.level(id) >= layer);
+        nodes.sort_unstable();
+        nodes.dedup();
+        self.reconnect(&nodes, layer, distance);
+    }
+
     /// Reconnects the former neighbors of a removed node. The nearest pairs are linked first, until all neighbors are
     /// connected (Kruskal's algorithm). Extra links are also added, because repeated removals would otherwise reduce
     /// the graph to a tree.
     fn reconnect(&mut self, nodes: &[u32], layer: usize, distance: PairDistance<'_>) {
-        let mut components = DisjointSets((0..nodes.len()).collect());
+        let mut components = DisjointSets::new(nodes.len());
         let mut pairs = Vec::new();
         for a in 0..nodes.len() {
             for b in (a + 1..nodes.len()).take(PARTNER_LIMIT) {
@@ -92,17 +101,22 @@ impl Graph {
 }
 
 /// A union-find structure. Each item holds the index of its parent.
-struct DisjointSets(Vec<usize>);
+pub(super) struct DisjointSets(Vec<usize>);
 
 impl DisjointSets {
+    /// Puts each of `count` items into a set of its own.
+    pub(super) fn new(count: usize) -> Self {
+        Self((0..count).collect())
+    }
+
     /// Merges the sets of two items. Returns `false` if they were already in the same set.
-    fn join(&mut self, a: usize, b: usize) -> bool {
+    pub(super) fn join(&mut self, a: usize, b: usize) -> bool {
         let (a, b) = (self.root(a), self.root(b));
         self.0[b] = a;
         a != b
     }
 
-    fn root(&mut self, mut item: usize) -> usize {
+    pub(super) fn root(&mut self, mut item: usize) -> usize {
         while self.0[item] != item {
             self.0[item] = self.0[self.0[item]];
             item = self.0[item];

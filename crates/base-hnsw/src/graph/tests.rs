@@ -1,5 +1,6 @@
 //! Tests the graph with the Euclidean metric.
 
+use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, proptest};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -116,6 +117,38 @@ proptest! {
             cloud.assert_invariants();
         }
     }
+
+    #[test]
+    fn any_links_are_salvaged_as_a_valid_graph(lists in vec(vec(vec(0..45u32, 0..4), 1..20), 0..40)) {
+        let node = |layers: &Vec<Vec<u32>>| NodeLinks {
+            base: layers[0][..].into(),
+            upper: layers[1..].iter().map(|links| links[..].into()).collect(),
+        };
+        let (graph, swaps) = Graph::salvage(4, lists.iter().map(node).collect());
+        let mut old_ids = Vec::from_iter(0..lists.len());
+        swaps.iter().for_each(|&(a, b)| old_ids.swap(a as usize, b as usize));
+        for id in 0..graph.node_count() {
+            for &to in graph.links(id, 0) {
+                let (a, b) = (old_ids[id as usize], old_ids[to as usize]);
+                assert!(lists[a][0].contains(&(b as u32)) || lists[b][0].contains(&(a as u32)));
+            }
+        }
+        let nodes = (0..graph.node_count()).map(|id| graph.nodes[id].clone());
+        let loaded = Graph::from_links(4, nodes).unwrap();
+        assert_eq!((loaded.entry, loaded.bytes), (graph.entry, graph.bytes));
+        assert!(!loaded.has_split_layer && loaded.is_connected(0));
+    }
+}
+
+#[test]
+fn salvage_limits_the_links_of_a_hub() {
+    let node = |base: Vec<u32>| NodeLinks {
+        base: base.into(),
+        upper: Box::default(),
+    };
+    let spokes = (1..1000).map(|_| node(vec![0]));
+    let (graph, _) = Graph::salvage(4, [node((1..1000).collect())].into_iter().chain(spokes).collect());
+    assert_eq!((graph.node_count(), graph.links(0, 0).len()), (33, 32));
 }
 
 #[test]
