@@ -129,13 +129,11 @@ impl BackupScan<'_> {
             self.control
                 .sleep(watcher.delay().saturating_mul((sink.seen - before) as u32))?;
             if is_done {
-                sink.file.finish();
-            }
-            if is_done || sink.file.pending() >= CHUNK_BYTES {
-                sink.file.drain(|bytes| out.write_all(bytes))?;
-            }
-            if is_done {
+                sink.file.finish_into(|bytes| out.write_all(bytes))?;
                 return Ok(sink.file.keys());
+            }
+            if sink.file.pending() >= CHUNK_BYTES {
+                sink.file.drain(|bytes| out.write_all(bytes))?;
             }
         }
     }

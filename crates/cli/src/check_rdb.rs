@@ -62,7 +62,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
         Err(error) => return damaged(out, 0, 0, &error.to_string(), &Summary::default()),
     };
     let (mut summary, mut progress) = (Summary::default(), ProgressReporter::new(len));
-    let mut database = None;
+    let (mut database, mut last_aux) = (None, None);
     loop {
         let before = reader.offset();
         let item = match reader.next_item() {
@@ -72,6 +72,8 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
         };
         let offset = reader.offset();
         match item {
+            // The graph of a search index can take thousands of fields with the same name.
+            RdbItem::Aux(name, _) if last_aux.as_ref() == Some(&name) => {}
             RdbItem::Aux(name, value) => {
                 writeln!(
                     out,
@@ -79,6 +81,7 @@ pub fn check(file: impl Read, len: u64, path: &Path, out: &mut dyn Write) -> std
                     shown(&name),
                     shown(&value)
                 )?;
+                last_aux = Some(name);
             }
             RdbItem::Resize { .. } => {}
             RdbItem::SkippedModuleData(content) => {

@@ -103,8 +103,10 @@ pub fn save(
                 file.drain(|bytes| out.write(bytes))?;
             }
         }
-        file.finish();
-        file.drain(|bytes| out.write(bytes))?;
+        file.finish_into(|bytes| match watcher.keys(before) {
+            true => out.write(bytes),
+            false => Err(fail(&mut failed, SaveError::Cancelled)),
+        })?;
         bytes = out.written();
         Ok(())
     });
@@ -134,8 +136,7 @@ pub fn save_all(
                 file.drain(|bytes| out.write(bytes))?;
             }
         }
-        file.finish();
-        file.drain(|bytes| out.write(bytes))
+        file.finish_into(|bytes| out.write(bytes))
     })
 }
 

@@ -42,6 +42,16 @@ pub struct FileWriter {
     /// Copies of keys that are waiting to be encoded. No keys wait here while the writer is in the middle of a
     /// collection that it receives element by element.
     stage: StagedKeys,
+    trailer: Option<Trailer>,
+}
+
+/// Auxiliary fields that follow the keys. They have one name, and each value is produced when it is written.
+struct Trailer(&'static str, Box<dyn Iterator<Item = Vec<u8>> + Send>);
+
+impl std::fmt::Debug for Trailer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Trailer").field(&self.0).finish_non_exhaustive()
+    }
 }
 
 impl FileWriter {
@@ -57,6 +67,7 @@ impl FileWriter {
             taken: 0,
             keys: 0,
             stage: StagedKeys::default(),
+            trailer: None,
         }
     }
 
@@ -72,6 +83,11 @@ impl FileWriter {
             w.string(name.as_bytes())?;
             w.string(value)
         });
+    }
+
+    /// Makes [`Self::finish_into`] add an auxiliary field for each of `values`.
+    pub fn aux_after_keys(&mut self, name: &'static str, values: Box<dyn Iterator<Item = Vec<u8>> + Send>) {
+        self.trailer = Some(Trailer(name, values));
     }
 
     /// Adds a function library.
@@ -92,7 +108,24 @@ impl FileWriter {
         });
     }
 
-    /// Ends the file.
+    /// Adds the fields from [`Self::aux_after_keys`] and ends the file. Passes all remaining bytes to `write`, one field
+    /// at a time.
+    ///
+    /// # Errors
+    /// Returns the first error of `write`.
+    pub fn finish_into<E>(&mut self, mut write: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.encode_staged();
+        if let Some(Trailer(name, values)) = self.trailer.take() {
+            for value in values {
+                self.aux(name, &value);
+                self.drain(&mut write)?;
+            }
+        }
+        self.finish();
+        self.drain(write)
+    }
+
+    /// Ends the file, without the fields from [`Self::aux_after_keys`].
     pub fn finish(&mut self) {
         self.encode_staged();
         self.put(|w| w.byte(op::END));

@@ -41,6 +41,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const MAX_QUEUED_CHUNKS: usize = 8;
 /// Interval between cancellation checks while the snapshot scan waits for a replica.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The reason for a failed sync that is logged if its snapshot was cancelled.
+const CANCELLED: &str = "it was cancelled";
 
 /// A part of a snapshot.
 #[derive(Debug)]
@@ -294,21 +296,22 @@ fn walk(
         mut walker, mut file, ..
     } = cut;
     let mut bytes = 0;
-    let mut hand_over = |file: &mut FileWriter| {
-        file.drain(|part| {
-            bytes += part.len() as u64;
-            take(part)
-        })
+    let mut hand_over = |part: &[u8]| {
+        bytes += part.len() as u64;
+        take(part)
     };
     let watcher = Progress(&replication.persistence);
     while kind.content == SnapshotContent::All && step(&mut walker, &mut file, &watcher)? {
         if file.pending() >= CHUNK_BYTES {
-            hand_over(&mut file)?;
+            file.drain(&mut hand_over)?;
             memory::publish();
         }
     }
-    file.finish();
-    hand_over(&mut file)?;
+    let keys = file.keys();
+    file.finish_into(|part| match watcher.keys(keys) {
+        true => hand_over(part),
+        false => Err(CANCELLED.to_owned()),
+    })?;
     Ok(bytes)
 }
 
@@ -318,7 +321,7 @@ fn step(walker: &mut Walker<'_>, file: &mut FileWriter, watcher: &Progress<'_>) 
     let walked = walker.step(file).map_err(|lost| lost.to_string())?;
     let new = file.keys() - before;
     if !watcher.keys(file.keys()) {
-        return Err("it was cancelled".to_owned());
+        return Err(CANCELLED.to_owned());
     }
     let delay = watcher.delay();
     if new > 0 && !delay.is_zero() {
