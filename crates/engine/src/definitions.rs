@@ -1,6 +1,7 @@
 //! Lets snapshots save and load the definitions of search indexes. They are stored as the commands that create them.
+//! The graphs of vector fields are stored too, because they take long to build (ADR 0065).
 //!
-//! Must not know: the meaning of these commands; files.
+//! Must not know: the meaning of these commands and graphs; files.
 
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
@@ -8,18 +9,30 @@ use std::sync::{Arc, OnceLock};
 /// The name of the RDB aux field that holds the definitions. Redis and Valkey skip aux fields that they do not know.
 pub const DEFINITIONS_AUX_FIELD: &str = "holdfast-search";
 
+/// The name of the RDB aux fields that each hold one chunk of a graph.
+pub const GRAPH_AUX_FIELD: &str = "holdfast-search-graph";
+
+/// The chunks of all graphs. Each is read from its index when it is requested.
+pub type GraphChunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
+
 /// The component that owns the definitions. The `search` crate implements this trait.
 pub trait DefinitionKeeper: Debug + Send + Sync {
     /// Returns the RESP commands that create the current definitions. If the caller holds all shard locks, the result
     /// is consistent with the current position in the replication log.
     fn save(&self) -> Vec<u8>;
 
+    /// Returns the graphs of the current indexes. The chunks may be requested at any later time, with or without shard
+    /// locks, because a graph need not match the keys exactly.
+    fn save_graphs(&self) -> GraphChunks;
+
     /// Installs definitions that [`Self::save`] returned. Must be called after every load of keys, even if `commands`
     /// is empty, because change listeners are not told about loaded keys. Does not lock shards.
     ///
+    /// `graphs` holds chunks from [`Self::save_graphs`]. They only speed up the builds, so they never cause an error.
+    ///
     /// # Errors
     /// Returns a message if the commands are invalid. The definitions are then unchanged.
-    fn load(&self, commands: &[u8], mode: DefinitionLoad) -> Result<(), String>;
+    fn load(&self, commands: &[u8], graphs: Vec<Vec<u8>>, mode: DefinitionLoad) -> Result<(), String>;
 }
 
 /// What a load does with the definitions that already exist.
@@ -49,11 +62,21 @@ impl SavedDefinitions {
         self.0.get().map(|keeper| keeper.save()).unwrap_or_default()
     }
 
+    /// Calls [`DefinitionKeeper::save_graphs`].
+    pub fn save_graphs(&self) -> GraphChunks {
+        match self.0.get() {
+            Some(keeper) => keeper.save_graphs(),
+            None => Box::new(std::iter::empty()),
+        }
+    }
+
     /// Calls [`DefinitionKeeper::load`].
     ///
     /// # Errors
     /// Returns a message if the commands are invalid.
-    pub fn load(&self, commands: &[u8], mode: DefinitionLoad) -> Result<(), String> {
-        self.0.get().map_or(Ok(()), |keeper| keeper.load(commands, mode))
+    pub fn load(&self, commands: &[u8], graphs: Vec<Vec<u8>>, mode: DefinitionLoad) -> Result<(), String> {
+        self.0
+            .get()
+            .map_or(Ok(()), |keeper| keeper.load(commands, graphs, mode))
     }
 }

@@ -202,13 +202,13 @@ pub fn load(
         log: (locked.is_none() && !may_follow).then(|| Arc::clone(&persistence.engine.log)),
         ..LoadOptions::new(&persistence.engine)
     };
-    let loaded = match locked {
+    let mut loaded = match locked {
         None => load_stream(&mut file, &persistence.engine.keyspace, &options, progress)?,
         Some((locked, w)) => load_locked(&mut file, locked, &mut w.command.effects, &options, progress)?,
     };
     // Trailing bytes are ignored, but they must be read so that an encrypted file is authenticated to its last byte.
     std::io::copy(&mut file, &mut std::io::sink())?;
-    install_definitions(persistence, &loaded, existing)?;
+    install_definitions(persistence, &mut loaded, existing)?;
     persistence.loading.note(&loaded);
     tracing::info!(
         "Done loading RDB, keys loaded: {}, keys expired: {}, empty keys skipped: {}.",
@@ -226,12 +226,16 @@ pub fn load(
 /// Returns an error if a definition is invalid or a library already exists. Earlier definitions stay installed.
 pub fn install_definitions(
     persistence: &Persistence,
-    loaded: &Loaded,
+    loaded: &mut Loaded,
     existing: Existing,
 ) -> Result<(), LoadError> {
     let indexes = &persistence.engine.definitions;
     indexes
-        .load(&loaded.definitions, DefinitionLoad::Merge)
+        .load(
+            &loaded.definitions,
+            std::mem::take(&mut loaded.graphs),
+            DefinitionLoad::Merge,
+        )
         .map_err(LoadError::Definitions)?;
     for code in &loaded.functions {
         let library = read_library(&persistence.engine, code).map_err(|e| LoadError::Library(e.0))?;

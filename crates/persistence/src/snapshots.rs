@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
-use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
+use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::{REDIS_VERSION, VERSION, memory};
 use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
@@ -393,6 +393,8 @@ pub fn begin_file(
     let definitions = persistence.engine.definitions.save();
     if !definitions.is_empty() {
         file.aux(DEFINITIONS_AUX_FIELD, &definitions);
+        // The graphs come last, because the old values of changed keys pile up until the keys are written.
+        file.aux_after_keys(GRAPH_AUX_FIELD, persistence.engine.definitions.save_graphs());
     }
     let mut total = 0;
     for db in 0..locked.keyspace().databases() {

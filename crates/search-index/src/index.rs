@@ -1,5 +1,9 @@
 //! One index, which all threads share.
 
+mod graphs;
+
+pub use graphs::{GraphCursor, RestoreStep};
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -22,10 +22,11 @@ mod vectors;
 
 pub use deadline::{QueryDeadline, QueryTimeout};
 pub use document::{FieldInput, IndexingError, SourceDocument};
-pub use index::{CountedTerm, IndexStats, SearchIndex};
+pub use index::{CountedTerm, GraphCursor, IndexStats, RestoreStep, SearchIndex};
 pub use plan::{
     HitOrder, ScoreExplanation, Scorer, SearchHit, SearchHits, SearchPlan, StoredValue, compare_keys,
 };
 pub use short_bytes::ShortBytes;
 pub use size::{DocumentSize, DocumentTooLarge};
 pub use statistics::SearchStatistics;
+pub use vectors::{SavedGraphError, SavedGraphs};

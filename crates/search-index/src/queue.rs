@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_search_query::schema::IndexDefinition;
-use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard, RwLockWriteGuard};
 
 use crate::store::{IndexChange, PartitionContent};
 use crate::{IndexStats, QueryDeadline, QueryTimeout};
@@ -144,9 +144,37 @@ impl SharedPartition {
         query(&content, &deadline.interrupted_by(&self.blocked_writers))
     }
 
-    pub(crate) fn add_to_stats(&self, stats: &mut IndexStats) {
+    /// Runs a short function under the read lock, without waiting for queries.
+    pub(crate) fn peek<T>(&self, look: impl FnOnce(&PartitionContent) -> T) -> T {
         // A plain `read` would block behind a thread that wants the write lock and is itself waiting for a query.
-        self.content.read_recursive().add_to_stats(stats);
+        look(&self.content.read_recursive())
+    }
+
+    /// Runs a short function under the write lock. It must not change any document.
+    /// A waiting thread gets the lock next.
+    pub(crate) fn write<T>(&self, change: impl FnOnce(&mut PartitionContent) -> T) -> T {
+        let mut content = self.content.write();
+        let result = change(&mut content);
+        RwLockWriteGuard::unlock_fair(content);
+        result
+    }
+
+    /// Runs `prepare` under the read lock, and then `apply` under the write lock, with no change in between. Writers
+    /// queue their changes as they do behind a query, but they cannot interrupt it.
+    pub(crate) fn read_then_write<P, T>(
+        &self,
+        prepare: impl FnOnce(&PartitionContent) -> Option<P>,
+        apply: impl FnOnce(&mut PartitionContent, P) -> Option<T>,
+    ) -> Option<T> {
+        let content = self.content.upgradable_read();
+        self.running_queries.fetch_add(1, Ordering::Relaxed);
+        let _running = RunningQueryGuard(&self.running_queries);
+        let prepared = prepare(&content)?;
+        apply(&mut RwLockUpgradableReadGuard::upgrade(content), prepared)
+    }
+
+    pub(crate) fn add_to_stats(&self, stats: &mut IndexStats) {
+        self.peek(|content| content.add_to_stats(stats));
         stats.document_bytes += self.queued_bytes() as u64;
     }
 

@@ -6,11 +6,17 @@
 //! Must not know: other fields, the query language.
 
 mod collector;
+mod restore;
+mod saved;
 mod search;
 mod space;
 mod table;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use restore::{MatchedGraph, SavePosition};
+pub(crate) use saved::GraphKey;
+pub use saved::{SavedGraphError, SavedGraphs};
 
 use std::hash::BuildHasher;
 use std::ops::ControlFlow;
@@ -19,6 +25,7 @@ use holdfast_base_hnsw::{Graph, GraphQuery};
 use holdfast_search_query::schema::{HnswOptions, VectorOptions};
 use roaring::RoaringBitmap;
 
+use self::restore::GraphRestore;
 use self::search::VectorSearch;
 use self::space::VectorSpace;
 use self::table::VectorTable;
@@ -62,9 +69,10 @@ impl DocumentVectors {
 pub(crate) struct VectorIndex {
     space: VectorSpace,
     table: VectorTable,
-    /// The graph over the table's nodes, or `None` for FLAT.
+    /// The graph over the table's nodes, or `None` for FLAT. During a restore, it has only the first nodes.
     hnsw: Option<(Graph, HnswOptions)>,
-    /// The seed is random, so that a client cannot choose the levels of nodes by choosing keys.
+    restore: Option<Box<GraphRestore>>,
+    /// The seed is random, so that a client cannot choose the levels of nodes by choosing vectors.
     level_hasher: foldhash::quality::RandomState,
 }
 
@@ -75,20 +83,20 @@ impl VectorIndex {
             table: VectorTable::new(space.row_bytes()),
             space,
             hnsw: options.hnsw.map(|hnsw| (Graph::new(hnsw.m), hnsw)),
+            restore: None,
             level_hasher: Default::default(),
         }
     }
 
-    /// Replaces or removes a document's vectors. Does nothing if they are unchanged. `key` is hashed to choose the HNSW
-    /// level of each new node.
-    pub(crate) fn set(&mut self, document: u32, key: &[u8], vectors: Option<DocumentVectors>) {
+    /// Replaces or removes a document's vectors. Does nothing if they are unchanged.
+    pub(crate) fn set(&mut self, document: u32, vectors: Option<DocumentVectors>) {
         let rows = vectors.map(|vectors| vectors.0).unwrap_or_default();
         let mut ids = table::VectorIds::new();
         for row in rows.chunks_exact(self.space.row_bytes()) {
-            let (id, new_node) = self.table.acquire(row, document);
+            let (id, is_new) = self.table.acquire(row, document);
             ids.push(id);
-            if let Some(node) = new_node {
-                self.link(node, self.level_hasher.hash_one((key, id)));
+            if is_new {
+                self.link_next();
             }
         }
         for id in self.table.replace_ids(document, ids) {
@@ -114,7 +122,7 @@ impl VectorIndex {
             return Ok(Vec::new());
         }
         let search = VectorSearch::new(&self.space, &self.table, query, among, deadline);
-        if let Some((graph, options)) = &self.hnsw
+        if let Some((graph, options)) = self.complete_graph()
             && let Some(found) = search.nearest_in_graph(graph, count, ef.unwrap_or(options.ef_runtime))?
         {
             return Ok(found);
@@ -134,7 +142,7 @@ impl VectorIndex {
         // fewer digits than an `f64`.
         let radius = self.space.round(radius);
         let search = VectorSearch::new(&self.space, &self.table, query, None, deadline);
-        if let Some((graph, options)) = &self.hnsw
+        if let Some((graph, options)) = self.complete_graph()
             && let Some(found) = search.range_in_graph(graph, radius, epsilon.unwrap_or(options.epsilon))?
         {
             return Ok(found);
@@ -147,21 +155,36 @@ impl VectorIndex {
         self.table.bytes() + self.hnsw.as_ref().map_or(0, |(graph, _)| graph.bytes())
     }
 
-    /// Adds the table's newest node to the graph.
-    fn link(&mut self, node: u32, level_hash: u64) {
-        let Some((graph, options)) = &mut self.hnsw else {
-            return;
-        };
-        let query = |node| NodeQuery::new(&self.space, &self.table, node);
-        let ef = options.ef_construction.min(MAX_EF_CONSTRUCTION);
-        graph.push(level_hash, ef, &query(node), &|a, b| query(a).distance(b));
+    /// Returns the graph if it has all nodes.
+    fn complete_graph(&self) -> Option<&(Graph, HnswOptions)> {
+        (self.hnsw.as_ref()).filter(|(graph, _)| graph.node_count() as usize == self.table.node_count())
     }
 
-    fn remove(&mut self, node: u32) {
-        if let Some((graph, _)) = &mut self.hnsw {
+    /// Adds the first node that the graph lacks. Returns `false` if there is none, or if a saved graph is awaited.
+    fn link_next(&mut self) -> bool {
+        let must_wait = self.awaits_graph() || self.complete_graph().is_some();
+        let Some((graph, options)) = self.hnsw.as_mut().filter(|_| !must_wait) else {
+            return false;
+        };
+        let node = graph.node_count();
+        let query = |node| NodeQuery::new(&self.space, &self.table, node);
+        let ef = options.ef_construction.min(MAX_EF_CONSTRUCTION);
+        let level_hash = self.level_hasher.hash_one(self.table.id(node));
+        graph.push(level_hash, ef, &query(node), &|a, b| query(a).distance(b));
+        true
+    }
+
+    fn remove(&mut self, mut node: u32) {
+        if let Some((graph, _)) = self.hnsw.as_mut().filter(|(graph, _)| node < graph.node_count()) {
             graph.swap_remove(node, &|a, b| {
                 NodeQuery::new(&self.space, &self.table, a).distance(b)
             });
+            // The graph has moved its own last node, which is not the table's last node during a restore.
+            let moved = graph.node_count();
+            if moved as usize + 1 < self.table.node_count() {
+                self.table.swap(node, moved);
+                node = moved;
+            }
         }
         self.table.swap_remove(node);
     }

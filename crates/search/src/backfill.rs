@@ -4,6 +4,8 @@
 //! lock, so they can run in any order. A write that began before the index was published ends before its shard is
 //! scanned.
 //!
+//! After the scan of a partition, further steps complete its saved graphs. They lock no shard.
+//!
 //! Must not know: commands.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,6 +15,7 @@ use std::time::{Duration, Instant};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, memory};
+use holdfast_search_index::RestoreStep;
 use holdfast_storage::keyspace::Locked;
 
 use crate::catalog::SearchCatalog;
@@ -28,10 +31,8 @@ const SMALL_DATABASE_KEYS: usize = 10_000;
 const SMALL_SCAN_TIME: Duration = Duration::from_millis(250);
 /// Time limit for scanning a larger database inside a command. It is enough if few keys match the index's prefixes.
 const LARGE_SCAN_TIME: Duration = Duration::from_millis(10);
-/// Minimum running time of a build before it starts to log its progress.
-const QUIET_BUILD_TIME: Duration = Duration::from_secs(5);
-/// The number of shards between two progress lines in the log.
-const SHARDS_PER_LOG_LINE: usize = 64;
+/// Interval between progress lines in the log.
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The scan of the shards of one partition.
 #[derive(Debug)]
@@ -67,15 +68,18 @@ pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex
     if index.build.is_complete() || engine.is_loading() {
         return;
     }
+    let is_small = is_small(engine, held);
     let end = Instant::now()
-        + if is_small(engine, held) {
+        + if is_small {
             SMALL_SCAN_TIME
         } else {
             LARGE_SCAN_TIME
         };
     let maxmemory = engine.config.maxmemory();
     for partition in 0..index.build.cursors.len() {
+        // Installing a large graph takes too long for a command.
         while Instant::now() < end
+            && (is_small || !index.documents().is_restoring(partition))
             && !is_memory_full(engine, maxmemory)
             && step(engine, catalog, index, partition, held) == JobProgress::Running
         {
@@ -87,7 +91,7 @@ pub(crate) fn assist(engine: &Engine, catalog: &SearchCatalog, index: &LiveIndex
 impl SearchJob for PartitionScan {
     fn step(&mut self, w: &mut Worker) -> JobProgress {
         let (engine, build) = (w.engine_handle(), &self.index.build);
-        if build.is_cancelled.load(Relaxed) || build.cursors[self.partition].lock().shard.is_none() {
+        if build.is_cancelled.load(Relaxed) || build.is_partition_complete(self.partition) {
             return JobProgress::Done;
         }
         let Some(keeper) = self.keeper.upgrade() else {
@@ -95,6 +99,7 @@ impl SearchJob for PartitionScan {
         };
         // Keys loaded from a snapshot bypass the write listener, so the scan must wait until loading has finished.
         if engine.is_loading() {
+            build.note_waiting(self.partition);
             return JobProgress::Waiting;
         }
         let must_pause = is_memory_full(&engine, w.settings.maxmemory) && !engine.make_room(w);
@@ -102,10 +107,11 @@ impl SearchJob for PartitionScan {
             let name = &self.index.definition.name;
             tracing::warn!("Building search index {name} is paused, because used memory > 'maxmemory'");
         }
-        match must_pause {
-            true => JobProgress::Waiting,
-            false => step(&engine, &keeper.catalog(), &self.index, self.partition, None),
+        if must_pause {
+            build.note_waiting(self.partition);
+            return JobProgress::Waiting;
         }
+        step(&engine, &keeper.catalog(), &self.index, self.partition, None)
     }
 }
 
@@ -135,8 +141,23 @@ fn with_shard<R>(
     }
 }
 
-/// Indexes the next keys of a partition. Several threads may do so at the same time.
+/// Continues the build in a partition. Several threads may do so at the same time.
 fn step(
+    engine: &Engine,
+    catalog: &SearchCatalog,
+    index: &LiveIndex,
+    partition: usize,
+    held: Option<&Locked<'_>>,
+) -> JobProgress {
+    let scanned = scan_step(engine, catalog, index, partition, held);
+    if scanned == JobProgress::Done && !index.build.is_cancelled.load(Relaxed) {
+        return link_step(engine, index, partition);
+    }
+    scanned
+}
+
+/// Indexes the next keys of a partition.
+fn scan_step(
     engine: &Engine,
     catalog: &SearchCatalog,
     index: &LiveIndex,
@@ -169,28 +190,57 @@ fn step(
                 break;
             }
         }
-        if cursor.advance() && build.finish_shard() {
-            let (name, seconds) = (&index.definition.name, build.began.elapsed().as_secs_f64());
-            tracing::info!("Search index {name} is built: {seconds:.3} seconds");
-            engine.waits.wake(WaitReason::Index);
+        if !cursor.advance() {
+            return JobProgress::Running;
         }
-        JobProgress::Running
+        build.finish_shard(partition);
+        cursor.shard.map_or(JobProgress::Done, |_| JobProgress::Running)
     })
 }
 
-/// Logs the progress of a long scan. Called periodically.
+/// Continues to restore the graphs of a partition whose scan has ended.
+fn link_step(engine: &Engine, index: &LiveIndex, partition: usize) -> JobProgress {
+    let (name, build) = (&index.definition.name, &index.build);
+    match index
+        .documents()
+        .continue_restore(partition, Instant::now() + STEP_TIME)
+    {
+        RestoreStep::Installed(count) => _ = index.contents.restored_vectors.fetch_add(count as u64, Relaxed),
+        RestoreStep::Rejected(field, error) => tracing::warn!(
+            "Ignoring a saved graph of field {field} in search index {name}, because {error}. Its vectors are \
+             inserted again"
+        ),
+        RestoreStep::Remaining(work) => {
+            if build.note_linking(partition, work) {
+                let seconds = build.began.elapsed().as_secs_f64();
+                let restored_vectors = Some(index.contents.restored_vectors.load(Relaxed)).filter(|&n| n > 0);
+                tracing::info!(
+                    restored_vectors,
+                    "Search index {name} is built: {seconds:.3} seconds"
+                );
+                engine.waits.wake(WaitReason::Index);
+            }
+            if work == 0 {
+                return JobProgress::Done;
+            }
+        }
+    }
+    JobProgress::Running
+}
+
+/// Logs the progress of a long build. Called periodically.
 pub(crate) fn log_progress(index: &LiveIndex) {
     let build = &index.build;
-    let done = build.shards_done();
-    if !build.is_complete()
-        && done >= build.logged_shards.load(Relaxed) + SHARDS_PER_LOG_LINE
-        && build.began.elapsed() >= QUIET_BUILD_TIME
-    {
-        build.logged_shards.store(done, Relaxed);
+    if build.eta_s().is_none() {
+        return;
+    }
+    let mut logged_at = build.logged_at.lock();
+    if logged_at.elapsed() >= PROGRESS_LOG_INTERVAL {
+        *logged_at = Instant::now();
         tracing::info!(
-            "Building search index {}: {:.0}% done",
+            "Building search index {}: {}",
             index.definition.name,
-            build.fraction() * 100.0
+            build.describe()
         );
     }
 }

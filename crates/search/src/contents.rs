@@ -31,6 +31,8 @@ pub(crate) struct IndexContents {
     /// The monotonic time of the last query or write, in ms. It is maintained only for a TEMPORARY index.
     pub last_used_ms: AtomicI64,
     pub failures: Mutex<IndexingFailures>,
+    /// The number of vectors that got their links from a saved graph.
+    pub restored_vectors: AtomicU64,
 }
 
 /// The keys that could not be indexed.
@@ -51,6 +53,7 @@ impl IndexContents {
             uses: AtomicU64::new(0),
             last_used_ms: AtomicI64::new(engine.steady_ms()),
             failures: Mutex::default(),
+            restored_vectors: AtomicU64::new(0),
         }
     }
 

@@ -10,8 +10,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use holdfast_engine::Engine;
 use holdfast_engine::changes::{ChangeContext, ChangeListener};
-use holdfast_engine::definitions::{DefinitionKeeper, DefinitionLoad};
+use holdfast_engine::definitions::{DefinitionKeeper, DefinitionLoad, GraphChunks};
 use holdfast_engine::wait::WaitReason;
+use holdfast_search_index::SavedGraphs;
 use holdfast_storage::effects::DatabaseChange;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use smallvec::SmallVec;
@@ -34,7 +35,9 @@ pub(crate) struct CatalogKeeper {
     pub cluster: OnceLock<Weak<dyn SearchCluster>>,
     /// The number of times that the indexed database has been flushed or replaced.
     data_version: AtomicU64,
-    changing: Mutex<()>,
+    /// The lock for replacing the catalog. It holds the graphs of the last load, because a full sync creates the
+    /// indexes twice: when it loads the definitions, and when it replaces the keys.
+    changing: Mutex<SavedGraphs>,
     current: RwLock<Arc<SearchCatalog>>,
     /// One reference to the current catalog per thread, so that writes do not contend for a lock.
     per_thread: Box<[ThreadCatalog]>,
@@ -49,7 +52,7 @@ struct ThreadCatalog(RwLock<Arc<SearchCatalog>>);
 pub(crate) struct CatalogUpdate<'k> {
     keeper: &'k CatalogKeeper,
     pub current: Arc<SearchCatalog>,
-    _changing: MutexGuard<'k, ()>,
+    graphs: MutexGuard<'k, SavedGraphs>,
 }
 
 impl CatalogKeeper {
@@ -77,11 +80,11 @@ impl CatalogKeeper {
 
     /// Takes the lock for replacing the catalog. Blocks while another thread holds it.
     pub(crate) fn lock(&self) -> CatalogUpdate<'_> {
-        let changing = self.changing.lock();
+        let graphs = self.changing.lock();
         CatalogUpdate {
             keeper: self,
             current: self.catalog(),
-            _changing: changing,
+            graphs,
         }
     }
 
@@ -117,7 +120,7 @@ impl CatalogUpdate<'_> {
             reason
         };
         let data_version = self.keeper.data_version.load(Relaxed);
-        let indexes = live_indexes(&engine, &entries, reusable, reason, data_version);
+        let indexes = live_indexes(&engine, &entries, reusable, reason, data_version, &self.graphs);
         let (old, new) = (&self.current, Arc::new(self.current.successor(entries, indexes)));
         for index in old.indexes() {
             retire(index, new.index_named(index.definition.name.as_bytes()));
@@ -190,8 +193,12 @@ impl DefinitionKeeper for CatalogKeeper {
         saved::to_commands(&self.catalog())
     }
 
-    fn load(&self, commands: &[u8], mode: DefinitionLoad) -> Result<(), String> {
-        let update = self.lock();
+    fn save_graphs(&self) -> GraphChunks {
+        saved::graph_chunks(&self.catalog())
+    }
+
+    fn load(&self, commands: &[u8], graphs: Vec<Vec<u8>>, mode: DefinitionLoad) -> Result<(), String> {
+        let mut update = self.lock();
         let mut entries = update.current.entries().clone();
         if !self.cluster().is_some_and(|cluster| cluster.has_definitions()) {
             if mode == DefinitionLoad::Replace {
@@ -199,7 +206,14 @@ impl DefinitionKeeper for CatalogKeeper {
             }
             entries.extend(saved::to_entries(commands).map_err(|error| error.to_string())?);
         }
+        *update.graphs = SavedGraphs::new(graphs);
         update.rebuild(entries);
+        if let unused @ 1.. = update.graphs.drop_unused() {
+            tracing::warn!(
+                "Ignoring {unused} saved graphs of search indexes, because they are damaged or were saved with another \
+                 definition or number of threads. Their vectors are inserted again"
+            );
+        }
         Ok(())
     }
 }
@@ -211,6 +225,7 @@ fn live_indexes(
     reusable: &SearchCatalog,
     reason: BuildReason,
     data_version: u64,
+    graphs: &SavedGraphs,
 ) -> BTreeMap<Vec<u8>, Arc<LiveIndex>> {
     let live = |name: &[u8], entry: &Arc<[u8]>| match reusable.index_named(name) {
         Some(index) if index.entry == *entry => Some(Arc::clone(index)),
@@ -220,6 +235,7 @@ fn live_indexes(
             previous.map(|index| &**index),
             reason,
             data_version,
+            graphs,
         )
         .inspect_err(|error| tracing::error!("Cannot load search index {}: {error}", name.escape_ascii()))
         .ok()

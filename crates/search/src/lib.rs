@@ -5,7 +5,7 @@
 //! | a command becomes new catalog entries | `define`, `change`, `draft`, `entries` |
 //! | the entries become live indexes | `keeper`, `catalog`, `live` |
 //! | a key becomes a document | `keeper` (writes), `backfill` (existing keys), `reader` |
-//! | the catalog is saved and loaded | `saved` |
+//! | the catalog and the HNSW graphs are saved and loaded | `saved` |
 //! | a command reaches the other nodes of a cluster | `distributed` |
 //! | a query is answered | `run` |
 //!

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::Engine;
 use holdfast_engine::session::ServerError;
-use holdfast_search_index::{SearchIndex, SourceDocument};
+use holdfast_search_index::{SavedGraphs, SearchIndex, SourceDocument};
 use holdfast_search_query::schema::IndexDefinition;
 use holdfast_search_query::synonyms::Synonyms;
 use holdfast_storage::encoding::entry::Entry;
@@ -87,14 +87,8 @@ impl LiveIndex {
 
     /// Returns the error reply for a query that would miss documents.
     pub(crate) fn incomplete_error(&self) -> ServerError {
-        let (name, percent) = (&self.definition.name, (self.build.fraction() * 100.0).floor());
-        let pause = match self.build.is_paused.load(Relaxed) {
-            true => ", paused because used memory > 'maxmemory'",
-            false => "",
-        };
-        ServerError(format!(
-            "LOADING Index {name} is being rebuilt: {percent}% done{pause}"
-        ))
+        let (name, progress) = (&self.definition.name, self.build.describe());
+        ServerError(format!("LOADING Index {name} is being rebuilt: {progress}"))
     }
 
     /// Returns `true` if this TEMPORARY index has exceeded its idle limit at the monotonic time `steady_ms`.
@@ -121,18 +115,21 @@ impl LiveIndex {
         previous: Option<&Self>,
         reason: BuildReason,
         data_version: u64,
+        graphs: &SavedGraphs,
     ) -> Result<Self, CatalogError> {
         let record = IndexRecord::decode(entry)?;
         let reader = DocumentReader::new(&record.definition)?;
         let previous = previous.filter(|old| {
             old.id == record.id && record.definition.fields.starts_with(&old.definition.fields)
         });
-        let build = next_build(engine, &record, previous, reason);
-        let definition = Arc::new(record.definition);
+        let definition = Arc::new(record.definition.clone());
         let contents = match previous {
             Some(old) => Arc::clone(&old.contents),
             None => Arc::new(IndexContents::new(engine, &definition)),
         };
+        let has_graphs =
+            previous.is_none() && reason == BuildReason::Loaded && contents.documents().restore_from(graphs);
+        let build = next_build(engine, &record, previous, reason, has_graphs);
         if previous.is_some_and(|old| old.definition.fields.len() < definition.fields.len()) {
             contents.documents().extend(Arc::clone(&definition));
         }
@@ -204,6 +201,7 @@ fn next_build(
     record: &IndexRecord,
     previous: Option<&LiveIndex>,
     reason: BuildReason,
+    has_graphs: bool,
 ) -> Arc<IndexBuild> {
     let (reason, scans) = match previous {
         None => (
@@ -221,5 +219,10 @@ fn next_build(
         ),
     };
     let shards = if scans { engine.keyspace.shard_count() } else { 0 };
-    Arc::new(IndexBuild::new(reason, shards, partition_count(engine)))
+    Arc::new(IndexBuild::new(
+        reason,
+        shards,
+        partition_count(engine),
+        has_graphs,
+    ))
 }

@@ -1,9 +1,9 @@
-//! The progress of a scan that adds the existing keys to an index.
+//! The progress of a build. In each partition, it scans the existing keys, and then completes the saved graphs, if any.
 //!
 //! Must not know: how keys are indexed, which threads do the work.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_storage::encoding::table::KeyTable;
 use parking_lot::Mutex;
@@ -32,10 +32,31 @@ pub(crate) struct IndexBuild {
     pub is_cancelled: AtomicBool,
     /// True while the scan waits because memory is full.
     pub is_paused: AtomicBool,
-    /// The number of finished shards when progress was last logged.
-    pub logged_shards: AtomicUsize,
-    shards: usize,
-    shards_done: AtomicUsize,
+    /// The time of the last progress line in the log, or of the start.
+    pub logged_at: Mutex<Instant>,
+    /// The part of the progress that the scan stands for, from 0 to 1.
+    scan_share: f64,
+    partitions: Box<[Mutex<PartitionProgress>]>,
+    unfinished_partitions: AtomicUsize,
+}
+
+/// What a build is doing in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BuildStage {
+    /// Adds the existing keys. The unit of work is a shard.
+    Scanning,
+    /// Links the vectors that the saved graphs lack. The unit of work is an insertion.
+    Linking,
+}
+
+#[derive(Debug)]
+struct PartitionProgress {
+    stage: BuildStage,
+    /// The work of the whole stage.
+    total: usize,
+    remaining: usize,
+    /// The speed is measured from this time, when this much work remained.
+    measured_from: (Instant, usize),
 }
 
 /// A cursor over every `stride`-th shard. Like SCAN, it finds every key that exists for the whole duration of the scan.
@@ -52,40 +73,118 @@ pub(crate) struct ShardCursor {
 }
 
 impl IndexBuild {
-    /// Creates the progress of a scan of `shards` shards. With 0 shards, the scan is complete.
-    pub(crate) fn new(reason: BuildReason, shards: usize, partitions: usize) -> Self {
+    /// Creates the progress of a scan of `shards` shards. With 0 shards, the build is complete.
+    pub(crate) fn new(reason: BuildReason, shards: usize, partitions: usize, has_graphs: bool) -> Self {
         let cursor = |first| Mutex::new(ShardCursor::new(first, partitions, shards));
+        let progress = |first| {
+            let own_shards = (first..shards).step_by(partitions).len();
+            Mutex::new(PartitionProgress::new(BuildStage::Scanning, own_shards))
+        };
+        let scanned = 0..partitions.min(shards);
         Self {
             reason,
             began: Instant::now(),
-            cursors: (0..partitions.min(shards)).map(cursor).collect(),
+            cursors: scanned.clone().map(cursor).collect(),
             is_cancelled: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
-            logged_shards: AtomicUsize::new(0),
-            shards,
-            shards_done: AtomicUsize::new(0),
+            logged_at: Mutex::new(Instant::now()),
+            scan_share: if has_graphs { 0.5 } else { 1.0 },
+            unfinished_partitions: AtomicUsize::new(scanned.len()),
+            partitions: scanned.map(progress).collect(),
         }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.shards_done() == self.shards
+        self.unfinished_partitions.load(Ordering::Acquire) == 0
     }
 
-    pub(crate) fn shards_done(&self) -> usize {
-        self.shards_done.load(Ordering::Acquire)
+    pub(crate) fn is_partition_complete(&self, partition: usize) -> bool {
+        self.partitions[partition].lock().is_complete()
     }
 
-    /// Returns the fraction of shards that have been scanned, from 0 to 1.
+    /// Returns the fraction of the build that is done, from 0 to 1.
     pub(crate) fn fraction(&self) -> f64 {
-        match self.shards {
-            0 => 1.0,
-            shards => self.shards_done() as f64 / shards as f64,
+        if self.is_complete() {
+            return 1.0;
+        }
+        let fraction = |progress: &Mutex<PartitionProgress>| {
+            let progress = progress.lock();
+            let done = 1.0 - progress.remaining as f64 / progress.total.max(1) as f64;
+            match progress.stage {
+                BuildStage::Scanning => self.scan_share * done,
+                BuildStage::Linking => self.scan_share + (1.0 - self.scan_share) * done,
+            }
+        };
+        self.partitions.iter().map(fraction).sum::<f64>() / self.partitions.len() as f64
+    }
+
+    /// Estimates the time until the slowest partition ends its current stage, in seconds. Returns `None` if the build
+    /// is complete or paused, or if its speed is not known yet.
+    pub(crate) fn eta_s(&self) -> Option<u64> {
+        let now = Instant::now();
+        let estimates = self
+            .partitions
+            .iter()
+            .filter_map(|progress| progress.lock().eta(now));
+        let longest = estimates
+            .max()
+            .filter(|_| !self.is_paused.load(Ordering::Relaxed))?;
+        Some(longest.as_secs() + 1)
+    }
+
+    /// Describes the progress for an error reply or the log.
+    pub(crate) fn describe(&self) -> String {
+        let percent = (self.fraction() * 100.0).floor();
+        match self.eta_s() {
+            Some(seconds) => format!("{percent}% done, about {seconds} seconds left"),
+            None if self.is_paused.load(Ordering::Relaxed) => {
+                format!("{percent}% done, paused because used memory > 'maxmemory'")
+            }
+            None => format!("{percent}% done"),
         }
     }
 
-    /// Records that a shard has been scanned. Returns `true` if it was the last shard.
-    pub(crate) fn finish_shard(&self) -> bool {
-        self.shards_done.fetch_add(1, Ordering::AcqRel) + 1 == self.shards
+    /// Records that a shard has been scanned.
+    pub(crate) fn finish_shard(&self, partition: usize) {
+        self.partitions[partition].lock().remaining -= 1;
+    }
+
+    /// Records the work that remains after the scan of a partition. Returns `true` if this completes the build.
+    pub(crate) fn note_linking(&self, partition: usize, remaining: usize) -> bool {
+        let mut progress = self.partitions[partition].lock();
+        match progress.stage {
+            _ if progress.is_complete() => return false,
+            BuildStage::Scanning => *progress = PartitionProgress::new(BuildStage::Linking, remaining),
+            BuildStage::Linking => progress.remaining = remaining.min(progress.remaining),
+        }
+        remaining == 0 && self.unfinished_partitions.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Records that a partition cannot continue now, so that the estimate leaves out the time of waiting.
+    pub(crate) fn note_waiting(&self, partition: usize) {
+        let mut progress = self.partitions[partition].lock();
+        progress.measured_from = (Instant::now(), progress.remaining);
+    }
+}
+
+impl PartitionProgress {
+    fn new(stage: BuildStage, total: usize) -> Self {
+        Self {
+            stage,
+            total,
+            remaining: total,
+            measured_from: (Instant::now(), total),
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.stage == BuildStage::Linking && self.remaining == 0
+    }
+
+    fn eta(&self, now: Instant) -> Option<Duration> {
+        let (since, remained) = self.measured_from;
+        let done = remained - self.remaining;
+        (done > 0 && !self.is_complete()).then(|| (now - since).mul_f64(self.remaining as f64 / done as f64))
     }
 }
 
@@ -129,5 +228,38 @@ impl ShardCursor {
         self.shard = (next < self.shards).then_some(next as u16);
         self.bucket = Some(0);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_follows_the_speed_of_the_current_stage() {
+        let build = IndexBuild::new(BuildReason::Loaded, 8, 2, true);
+        let eta_after_a_minute = || {
+            let progress = build.partitions[0].lock();
+            progress
+                .eta(progress.measured_from.0 + Duration::from_secs(60))
+                .map(|eta| eta.as_secs())
+        };
+        assert_eq!(build.describe(), "0% done");
+        build.finish_shard(0);
+        assert_eq!(eta_after_a_minute(), Some(180));
+        assert!(build.describe().starts_with("6% done, about "));
+        build.note_waiting(0);
+        assert_eq!(eta_after_a_minute(), None);
+        build.finish_shard(0);
+        assert_eq!(eta_after_a_minute(), Some(120));
+
+        [0, 0, 1, 1, 1, 1]
+            .into_iter()
+            .for_each(|partition| build.finish_shard(partition));
+        assert!(!build.note_linking(1, 0) && !build.note_linking(1, 0));
+        assert!(!build.note_linking(0, 1000) && !build.note_linking(0, 200));
+        assert_eq!((build.fraction(), eta_after_a_minute()), (0.95, Some(15)));
+        assert!(build.note_linking(0, 0) && build.is_complete());
+        assert_eq!((build.fraction(), build.eta_s()), (1.0, None));
     }
 }

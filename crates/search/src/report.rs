@@ -6,7 +6,7 @@ mod definition;
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_admin::row::InfoUnit::{Bytes, Number, Percent};
+use holdfast_admin::row::InfoUnit::{Bytes, Number, Percent, Seconds};
 use holdfast_admin::row::{InfoLines, fixed2, gauge};
 use holdfast_resp::Reply;
 use holdfast_search_index::IndexStats;
@@ -30,16 +30,20 @@ pub struct IndexReport {
     builds: u64,
     /// The number of scans that are paused because memory is full.
     paused_builds: u64,
-    /// The fraction of shards that the slowest scan has yet to index, from 0 to 1.
+    /// The fraction that the least advanced build has yet to do, from 0 to 1.
     unscanned: f64,
+    /// The longest estimate of the time that a build still needs, in seconds.
+    eta_s: Option<u64>,
+    /// The number of vectors that got their links from a saved graph.
+    restored_vectors: u64,
 }
 
 impl IndexReport {
     /// Returns the statistics of an index on this node.
     pub fn of(index: &LiveIndex) -> Self {
         // Read the progress first, so that a complete scan is never reported with too few documents.
+        let is_building = !index.build.is_complete();
         let unscanned = 1.0 - index.build.fraction();
-        let is_building = unscanned > 0.0;
         Self {
             stats: index.documents().stats(),
             failures: index.contents.failures.lock().clone(),
@@ -47,6 +51,8 @@ impl IndexReport {
             builds: is_building.into(),
             paused_builds: (is_building && index.build.is_paused.load(Relaxed)).into(),
             unscanned,
+            eta_s: index.build.eta_s(),
+            restored_vectors: index.contents.restored_vectors.load(Relaxed),
         }
     }
 
@@ -73,11 +79,13 @@ impl IndexReport {
             (&mut self.uses, other.uses),
             (&mut self.builds, other.builds),
             (&mut self.paused_builds, other.paused_builds),
+            (&mut self.restored_vectors, other.restored_vectors),
         ] {
             *sum = sum.saturating_add(addend);
         }
         self.failures.last = self.failures.last.take().or(other.failures.last);
         self.unscanned = self.unscanned.max(other.unscanned);
+        self.eta_s = self.eta_s.max(other.eta_s);
     }
 
     /// Writes the reply of FT.INFO.
@@ -91,6 +99,10 @@ impl IndexReport {
             ("number_of_uses", InfoNode::Int(self.uses)),
             ("Index Errors", self.errors()),
         ]);
+        pairs.extend(
+            self.eta_s
+                .map(|seconds| ("indexing_eta_seconds", InfoNode::Int(seconds))),
+        );
         InfoNode::Map(pairs).write(reply);
     }
 
@@ -164,6 +176,11 @@ impl SearchCatalog {
                 fixed2(100.0 * (1.0 - total.unscanned)),
             )
             .help("Progress of the least advanced build of a search index; 100 if there is none."),
+            gauge("search_build_eta_seconds", Seconds, total.eta_s.unwrap_or(0)).help(
+                "Estimated time that the slowest build of a search index still needs; 0 without an estimate.",
+            ),
+            gauge("search_restored_vectors", Number, total.restored_vectors)
+                .help("Vectors of the current search indexes that got their links from a saved graph."),
             gauge("search_errors_indexing_failures", Number, total.failures.count)
                 .help("Times that a key did not fit one of the current search indexes."),
         ]);

@@ -1,8 +1,13 @@
 //! Converts between the catalog and the commands that create it. Snapshots, AOF rewrites and backups store them.
+//! Also collects the graphs of its indexes.
 //!
 //! Must not know: files, documents.
 
+use std::sync::Arc;
+
+use holdfast_engine::definitions::GraphChunks;
 use holdfast_resp::{RespValue, decode_value, encode_command};
+use holdfast_search_index::GraphCursor;
 
 use crate::catalog::SearchCatalog;
 use crate::change::CatalogChange;
@@ -32,6 +37,15 @@ pub(crate) fn to_commands(catalog: &SearchCatalog) -> Vec<u8> {
         put(&[b"FT.DICTADD", name], terms.iter().map(Vec::as_slice).collect());
     }
     out
+}
+
+/// Returns the HNSW graphs of all indexes. The result does not keep a dropped index in memory.
+pub(crate) fn graph_chunks(catalog: &SearchCatalog) -> GraphChunks {
+    let indexes = Vec::from_iter(catalog.indexes().map(|index| Arc::downgrade(&index.contents)));
+    Box::new(indexes.into_iter().flat_map(|contents| {
+        let mut cursor = GraphCursor::default();
+        std::iter::from_fn(move || contents.upgrade()?.documents().save_graphs(&mut cursor))
+    }))
 }
 
 /// Returns the entries that the commands create.

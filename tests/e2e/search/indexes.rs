@@ -6,6 +6,7 @@ mod budgets;
 mod building;
 mod changes;
 mod documents;
+mod graphs;
 mod hostile;
 mod saving;
 

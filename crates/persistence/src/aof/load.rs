@@ -382,8 +382,8 @@ impl Loader<'_, '_> {
             ),
             Some((locked, effects)) => load_locked(&mut file, locked, effects, &options, self.progress),
         };
-        let loaded = loaded.map_err(rdb)?;
-        loading::install_definitions(self.persistence, &loaded, Existing::Refuse).map_err(rdb)?;
+        let mut loaded = loaded.map_err(rdb)?;
+        loading::install_definitions(self.persistence, &mut loaded, Existing::Refuse).map_err(rdb)?;
         self.persistence.loading.note(&loaded);
         self.position = loaded.place();
         // In an AOF from Redis 4 to 6, commands follow the RDB preamble in the same file.

@@ -12,7 +12,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_engine::definitions::DEFINITIONS_AUX_FIELD;
+use holdfast_engine::definitions::{DEFINITIONS_AUX_FIELD, GRAPH_AUX_FIELD};
 use holdfast_engine::{Engine, memory};
 use holdfast_rdb::EncodingLimits;
 use holdfast_rdb::file::{Decoded, FileReader, Raw, RawBatch, RdbItem};
@@ -36,6 +36,11 @@ const BATCH_KEYS: usize = 4096;
 const QUEUED_BATCHES_PER_THREAD: usize = 2;
 /// Maximum number of decoder threads. More would not help, because the single reader thread could not keep them busy.
 const MAX_THREADS: usize = 8;
+/// The graphs of search indexes may take the memory limit divided by this number. A larger graph would belong to an
+/// index that does not fit into memory.
+const GRAPH_MEMORY_DIVISOR: u64 = 4;
+/// Upper estimate of the memory that a chunk of a graph needs in addition to its content, in bytes.
+const GRAPH_CHUNK_OVERHEAD_BYTES: u64 = 512;
 
 /// Options for a load.
 #[derive(Clone, Debug)]
@@ -96,6 +101,10 @@ pub struct Loaded {
     pub functions: Vec<Vec<u8>>,
     /// The commands that create the search indexes. The caller must install these definitions.
     pub definitions: Vec<u8>,
+    /// The chunks of the graphs of those indexes.
+    pub graphs: Vec<Vec<u8>>,
+    /// The memory for all chunks in the RDB, in bytes. If it is too much, `graphs` is empty.
+    graph_bytes: u64,
     /// The `repl-id` aux field.
     pub repl_id: Option<String>,
     /// The `repl-offset` aux field.
@@ -118,6 +127,16 @@ impl Loaded {
             .ok()
             .filter(|o| *o < MAX_OFFSET)?;
         Some((id, offset))
+    }
+
+    /// Keeps a chunk of a graph. Drops all chunks if they need too much memory, because they are optional.
+    fn add_graph_chunk(&mut self, chunk: Vec<u8>, memory_limit: u64) {
+        self.graph_bytes += chunk.capacity() as u64 + GRAPH_CHUNK_OVERHEAD_BYTES;
+        if self.graph_bytes <= memory_limit / GRAPH_MEMORY_DIVISOR {
+            self.graphs.push(chunk);
+        } else if !std::mem::take(&mut self.graphs).is_empty() {
+            tracing::warn!("Ignoring the saved graphs of search indexes, because they need too much memory");
+        }
     }
 }
 
@@ -196,7 +215,7 @@ pub fn load_locked(
                 progress.add_keys(1);
                 load_delay.key(progress);
             }
-            other => note(other, &mut loaded, progress),
+            other => note(other, &mut loaded, options, progress),
         }
         progress_logger.log_if_due(progress);
     }
@@ -274,7 +293,7 @@ fn read_all<R: Read>(
                     return Err(LoadError::Cancelled);
                 }
             }
-            Ok(Raw::Item(other)) => note(other, loaded, progress),
+            Ok(Raw::Item(other)) => note(other, loaded, options, progress),
             Ok(Raw::End) => {
                 loaded.bytes = file.offset();
                 loaded.rest = file.into_rest().0;
@@ -359,10 +378,13 @@ impl Shared<'_> {
 
 /// Handles an RDB item that is not a key, such as an aux field or a function library. Aux fields that describe the
 /// file's origin are written to the server log.
-fn note(item: RdbItem, loaded: &mut Loaded, progress: &LoadProgress) {
+fn note(item: RdbItem, loaded: &mut Loaded, options: &LoadOptions, progress: &LoadProgress) {
     let (name, value) = match item {
         RdbItem::Aux(name, value) if name == DEFINITIONS_AUX_FIELD.as_bytes() => {
             return loaded.definitions.extend(value);
+        }
+        RdbItem::Aux(name, value) if name == GRAPH_AUX_FIELD.as_bytes() => {
+            return loaded.add_graph_chunk(value, options.memory_limit);
         }
         RdbItem::Aux(name, value) => (name, value),
         RdbItem::Function(code) => return loaded.functions.push(code),

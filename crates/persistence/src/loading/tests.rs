@@ -288,6 +288,39 @@ impl Read for Faulty<'_> {
 }
 
 #[test]
+fn graphs_after_the_keys_are_kept_unless_they_need_too_much_memory() {
+    let clocks = Clocks {
+        now_ms: NOW_MS,
+        lfu: false,
+        lfu_decay_minutes: 1,
+        lru: false,
+    };
+    let (mut file, mut bytes) = (
+        FileWriter::new(false, true, RdbFormat::default(), clocks),
+        Vec::new(),
+    );
+    let chunks = vec![vec![7; 1000]; 10];
+    file.aux_after_keys(
+        holdfast_engine::definitions::GRAPH_AUX_FIELD,
+        Box::new(chunks.clone().into_iter()),
+    );
+    file.finish_into(|part| io::Write::write_all(&mut bytes, part))
+        .unwrap();
+    for (memory_limit, expected) in [(1 << 20, chunks), (20_000, Vec::new())] {
+        let (keyspace, options) = (
+            Keyspace::new(4, 16),
+            LoadOptions {
+                memory_limit,
+                ..options(1)
+            },
+        );
+        let (locked, progress) = (&mut keyspace.lock(&ShardSet::All), LoadProgress::new(NOW_MS, 0));
+        let loaded = load_locked(&bytes[..], locked, &mut Effects::default(), &options, &progress);
+        assert_eq!(loaded.unwrap().graphs, expected);
+    }
+}
+
+#[test]
 fn read_error_and_cancellation() {
     let bytes = file(&filled(30_000));
     let faulty = |cancel| Faulty {

@@ -108,8 +108,8 @@ impl FileWriter {
         });
     }
 
-    /// Adds the fields from [`Self::aux_after_keys`] and ends the file. Passes all remaining bytes to `write`, one field
-    /// at a time.
+    /// Adds the fields from [`Self::aux_after_keys`] and ends the file. Passes all remaining bytes to `write`, one
+    /// field at a time.
     ///
     /// # Errors
     /// Returns the first error of `write`.

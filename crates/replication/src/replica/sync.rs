@@ -201,7 +201,7 @@ impl FullSync<'_> {
     /// the server may have been promoted and has no other data.
     fn install(
         &mut self,
-        (twin, loaded): (Keyspace, Loaded),
+        (twin, mut loaded): (Keyspace, Loaded),
         (id, offset): (ReplId, u64),
     ) -> Result<(), LinkError> {
         let (replication, link) = (self.replication, self.link);
@@ -229,7 +229,11 @@ impl FullSync<'_> {
         }
         engine
             .definitions
-            .load(&loaded.definitions, DefinitionLoad::Replace)
+            .load(
+                &loaded.definitions,
+                std::mem::take(&mut loaded.graphs),
+                DefinitionLoad::Replace,
+            )
             .map_err(LoadError::Definitions)?;
         change.commit(engine, || {});
         persistence.aof.mark_outdated();

@@ -57,7 +57,6 @@ enum FieldValues {
 /// The document-level data that is passed to each field during an update.
 struct FieldContext<'a> {
     id: DocumentId,
-    key: &'a [u8],
     terms: &'a [PreparedTerm],
     language: Language,
 }
@@ -115,7 +114,7 @@ impl PartitionContent {
                     .iter()
                     .map(|(position, _)| self.fields[*position].any_value(id)),
             );
-            let context = FieldContext::without_terms(id, source.key);
+            let context = FieldContext::without_terms(id);
             for (position, input) in inputs {
                 self.fields[position].set(&context, input);
             }
@@ -156,6 +155,26 @@ impl PartitionContent {
             FieldValues::Vectors(vectors) => Some(vectors),
             FieldValues::Terms(_) | FieldValues::Numbers(_) => None,
         }
+    }
+
+    /// Returns the VECTOR fields with their positions in the schema.
+    pub(crate) fn vector_fields(&self) -> impl Iterator<Item = (usize, &VectorIndex)> {
+        (self.fields.iter().enumerate()).filter_map(|(position, field)| match &field.values {
+            FieldValues::Vectors(vectors) => Some((position, vectors)),
+            FieldValues::Terms(_) | FieldValues::Numbers(_) => None,
+        })
+    }
+
+    pub(crate) fn vector_fields_mut(&mut self) -> impl Iterator<Item = (usize, &mut VectorIndex)> {
+        (self.fields.iter_mut().enumerate()).filter_map(|(position, field)| match &mut field.values {
+            FieldValues::Vectors(vectors) => Some((position, vectors)),
+            FieldValues::Terms(_) | FieldValues::Numbers(_) => None,
+        })
+    }
+
+    /// Returns `true` if a field has a saved graph that is not installed yet.
+    pub(crate) fn awaits_graph(&self) -> bool {
+        self.vector_fields().any(|(_, vectors)| vectors.awaits_graph())
     }
 
     pub(crate) fn missing(&self, field: FieldId) -> Option<&RoaringBitmap> {
@@ -224,7 +243,6 @@ impl PartitionContent {
         self.preload(id, &document);
         let context = FieldContext {
             id,
-            key: &document.key,
             terms: &document.terms,
             language: document.language,
         };
@@ -252,12 +270,12 @@ impl PartitionContent {
         let Some(id) = self.documents.remove(key) else {
             return;
         };
-        if self.documents.len() == 0 {
+        if self.documents.len() == 0 && !self.awaits_graph() {
             // The per-document arrays and hash tables never shrink, so resetting is the only way to free their memory.
             *self = Self::new(Arc::clone(&self.definition));
             return;
         }
-        let context = FieldContext::without_terms(id, key);
+        let context = FieldContext::without_terms(id);
         for field in &mut self.fields {
             field.set(&context, PreparedField::default());
         }
@@ -274,11 +292,10 @@ impl PartitionContent {
     }
 }
 
-impl<'a> FieldContext<'a> {
-    fn without_terms(id: DocumentId, key: &'a [u8]) -> Self {
+impl FieldContext<'_> {
+    fn without_terms(id: DocumentId) -> Self {
         Self {
             id,
-            key,
             terms: &[],
             language: Language::default(),
         }
@@ -329,11 +346,11 @@ impl FieldContent {
             }
             (FieldValues::Numbers(field), PreparedValue::Numbers(numbers)) => field.set(id, &numbers),
             (FieldValues::Vectors(field), PreparedValue::Vectors(vectors)) => {
-                field.set(id, context.key, Some(*vectors));
+                field.set(id, Some(*vectors));
             }
             (FieldValues::Terms(field), _) => field.set(id, &[], language),
             (FieldValues::Numbers(field), _) => field.set(id, &[]),
-            (FieldValues::Vectors(field), _) => field.set(id, context.key, None),
+            (FieldValues::Vectors(field), _) => field.set(id, None),
         }
     }
 

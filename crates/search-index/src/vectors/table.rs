@@ -68,6 +68,14 @@ impl VectorTable {
         self.rows.row(node)
     }
 
+    pub(super) fn id(&self, node: u32) -> VectorId {
+        self.entries[node as usize].id()
+    }
+
+    pub(super) fn node(&self, id: VectorId) -> Option<u32> {
+        self.nodes.get(&id).copied()
+    }
+
     pub(super) fn prefetch(&self, nodes: &[u32]) {
         self.rows.prefetch(nodes);
     }
@@ -98,15 +106,15 @@ impl VectorTable {
         }
     }
 
-    /// Records that `document` uses `row`, storing the row if it is new. Returns the row's ID, and its node if one was
-    /// created. The caller must pass the ID to [`Self::replace_ids`].
-    pub(super) fn acquire(&mut self, row: &[u8], document: u32) -> (VectorId, Option<u32>) {
+    /// Records that `document` uses `row`, storing the row if it is new. Returns the row's ID, and `true` if it has
+    /// got a new node. The caller must pass the ID to [`Self::replace_ids`].
+    pub(super) fn acquire(&mut self, row: &[u8], document: u32) -> (VectorId, bool) {
         // A removal can leave a gap in this probe sequence. A row may then be stored twice, which is harmless.
         let mut id = self.nodes.hasher().hash_one(row) as VectorId;
         while let Some(&node) = self.nodes.get(&id) {
             if self.rows.row(node) == row {
                 self.entries[node as usize].insert(document);
-                return (id, None);
+                return (id, false);
             }
             id = id.wrapping_add(1);
         }
@@ -114,7 +122,7 @@ impl VectorTable {
         self.rows.push(row.iter().copied());
         self.entries.push(VectorEntry::Single(id, document));
         self.nodes.insert(id, node);
-        (id, Some(node))
+        (id, true)
     }
 
     /// Sets the vector IDs of `document`. Returns the IDs that it no longer uses, which the caller must release.
@@ -141,6 +149,15 @@ impl VectorTable {
             VectorEntry::Shared(_, documents) => documents.remove(document) && documents.is_empty(),
         };
         is_unused.then_some(node)
+    }
+
+    /// Exchanges the numbers of two nodes.
+    pub(super) fn swap(&mut self, a: u32, b: u32) {
+        self.rows.swap(a, b);
+        self.entries.swap(a as usize, b as usize);
+        for node in [a, b] {
+            self.nodes.insert(self.id(node), node);
+        }
     }
 
     /// Removes a node, and gives its number to the last node.

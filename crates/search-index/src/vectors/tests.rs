@@ -1,5 +1,7 @@
 //! Compares vector indexes with a brute-force model.
 
+mod restore;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -74,8 +76,7 @@ impl VectorModel {
 
     fn set(&mut self, document: u32, vectors: Vec<Vec<f64>>) {
         let prepared = DocumentVectors::prepare(&self.options, &FieldInput::Vectors(vectors.clone()));
-        self.index
-            .set(document, &document.to_le_bytes(), prepared.unwrap());
+        self.index.set(document, prepared.unwrap());
         self.documents.insert(document, vectors);
     }
 

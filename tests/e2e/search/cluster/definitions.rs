@@ -1,6 +1,7 @@
 //! Tests that all nodes have the same definitions, whichever primary changes them.
 
 use anyhow::{Context, Result};
+use holdfast_tests::ask::number;
 use holdfast_tests::cluster::{Cluster, Setup, load};
 use holdfast_tests::reply::Reply;
 use holdfast_tests::server::Server;
@@ -110,6 +111,24 @@ fn a_new_node_gets_the_definitions_and_removed_slots_leave_the_index() -> Result
     assert_eq!(first.command("CLUSTER FLUSHSLOT 0")?, Reply::ok());
     assert_eq!(late.command(search)?, count(1));
     Ok(())
+}
+
+#[test]
+fn a_restarted_node_uses_its_saved_graphs() -> Result<()> {
+    let mut cluster = Nodes::start(1, &[])?;
+    let node = &mut cluster.nodes[0];
+    let mut client = node.connect()?;
+    client.command("FT.CREATE idx SCHEMA v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2")?;
+    for n in 10..90 {
+        assert_eq!(client.command(&format!("HSET {n} v {n}"))?, Reply::Integer(1));
+    }
+    assert_eq!(client.command("SAVE")?, Reply::ok());
+    node.kill();
+    node.restart()?;
+    let mut client = node.connect()?;
+    wait_until("the graphs are restored", || {
+        Ok(number(&mut client, "search", "search_restored_vectors")? == 80)
+    })
 }
 
 #[test]

@@ -53,7 +53,11 @@ pub(super) fn reload(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             Err(error) => {
                 tracing::warn!(%error, "Error trying to load the RDB dump");
                 // Rebuild the search indexes, because some keys may have been loaded.
-                let _nothing_to_parse = server.engine.definitions.load(&[], DefinitionLoad::Merge);
+                let _nothing_to_parse =
+                    server
+                        .engine
+                        .definitions
+                        .load(&[], Vec::new(), DefinitionLoad::Merge);
                 Err(ServerError::new(unreadable))
             }
         }
