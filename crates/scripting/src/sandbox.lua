@@ -1,41 +1,23 @@
 -- The script environment, built once for each Lua state.
 --
--- Lua 5.1 has no read-only tables, so a script gets an empty proxy for each shared table. Reads fall through to the
--- real table, and writes fail. Functions that bypass metatables (rawset, next, table.insert, ...) are wrapped to
--- handle proxies. Scripts can never reach the real tables.
+-- Every table that scripts share must be read-only. vendor/lua-src adds such tables to Lua 5.1. Scripts must never reach
+-- `setreadonly`.
 --
 -- native: functions provided by Rust. libs: library tables. Returns the entry points that Rust calls.
 
 local native, libs, VERSION, VERSION_NUM = ...
 
 local error, type, select, tostring, tonumber = error, type, select, tostring, tonumber
-local setmetatable, getmetatable, rawget, rawset, rawequal = setmetatable, getmetatable, rawget, rawset, rawequal
-local pcall, xpcall, next, pairs, ipairs, unpack = pcall, xpcall, next, pairs, ipairs, unpack
+local setmetatable, getmetatable, rawget = setmetatable, getmetatable, rawget
+local pcall, xpcall, next = pcall, xpcall, next
 local loadstring, load, setfenv, collectgarbage = loadstring, load, setfenv, collectgarbage
-local insert, concat, sort = table.insert, table.concat, table.sort
+local concat, sort, setreadonly = table.concat, table.sort, table.setreadonly
 local byte, sub, match, floor = string.byte, string.sub, string.match, math.floor
 local dying, tick, clock = native.dying, native.tick, native.clock
 
-local READONLY = "Attempt to modify a readonly table"
-
-local behind = {}   -- proxy -> real table
-local front = {}    -- real table -> proxy
-
-local function refuse() error(READONLY, 2) end
-
 local function protect(t)
-  local p = {}
-  behind[p], front[t] = t, p
-  return setmetatable(p, { __index = t, __newindex = refuse })
-end
-
-local function bad_table(n, name, level, ...)
-  local got = select("#", ...) < n and "no value" or type((select(n, ...)))
-  error("bad argument #" .. n .. " to '" .. name .. "' (table expected, got " .. got .. ")", level + 1)
-end
-
-local function bad_number(n, name, value)
-  error("bad argument #" .. n .. " to '" .. name .. "' (number expected, got " .. type(value) .. ")", 3)
+  setreadonly(t, true)
+  return t
 end
 
 ---- errors ----
@@ -63,7 +45,7 @@ end
 local function settle_text(ok, ...)
   if ok then return ok, ... end
   local e = failed((...))
-  if type(e) == "table" and behind[e] == nil then
+  if type(e) == "table" then
     local text = rawget(e, "err")
     if text ~= nil then return false, text end
   end
@@ -95,73 +77,9 @@ end
 
 local base = {
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo, ipairs = ipairs, rawequal = rawequal,
-  select = select, tonumber = tonumber, tostring = tostring, type = type,
+  select = select, tonumber = tonumber, tostring = tostring, type = type, unpack = unpack, next = next, pairs = pairs,
+  rawget = rawget, rawset = rawset, setmetatable = setmetatable, getmetatable = getmetatable,
 }
-
--- Guard against huge ranges. Lua counts the values in 32 bits, and an overflow would make it write beyond its stack.
-local MAX_VALUES = 8000
-base.unpack = function(...)
-  local t, i, j = ...
-  if type(t) ~= "table" then bad_table(1, "unpack", 2, ...) end
-  local from, to = i == nil and 1 or tonumber(i), j == nil and #t or tonumber(j)
-  if not from then bad_number(2, "unpack", i) end
-  if not to then bad_number(3, "unpack", j) end
-  if from > to then return end
-  if not (to - from < MAX_VALUES) then error("too many results to unpack", 2) end
-  return unpack(t, from, to)
-end
-
-base.next = function(t, k)
-  local r = behind[t]
-  if r then return next(r, k) end
-  if type(t) ~= "table" then bad_table(1, "next", 2, t, k) end
-  return next(t, k)
-end
-
-local guarded_next = base.next
-
-base.pairs = function(...)
-  local t = ...
-  if behind[t] then return guarded_next, t, nil end
-  if type(t) ~= "table" then bad_table(1, "pairs", 2, ...) end
-  return pairs(t)
-end
-
-base.rawget = function(...)
-  local t, k = ...
-  if type(t) ~= "table" then bad_table(1, "rawget", 2, ...) end
-  return rawget(behind[t] or t, k)
-end
-
-base.rawset = function(...)
-  local t, k, v = ...
-  if type(t) ~= "table" then bad_table(1, "rawset", 2, ...) end
-  if behind[t] then error(READONLY, 0) end
-  return rawset(t, k, v)
-end
-
-base.setmetatable = function(...)
-  local t, m = ...
-  if type(t) ~= "table" then bad_table(1, "setmetatable", 2, ...) end
-  if behind[t] then error(READONLY, 0) end
-  if m ~= nil and type(m) ~= "table" then
-    error("bad argument #2 to 'setmetatable' (nil or table expected)", 2)
-  end
-  return setmetatable(t, m)
-end
-
-local string_meta
-base.getmetatable = function(...)
-  if select("#", ...) == 0 then error("bad argument #1 to 'getmetatable' (value expected)", 2) end
-  local v = ...
-  if type(v) == "string" then return string_meta end
-  local r = behind[v]
-  if r then
-    local m = getmetatable(r)
-    return m and front[m]
-  end
-  return getmetatable(v)
-end
 
 base.pcall = function(...)
   return settle_text(pcall(...))
@@ -221,14 +139,14 @@ local function compile(env, text, name)
   return f, e
 end
 
-local function loaders(env, t)
-  t.loadstring = function(text, name)
+local function loaders(env)
+  env.loadstring = function(text, name)
     if type(text) ~= "string" and type(text) ~= "number" then
       error("bad argument #1 to 'loadstring' (string expected, got " .. (text == nil and "no value" or type(text)) .. ")", 2)
     end
     return compile(env, tostring(text), name)
   end
-  t.load = function(reader, name)
+  env.load = function(reader, name)
     if type(reader) ~= "function" then
       error("bad argument #1 to 'load' (function expected, got " .. (reader == nil and "no value" or type(reader)) .. ")", 2)
     end
@@ -254,40 +172,20 @@ local function copy(t)
   return c
 end
 
-local LOWEST_POSITION = -1000
 local tables = copy(table)
-tables.insert = function(...)
-  local t = ...
-  if behind[t] then error(READONLY, 0) end
-  local n = select("#", ...)
-  if type(t) ~= "table" then bad_table(1, "insert", 2, ...) end
-  if n == 2 then return insert(t, (select(2, ...))) end
-  if n ~= 3 then error("wrong number of arguments to 'insert'", 2) end
-  -- Lua takes the position modulo 2^32 and shifts every element from there on, including absent ones.
-  local position = select(2, ...)
-  local at = tonumber(position)
-  if not at then bad_number(2, "insert", position) end
-  if not (at > LOWEST_POSITION and at < 2^31) then
-    error("bad argument #2 to 'insert' (position out of bounds)", 2)
-  end
-  return insert(...)
-end
+tables.setreadonly = nil
 
 -- Sorting can take quadratic time. Large sorts use a comparison function written in Lua, so the hook can abort them.
 local LONG_TABLE = 10000
 local function is_less(a, b) return a < b end
 tables.sort = function(...)
   local t, order = ...
-  if type(t) ~= "table" then bad_table(1, "sort", 2, ...) end
+  if type(t) ~= "table" then
+    local got = select("#", ...) == 0 and "no value" or type(t)
+    error("bad argument #1 to 'sort' (table expected, got " .. got .. ")", 2)
+  end
   if order == nil and #t > LONG_TABLE then return sort(t, is_less) end
   return sort(...)
-end
-tables.foreach = function(t, f)
-  if type(t) ~= "table" then bad_table(1, "foreach", 2, t) end
-  for k, v in next, behind[t] or t do
-    local r = f(k, v)
-    if r ~= nil then return r end
-  end
 end
 
 local strings = copy(string)
@@ -362,9 +260,7 @@ redis.debug = function() end
 
 ---- putting it together ----
 
-local eval_env, eval_globals, missing
-
-missing = function(_, name)
+local function missing(_, name)
   error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
 end
 
@@ -374,44 +270,35 @@ local shared = {
 }
 for name, lib in next, libs do shared[name] = protect(lib) end
 
-do
-  local m = getmetatable("")
-  m.__index = strings
-  string_meta = protect({ __index = shared.string })
-  front[m] = string_meta
-end
+getmetatable("").__index = strings
+protect(getmetatable(""))
 
-local strict = { __index = missing }
-protect(strict)
+local strict = protect({ __index = missing })
 
 local function globals(redis_table)
-  local g = copy(base)
-  for name, lib in next, shared do g[name] = lib end
-  g.redis = protect(redis_table)
-  g.server = g.redis
-  setmetatable(g, strict)
-  local env = protect(g)
-  g._G = env
-  loaders(env, g)
-  return env, g
+  local env = copy(base)
+  for name, lib in next, shared do env[name] = lib end
+  env.redis = protect(redis_table)
+  env.server = env.redis
+  env._G = env
+  loaders(env)
+  return protect(setmetatable(env, strict))
 end
 
-eval_env, eval_globals = globals(redis)
+local eval_env = globals(redis)
 
 -- Functions have neither KEYS nor ARGV, and breakpoints make no sense there.
 local function_redis = copy(redis)
 function_redis.breakpoint, function_redis.debug, function_redis.replicate_commands = nil, nil, nil
-local function_env, function_globals = globals(function_redis)
+local function_env = globals(function_redis)
+local function_globals = copy(function_env)
 
 -- While a library loads, it sees only the API for registering functions.
 local registering = copy(constants)
 registering.log = redis.log
 registering.register_function = native.register
-setmetatable(registering, strict)
-local load_globals = { redis = protect(registering) }
-load_globals.server = load_globals.redis
-setmetatable(load_globals, strict)
-local function_meta = getmetatable(function_env)
+protect(setmetatable(registering, strict))
+local load_globals = { redis = registering, server = registering }
 
 return {
   env = eval_env,
@@ -420,7 +307,9 @@ return {
   compile = compile,
   -- Runs a compiled script. Returns true and its result, or false and {text, source, line, counted}.
   run = function(f, keys, argv)
-    eval_globals.KEYS, eval_globals.ARGV = keys, argv
+    setreadonly(eval_env, false)
+    eval_env.KEYS, eval_env.ARGV = keys, argv
+    setreadonly(eval_env, true)
     return xpcall(f, handler)
   end,
   -- Runs a function of a library.
@@ -429,11 +318,13 @@ return {
   end,
   -- Runs a library's code, which registers its functions.
   load = function(f)
-    function_meta.__index = load_globals
-    behind[function_env] = load_globals
-    local ok, e = xpcall(f, handler)
-    function_meta.__index = function_globals
-    behind[function_env] = function_globals
-    return ok, e
+    return xpcall(f, handler)
+  end,
+  -- Replaces the globals of functions, before and after `load`.
+  set_loading = function(is_loading)
+    setreadonly(function_env, false)
+    for name in next, function_env do function_env[name] = nil end
+    for name, value in next, is_loading and load_globals or function_globals do function_env[name] = value end
+    setreadonly(function_env, true)
   end,
 }

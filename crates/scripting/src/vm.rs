@@ -49,6 +49,7 @@ pub struct Vm {
     run: Function,
     call: Function,
     load: Function,
+    set_loading: Function,
     compile: Function,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
     /// Version of the server's function libraries that this Lua state has loaded.
@@ -128,6 +129,7 @@ impl Vm {
             run: made.get("run")?,
             call: made.get("call")?,
             load: made.get("load")?,
+            set_loading: made.get("set_loading")?,
             compile: made.get("compile")?,
             lua,
             state,
@@ -279,13 +281,14 @@ impl Vm {
         let code = self
             .compile_in(&self.function_env, "@user_function", body)
             .map_err(LibraryLoadError::Compile)?;
-        self.state.dying.set(false);
+        self.set_loading(true)?;
         self.state.timed_out.set(false);
         *self.state.loading.borrow_mut() = Some((Instant::now(), Vec::new()));
         self.limit(memory_limit);
         let result = host::lend(host, || self.load.call::<(bool, Value)>(code));
         self.limit(0);
         let functions = self.state.loading.borrow_mut().take();
+        self.set_loading(false)?;
         if self.state.timed_out.get() {
             return Err(LibraryLoadError::Run("ERR FUNCTION LOAD timeout".into()));
         }
@@ -297,6 +300,14 @@ impl Vm {
             Ok((false, error)) => Err(self.load_failed(&self.raised(error))),
             Err(e) => Err(self.load_failed(&self.failed(&e))),
         }
+    }
+
+    /// Selects the globals that a library sees while it loads, or those that its functions see.
+    fn set_loading(&self, is_loading: bool) -> Result<(), LibraryLoadError> {
+        self.state.dying.set(false);
+        self.set_loading
+            .call(is_loading)
+            .map_err(|e| self.load_failed(&self.failed(&e)))
     }
 
     fn load_failed(&self, error: &ScriptError) -> LibraryLoadError {
