@@ -15,7 +15,7 @@ use crate::library::{self, Registered};
 use crate::limits::{BufferLimit, OUT_OF_MEMORY, out_of_memory};
 use crate::numbers::{Random, c_int, sha1_hex};
 use crate::reply::{self, ReplyFieldNames};
-use crate::strings;
+use crate::{strings, values};
 
 /// Maximum time that a library's code may run during loading.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
@@ -25,6 +25,9 @@ const ABORT_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_KEPT_ARGV_BYTES: usize = 256 << 10;
 /// A reply up to this size is converted without Lua's memory limit, in bytes. Its Lua value can be 30 times as large.
 const MAX_UNCHECKED_REPLY_BYTES: usize = 16 << 10;
+
+/// A double holds every whole number up to this one, and `format_double` prints all its digits.
+const MAX_EXACT_INTEGER: u64 = 1 << 53;
 
 /// State shared between the `Vm` and the Rust callbacks that Lua calls.
 #[derive(Debug)]
@@ -181,6 +184,9 @@ fn read_args(state: &ApiState, argv: &mut OwnedFrame, args: &[Value]) -> Result<
                 }
                 argv.push(&text);
             }
+            Value::Integer(i) if i.unsigned_abs() <= MAX_EXACT_INTEGER => {
+                argv.push(itoa::Buffer::new().format(*i).as_bytes());
+            }
             Value::Integer(i) => argv.push(&number_text(*i as f64)),
             Value::Number(x) => argv.push(&number_text(*x)),
             _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
@@ -269,7 +275,9 @@ fn call(lua: &Lua, state: &ApiState, args: &[Value], raise: bool) -> mlua::Resul
 fn convert_large_reply(lua: &Lua, state: &ApiState, bytes: &[u8], proto: Proto) -> mlua::Result<Value> {
     let convert = || {
         lua.set_memory_limit(state.memory_limit.get())?;
-        let value = reply::to_lua(lua, &state.names, bytes, proto);
+        let value = values::decoding(lua, bytes.len(), || {
+            reply::to_lua(lua, &state.names, bytes, proto)
+        });
         lua.set_memory_limit(0)?;
         if value.is_err() {
             lua.gc_collect()?;

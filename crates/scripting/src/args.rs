@@ -5,6 +5,8 @@
 
 use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
+use crate::values;
+
 /// Maximum number of values that a function may return. It is slightly below Lua 5.1's limit of 8000 stack slots per C
 /// function, to leave space for the arguments and for mlua.
 pub(crate) const MAX_RESULTS: usize = 7900;
@@ -79,6 +81,11 @@ impl<'a> LuaArgs<'a> {
             }
             _ => Err(self.type_error(number, "string")),
         }
+    }
+
+    /// Creates a Lua string that the function will return.
+    pub(crate) fn new_string(&self, bytes: &[u8]) -> Result<LuaString> {
+        values::allocating(self.lua, bytes.len(), || self.lua.create_string(bytes))
     }
 
     /// Builds the error for an argument of the wrong type.

@@ -37,6 +37,7 @@ mod strings;
 mod struct_lib;
 #[cfg(test)]
 mod tests;
+mod values;
 mod vm;
 
 pub use cjson::CjsonSettings;
@@ -47,4 +48,4 @@ pub use libraries::install as install_libraries;
 pub use library::{LibraryLoadError, Registered};
 pub use limits::OUT_OF_MEMORY;
 pub use numbers::sha1_hex;
-pub use vm::{Compiled, ScriptError, ScriptReturn, Vm, VmOptions};
+pub use vm::{Arguments, Compiled, ScriptError, ScriptReturn, Vm, VmOptions};

@@ -145,7 +145,7 @@ fn gsub(args: &LuaArgs<'_>) -> Result<(LuaString, f64)> {
         }
     }
     out.extend_from_slice(&text[at.unwrap_or(text.len())..]);
-    Ok((args.lua().create_string(out)?, count as f64))
+    Ok((args.new_string(&out)?, count as f64))
 }
 
 /// Finds the first match at or after a given position. Returns the start, end and captures of the match. Returns no
@@ -482,7 +482,7 @@ impl<'a> Matcher<'a> {
     /// Returns the value of capture `i`. If the pattern has no captures, index 0 is the whole match.
     fn capture(&self, i: usize, found: MatchSpan) -> Result<Value> {
         let text = |begin: usize, end: usize| {
-            let text = self.args.lua().create_string(&self.text[begin..end]);
+            let text = self.args.new_string(&self.text[begin..end]);
             text.map(Value::String)
         };
         if i >= self.level {

@@ -1,7 +1,9 @@
 //! Converts command replies to Lua values. Follows the RESP2 and RESP3 conversion table on the Redis page "Lua API".
 
 use holdfast_resp::{Proto, parse_i64};
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Either, IntoLua, Lua, LuaString, Table, Value};
+
+use crate::values::{self, NewValue};
 
 /// Cached Lua strings for the field names of reply tables, such as `ok` and `err`. Creating them for each reply would
 /// cost more than the reply itself.
@@ -66,20 +68,27 @@ fn broken() -> mlua::Error {
 
 impl<'r> ReplyConverter<'r> {
     fn value(&mut self) -> mlua::Result<Value> {
+        self.element()?.into_lua(self.lua)
+    }
+
+    /// Reads a value that will be stored in a table.
+    fn element(&mut self) -> mlua::Result<NewValue<'r>> {
         let (&kind, rest) = self.rest.split_first().ok_or_else(broken)?;
         self.rest = rest;
         let line = self.line()?;
+        if kind != b'$' {
+            return self.other_than_bulk(kind, line).map(Either::Right);
+        }
+        match parse_i64(line).ok_or_else(broken)? {
+            -1 => Ok(Either::Right(self.null())),
+            len => values::new_string(self.lua, self.bytes(len)?),
+        }
+    }
+
+    fn other_than_bulk(&mut self, kind: u8, line: &[u8]) -> mlua::Result<Value> {
         match kind {
             b':' => Ok(Value::Number(parse_i64(line).ok_or_else(broken)? as f64)),
-            b'$' => match parse_i64(line) {
-                Some(-1) => Ok(self.null()),
-                Some(len) => {
-                    let bytes = self.bytes(len)?;
-                    Ok(Value::String(self.lua.create_string(bytes)?))
-                }
-                None => Err(broken()),
-            },
-            b'+' => self.one(&self.names.ok, self.lua.create_string(line)?),
+            b'+' => self.one(&self.names.ok, values::new_string(self.lua, line)?),
             b'-' => {
                 let table = self.lua.create_table_with_capacity(0, 2)?;
                 table.raw_set(&self.names.err, self.lua.create_string(line)?)?;
@@ -137,12 +146,13 @@ impl<'r> ReplyConverter<'r> {
     }
 
     fn array(&mut self, len: i64) -> mlua::Result<Value> {
-        let table = self.lua.create_table_with_capacity(hint(len), 0)?;
-        for i in 1..=len {
-            let value = self.value()?;
-            table.raw_set(i, value)?;
-        }
-        Ok(Value::Table(table))
+        // `mlua` fills a new table much faster than an existing one, but it takes no iterator that can fail.
+        let (lua, mut failure) = (self.lua, None);
+        let table = lua.create_sequence_from((0..len).map(|_| match failure {
+            None => self.element().map_err(|error| failure = Some(error)).ok(),
+            Some(_) => None,
+        }));
+        failure.map_or(table.map(Value::Table), Err)
     }
 
     fn null(&self) -> Value {
@@ -152,10 +162,8 @@ impl<'r> ReplyConverter<'r> {
         }
     }
 
-    fn one(&self, name: &LuaString, value: impl mlua::IntoLua) -> mlua::Result<Value> {
-        let table = self.lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, value)?;
-        Ok(Value::Table(table))
+    fn one(&self, name: &LuaString, value: impl IntoLua) -> mlua::Result<Value> {
+        self.lua.create_table_from([(name, value)]).map(Value::Table)
     }
 
     fn line(&mut self) -> mlua::Result<&'r [u8]> {

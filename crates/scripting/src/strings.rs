@@ -22,5 +22,5 @@ fn repeat(args: &LuaArgs<'_>) -> Result<mlua::LuaString> {
     let times = usize::try_from(c_int(args.number(2)?)).unwrap_or(0);
     let text = text.as_bytes();
     BufferLimit::of(args.lua()).check(text.len().saturating_mul(times))?;
-    args.lua().create_string(text.repeat(times))
+    args.new_string(&text.repeat(times))
 }

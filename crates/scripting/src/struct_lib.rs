@@ -150,7 +150,7 @@ fn pack(args: &LuaArgs<'_>) -> Result<Value> {
             _ => format.control(option)?,
         }
     }
-    args.lua().create_string(out).map(Value::String)
+    args.new_string(&out).map(Value::String)
 }
 
 fn takes_value(option: u8) -> bool {
@@ -285,7 +285,7 @@ fn unpack(args: &LuaArgs<'_>) -> Result<MultiValue> {
 /// Creates a Lua string to return from `struct.unpack`. Each string needs an mlua reference, and mlua may run out of
 /// references before Lua's stack is full. That case is reported as "too many results".
 fn string(args: &LuaArgs<'_>, bytes: &[u8]) -> Result<Value> {
-    let string = args.lua().create_string(bytes).map_err(|error| match error {
+    let string = args.new_string(bytes).map_err(|error| match error {
         Error::StackError => args.raise(TOO_MANY_RESULTS),
         error => error,
     });

@@ -72,13 +72,8 @@ fn eval_on(vm: &Vm, host: &mut Strings, source: &str) -> String {
     };
     let keys = [b"k1".as_slice(), b"k2"];
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
-    match vm.run(
-        &script,
-        keys.into_iter(),
-        [b"a1".as_slice()].into_iter(),
-        LIMIT,
-        host,
-    ) {
+    let arguments = vm.arguments(keys.into_iter(), [b"a1".as_slice()].into_iter());
+    match vm.run(&script, arguments.unwrap(), LIMIT, host) {
         Ok(answer) => vm.write(answer, &mut reply, usize::MAX),
         Err(e) => {
             let place = e.place.map(|(s, l)| format!(" at {s}:{l}")).unwrap_or_default();
@@ -185,6 +180,8 @@ fn nothing_can_be_changed_for_other_scripts() {
         "setmetatable(string, {})",
         "rawset(getmetatable(''), '__index', 1)",
         "local f, t = pairs(redis) rawset(t, 'call', 1)",
+        "table.insert(_G, 1, 1)",
+        "setmetatable(getmetatable(_G), {})",
         "local n = next(_G) rawset(_G[n] ~= nil and _G, 'a', 1)",
     ] {
         assert_eq!(eval(write), readonly, "{write}");
@@ -197,6 +194,63 @@ fn nothing_can_be_changed_for_other_scripts() {
         eval("coroutine.wrap(function() _G.x = 1 end)()"),
         readonly.replace("Attempt", "user_script:1: user_script:1: Attempt")
     );
+}
+
+#[test]
+fn every_table_that_a_script_can_reach_is_read_only() {
+    const WALK: &str = "local seen, writable = {}, {}
+        local function visit(t, name)
+            if type(t) ~= 'table' or seen[t] or t == rawget(_G, 'KEYS') or t == rawget(_G, 'ARGV') then return end
+            seen[t] = true
+            if pcall(rawset, t, 'changed', nil) then writable[#writable + 1] = name end
+            visit(getmetatable(t), name .. ' metatable')
+            for key, value in pairs(t) do visit(value, name .. '.' .. key) end
+        end
+        visit(_G, '_G') visit(getmetatable(''), 'string metatable') visit({}, 'own')
+        return table.concat(writable, ',')";
+    assert_eq!(eval(WALK), "$3 own");
+    let mut vm = vm();
+    let functions = load(
+        &vm,
+        &format!("redis.register_function('walk', function() {WALK} end)"),
+    );
+    vm.add_functions(functions.unwrap());
+    assert!(load(&vm, "redis.x = 1").unwrap_err().contains("readonly table"));
+    let arguments = vm.arguments(std::iter::empty(), std::iter::empty()).unwrap();
+    let answer = vm.call(b"walk", arguments, LIMIT, &mut Strings::default());
+    let mut reply = Reply::new(Vec::new(), Proto::Resp2);
+    vm.write(answer.unwrap().unwrap(), &mut reply, usize::MAX);
+    assert_eq!(reply.as_bytes(), b"$3\r\nown\r\n");
+}
+
+#[test]
+fn whole_numbers_convert_like_other_numbers() {
+    let source = "for _, n in ipairs{0, -1, 1, 9, 10, 1.5, 2^31, 1e14 - 1, 1e14, 1e15 - 1, 1e15, 2^53, 1e19} do
+            if n .. '' ~= ('%.14g'):format(n) or tonumber(('%.17g'):format(n)) ~= n then return n end
+        end
+        return {tonumber('007'), tonumber('0x10'), tonumber('12 '), tonumber('') or tonumber('1x') or 'none'}";
+    assert_eq!(eval(source), "*4 :7 :16 :12 $4 none");
+}
+
+#[test]
+fn decoders_keep_to_the_memory_limit() {
+    for (call, fits) in [
+        ("cjson.decode('[' .. ('[[[]]],'):rep(N) .. '1]')", 10_000),
+        (
+            "cmsgpack.unpack('\\221' .. struct.pack('>I4', N) .. ('\\145\\145\\144'):rep(N))",
+            10_000,
+        ),
+    ] {
+        let run = |count: usize, times: usize| {
+            eval(&format!(
+                "local N, t = {count}, {{}} for i = 1, {times} do t[i] = {call} end return #t"
+            ))
+        };
+        assert_eq!(run(fits, 1), ":1", "{call}");
+        for answer in [run(fits * 20, 1), run(fits, 20)] {
+            assert!(answer.starts_with("-ERR not enough memory"), "{call}: {answer}");
+        }
+    }
 }
 
 /// Checks that the build uses vendor/lua-src. The sandbox never passes such a reader to Lua.
@@ -225,6 +279,7 @@ fn sandbox_hides_the_host() {
         assert_eq!(eval(&format!("return {name}")), text);
     }
     assert_eq!(eval("return os.time"), "$-1");
+    assert_eq!(eval("return table.setreadonly"), "$-1");
     assert_eq!(eval("return type(os.clock())"), "$6 number");
     assert_eq!(
         eval("return {loadstring(string.dump(function() return 1 end))}"),
@@ -416,13 +471,8 @@ fn libraries() {
     vm.add_functions(functions);
     let call = |name: &[u8]| {
         let mut reply = Reply::new(Vec::new(), Proto::Resp2);
-        match vm.call(
-            name,
-            [b"k".as_slice()].into_iter(),
-            [b"a".as_slice()].into_iter(),
-            LIMIT,
-            &mut Strings::default(),
-        ) {
+        let arguments = vm.arguments([b"k".as_slice()].into_iter(), [b"a".as_slice()].into_iter());
+        match vm.call(name, arguments.unwrap(), LIMIT, &mut Strings::default()) {
             Some(Ok(answer)) => vm.write(answer, &mut reply, usize::MAX),
             Some(Err(e)) => reply.error(&format!("{} {:?}", String::from_utf8_lossy(&e.text), e.place)),
             None => reply.null(),

@@ -16,7 +16,7 @@ use crate::cjson::CjsonSettings;
 use crate::header::ScriptFlags;
 use crate::host::{self, Host};
 use crate::library::{LibraryLoadError, Registered};
-use crate::result;
+use crate::{result, values};
 
 /// The Lua hook reads the clock each time a script has run this many instructions. That is normally every few
 /// microseconds. The interval is this short because some instructions take milliseconds, such as concatenating long
@@ -68,6 +68,13 @@ impl fmt::Debug for Vm {
 /// A compiled script.
 #[derive(Clone, Debug)]
 pub struct Compiled(Function);
+
+/// The keys and other arguments for one run, from [`Vm::arguments`].
+#[derive(Debug)]
+pub struct Arguments {
+    keys: Table,
+    argv: Table,
+}
 
 /// A script's return value. [`Vm::write`] converts it to a reply.
 #[derive(Debug)]
@@ -175,67 +182,66 @@ impl Vm {
         })
     }
 
+    /// Copies the arguments of a run into Lua. This is a separate step, so that the caller can do it without locks.
+    ///
+    /// # Errors
+    /// Returns a [`ScriptError`] if Lua cannot hold the arguments.
+    pub fn arguments<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a [u8]>,
+        argv: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<Arguments, ScriptError> {
+        let lists = values::string_array(&self.lua, keys)
+            .and_then(|keys| Ok((keys, values::string_array(&self.lua, argv)?)));
+        let (keys, argv) = lists.map_err(|e| self.failed(&e))?;
+        Ok(Arguments { keys, argv })
+    }
+
     /// Runs a script. `memory_limit` is in bytes and applies to the whole Lua state during the run.
     ///
     /// # Errors
     /// Returns a [`ScriptError`] if the script fails or is aborted.
-    pub fn run<'a>(
+    pub fn run(
         &self,
         script: &Compiled,
-        keys: impl Iterator<Item = &'a [u8]>,
-        argv: impl Iterator<Item = &'a [u8]>,
+        arguments: Arguments,
         memory_limit: usize,
         host: &mut dyn Host,
     ) -> Result<ScriptReturn, ScriptError> {
-        self.enter(&self.run, &script.0, keys, argv, memory_limit, host)
+        self.enter(&self.run, &script.0, arguments, memory_limit, host)
     }
 
     /// Runs a library function by its case-insensitive name. Returns `None` if there is no such function.
     ///
     /// # Errors
     /// Returns a [`ScriptError`] if the function fails or is aborted.
-    pub fn call<'a>(
+    pub fn call(
         &self,
         name: &[u8],
-        keys: impl Iterator<Item = &'a [u8]>,
-        argv: impl Iterator<Item = &'a [u8]>,
+        arguments: Arguments,
         memory_limit: usize,
         host: &mut dyn Host,
     ) -> Option<Result<ScriptReturn, ScriptError>> {
         let (function, _) = self.functions.get(&name.to_ascii_lowercase())?;
-        Some(self.enter(&self.call, function, keys, argv, memory_limit, host))
+        Some(self.enter(&self.call, function, arguments, memory_limit, host))
     }
 
-    fn enter<'a>(
+    fn enter(
         &self,
         way: &Function,
         function: &Function,
-        keys: impl Iterator<Item = &'a [u8]>,
-        argv: impl Iterator<Item = &'a [u8]>,
+        arguments: Arguments,
         memory_limit: usize,
         host: &mut dyn Host,
     ) -> Result<ScriptReturn, ScriptError> {
         self.state.resp.set(Proto::Resp2);
         self.state.dying.set(false);
         self.state.asked.set(None);
-        let list = |items: &mut dyn Iterator<Item = &'a [u8]>| -> mlua::Result<Table> {
-            let (low, _) = items.size_hint();
-            let table = self.lua.create_table_with_capacity(low, 0)?;
-            for (i, item) in items.enumerate() {
-                // `mlua` has a faster path for `str` than for bytes.
-                match std::str::from_utf8(item) {
-                    Ok(text) => table.raw_seti(i + 1, text)?,
-                    Err(_) => table.raw_seti(i + 1, self.lua.create_string(item)?)?,
-                }
-            }
-            Ok(table)
-        };
-        let (mut keys, mut argv) = (keys, argv);
-        let lists = list(&mut keys).and_then(|k| Ok((k, list(&mut argv)?)));
-        let (keys, argv) = lists.map_err(|e| self.failed(&e))?;
+        let Arguments { keys, argv } = arguments;
         self.limit(memory_limit);
-        let result = host::lend(host, || way.call::<(bool, Value)>((function, keys, argv)));
+        let result = host::lend(host, || way.call::<(bool, Value)>((function, &keys, &argv)));
         self.limit(0);
+        drop((keys, argv));
         if self.lua.used_memory() > GC_THRESHOLD_BYTES {
             let _pending_error = self.lua.gc_collect();
         }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use holdfast_resp::Frame;
 use holdfast_scripting::{
-    Host, LibraryLoadError, OUT_OF_MEMORY, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm,
+    Arguments, Host, LibraryLoadError, OUT_OF_MEMORY, Registered, ScriptError, ScriptFlags, ScriptReturn, Vm,
     library_header,
 };
 use holdfast_storage::keyspace::{HashedKey, Locked, ShardSet};
@@ -63,19 +63,19 @@ const FIRST_KEY: usize = 3;
 impl<'j> ScriptJob<'j> {
     /// Returns the key arguments.
     #[inline]
-    pub fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
+    fn keys(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
         self.command.iter_from(FIRST_KEY).take(self.keys)
     }
 
     /// Returns the arguments after the keys.
     #[inline]
-    pub fn argv(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
+    fn argv(&self) -> impl Iterator<Item = &'j [u8]> + use<'j> {
         self.command.iter_from(FIRST_KEY + self.keys)
     }
 }
 
 /// Makes the call into Lua. The last argument is the memory limit in bytes.
-pub type Invoke<'a> = &'a dyn Fn(&Vm, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>;
+pub type Invoke<'a> = &'a dyn Fn(&Vm, Arguments, &mut dyn Host, usize) -> Result<ScriptReturn, ScriptError>;
 
 /// Runs a script or function and writes its reply.
 ///
@@ -112,52 +112,56 @@ pub fn run(
     admit(Moment::BeforeLock, requester, call.w, call.entry, &job.command).map_err(refused)?;
     let initial_state = state;
     let limit = budget::limit(&engine);
+    let Local { vm, reply, .. } = local;
+    let prepare = || vm.arguments(job.keys(), job.argv());
 
-    let mut once =
-        |call: &mut ServerRequest<'_, '_>, locked: &mut Locked<'_>, beyond: UndeclaredKeys<'_, '_>| {
-            let db = call.session.db;
-            call.session.login.pin(true);
-            let mut host = ScriptHost {
-                rules: ScriptRules {
-                    kind: job.kind,
-                    name: job.name,
-                    command: job.command,
-                    declared: &declared,
-                    first_keys: &keys,
-                    beyond,
-                    memory_limit: limit,
-                    proven_keys: (job.learned.is_certain() && !initial_state.in_exec)
-                        .then_some(FIRST_KEY..FIRST_KEY + job.keys),
-                },
-                state: ScriptState {
-                    is_restricted: !call.session.is_unrestricted(),
-                    ..initial_state
-                },
-                session: call.session,
-                w: call.w,
-                locked,
-                seen: ScriptEffects::default(),
-                running: None,
-                memory: ScriptMemory::default(),
-                sorted_keys: Vec::new(),
-                first_logged: None,
-                logged_bytes: 0,
-            };
-            local.reply.set_limit(limit);
-            std::mem::swap(&mut host.w.reply, &mut local.reply);
-            let result = invoke(&local.vm, &mut host, limit);
-            std::mem::swap(&mut host.w.reply, &mut local.reply);
-            let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
-            drop(host);
-            call.w.command.unlogged = false;
-            call.w.command.propagation.clear();
-            call.session.login.pin(false);
-            call.session.select(db);
-            (result, seen, wrote)
+    let mut once = |call: &mut ServerRequest<'_, '_>,
+                    arguments: Result<Arguments, ScriptError>,
+                    locked: &mut Locked<'_>,
+                    beyond: UndeclaredKeys<'_, '_>| {
+        let db = call.session.db;
+        call.session.login.pin(true);
+        let mut host = ScriptHost {
+            rules: ScriptRules {
+                kind: job.kind,
+                name: job.name,
+                command: job.command,
+                declared: &declared,
+                first_keys: &keys,
+                beyond,
+                memory_limit: limit,
+                proven_keys: (job.learned.is_certain() && !initial_state.in_exec)
+                    .then_some(FIRST_KEY..FIRST_KEY + job.keys),
+            },
+            state: ScriptState {
+                is_restricted: !call.session.is_unrestricted(),
+                ..initial_state
+            },
+            session: call.session,
+            w: call.w,
+            locked,
+            seen: ScriptEffects::default(),
+            running: None,
+            memory: ScriptMemory::default(),
+            sorted_keys: Vec::new(),
+            first_logged: None,
+            logged_bytes: 0,
         };
+        reply.set_limit(limit);
+        std::mem::swap(&mut host.w.reply, reply);
+        let result = arguments.and_then(|arguments| invoke(vm, arguments, &mut host, limit));
+        std::mem::swap(&mut host.w.reply, reply);
+        let (seen, wrote) = (std::mem::take(&mut host.seen), host.state.wrote);
+        drop(host);
+        call.w.command.unlogged = false;
+        call.w.command.propagation.clear();
+        call.session.login.pin(false);
+        call.session.select(db);
+        (result, seen, wrote)
+    };
     let result = match call.locked.take() {
         Some(locked) => {
-            let (result, seen, _) = once(call, locked, UndeclaredKeys::Nothing);
+            let (result, seen, _) = once(call, prepare(), locked, UndeclaredKeys::Nothing);
             if result.is_ok() || seen.used_undeclared_key {
                 job.learned.note(!seen.used_undeclared_key);
             }
@@ -165,6 +169,7 @@ pub fn run(
             result
         }
         None => loop {
+            let arguments = prepare();
             let few = job.learned.is_declared();
             let set = if few { &declared } else { &ShardSet::All };
             let busy = &engine.scripts.busy;
@@ -206,7 +211,7 @@ pub fn run(
             // until the script ends.
             call.w.read_clocks();
             let change = Change::begin(call.w, ChangeKind::Transaction);
-            let (result, seen, wrote) = once(call, &mut locked, beyond);
+            let (result, seen, wrote) = once(call, arguments, &mut locked, beyond);
             change.commit(call.w, &mut locked);
             let has_keys = wrote || !keys.is_empty();
             let confirmed = match has_keys {

@@ -1,14 +1,16 @@
 //! Decodes JSON into Lua values. The decoder tracks unfinished arrays and objects on its own stack instead of
 //! recursing. Maliciously deep nesting therefore cannot overflow the native stack.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
 
-use mlua::{Error, LuaString, Result, Table, Value};
+use mlua::{Either, Error, IntoLua, Lua, Result, Table, Value};
 
 use super::settings::CjsonSettings;
 use super::token::{JsonToken, Tokens};
 use crate::args::LuaArgs;
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
+use crate::values::{self, NewValue};
 
 /// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
 /// values, and mlua limits the total number of references.
@@ -27,37 +29,37 @@ pub(super) fn decode(args: &LuaArgs<'_>, settings: &CjsonSettings) -> Result<Val
         return Err(args.raise("JSON parser does not support UTF-16 or UTF-32"));
     }
     let max_depth = usize::try_from(settings.decode_max_depth.load(Relaxed)).unwrap_or(0);
-    Decoder {
+    let mut decoder = Decoder {
         args,
         tokens: Tokens::new(&text, settings.decode_invalid.load(Relaxed)),
         max_depth: max_depth.min(MAX_NESTING),
         open: Vec::new(),
         pace: StepCounter::new(args.lua()),
-    }
-    .document()
+    };
+    values::decoding(args.lua(), text.len(), || decoder.document())
 }
 
 /// An array or object that is not closed yet.
-struct JsonDecodeFrame {
+struct JsonDecodeFrame<'a> {
     table: Table,
-    place: JsonDestination,
+    place: JsonDestination<'a>,
 }
 
 /// The array index or object key that will receive the next decoded value.
-enum JsonDestination {
+enum JsonDestination<'a> {
     Index(usize),
-    Key(Vec<u8>),
+    Key(Cow<'a, [u8]>),
 }
 
 struct Decoder<'a> {
     args: &'a LuaArgs<'a>,
     tokens: Tokens<'a>,
     max_depth: usize,
-    open: Vec<JsonDecodeFrame>,
+    open: Vec<JsonDecodeFrame<'a>>,
     pace: StepCounter<'a>,
 }
 
-impl Decoder<'_> {
+impl<'a> Decoder<'a> {
     fn document(&mut self) -> Result<Value> {
         let mut token = self.tokens.next();
         loop {
@@ -67,12 +69,12 @@ impl Decoder<'_> {
             while let Some(value) = done.take() {
                 let Some(innermost) = self.open.last_mut() else {
                     return match self.tokens.next() {
-                        JsonToken::End => Ok(value),
+                        JsonToken::End => value.into_lua(self.args.lua()),
                         other => Err(self.unexpected("the end", other)),
                     };
                 };
-                innermost.put(value)?;
-                done = self.after_value()?;
+                innermost.put(self.args.lua(), value)?;
+                done = self.after_value()?.map(Either::Right);
             }
             token = self.tokens.next();
         }
@@ -80,21 +82,25 @@ impl Decoder<'_> {
 
     /// Starts decoding the value that begins with `token`. A scalar or an empty table is returned immediately. A
     /// non-empty table is pushed onto the `open` stack, to be filled with the values that follow.
-    fn begin(&mut self, token: JsonToken) -> Result<Option<Value>> {
+    fn begin(&mut self, token: JsonToken) -> Result<Option<NewValue<'a>>> {
         let mut token = token;
+        let complete = |value| Ok(Some(Either::Right(value)));
         loop {
             match token {
                 JsonToken::String => {
-                    let string = self.args.lua().create_string(&self.tokens.string)?;
-                    return Ok(Some(Value::String(string)));
+                    let lua = self.args.lua();
+                    return match &self.tokens.string {
+                        Cow::Borrowed(bytes) => values::new_string(lua, bytes).map(Some),
+                        Cow::Owned(bytes) => complete(Value::String(lua.create_string(bytes)?)),
+                    };
                 }
-                JsonToken::Number(number) => return Ok(Some(Value::Number(number))),
-                JsonToken::Boolean(boolean) => return Ok(Some(Value::Boolean(boolean))),
-                JsonToken::Null => return Ok(Some(Value::NULL)),
+                JsonToken::Number(number) => return complete(Value::Number(number)),
+                JsonToken::Boolean(boolean) => return complete(Value::Boolean(boolean)),
+                JsonToken::Null => return complete(Value::NULL),
                 JsonToken::ObjectBegin => {
                     let table = self.descend()?;
                     match self.tokens.next() {
-                        JsonToken::ObjectEnd => return Ok(Some(Value::Table(table))),
+                        JsonToken::ObjectEnd => return complete(Value::Table(table)),
                         token => {
                             let place = JsonDestination::Key(self.key(token)?);
                             self.open.push(JsonDecodeFrame { table, place });
@@ -106,7 +112,7 @@ impl Decoder<'_> {
                     let table = self.descend()?;
                     token = self.tokens.next();
                     if let JsonToken::ArrayEnd = token {
-                        return Ok(Some(Value::Table(table)));
+                        return complete(Value::Table(table));
                     }
                     let place = JsonDestination::Index(1);
                     self.open.push(JsonDecodeFrame { table, place });
@@ -151,7 +157,7 @@ impl Decoder<'_> {
     }
 
     /// Reads a key and the colon after it.
-    fn key(&mut self, token: JsonToken) -> Result<Vec<u8>> {
+    fn key(&mut self, token: JsonToken) -> Result<Cow<'a, [u8]>> {
         let JsonToken::String = token else {
             return Err(self.unexpected("object key string", token));
         };
@@ -180,11 +186,11 @@ impl Decoder<'_> {
     }
 }
 
-impl JsonDecodeFrame {
-    fn put(&mut self, value: Value) -> Result<()> {
+impl JsonDecodeFrame<'_> {
+    fn put(&mut self, lua: &Lua, value: NewValue<'_>) -> Result<()> {
         match &self.place {
-            JsonDestination::Index(index) => self.table.raw_set(*index, value),
-            JsonDestination::Key(key) => self.table.raw_set(LuaString::wrap(key), value),
+            JsonDestination::Index(index) => self.table.raw_seti(*index, value),
+            JsonDestination::Key(key) => self.table.raw_set(values::new_string(lua, key)?, value),
         }
     }
 }

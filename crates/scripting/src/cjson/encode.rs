@@ -1,5 +1,5 @@
-//! Encodes Lua values as JSON. The encoder tracks nested tables on its own stack instead of recursing. Deep nesting
-//! therefore cannot overflow the native stack or exceed Lua's limit on nested C calls.
+//! Encodes Lua values as JSON. Below the first few levels, the encoder tracks nested tables on its own stack instead of
+//! recursing. Deep nesting therefore cannot overflow the native stack or exceed Lua's limit on nested C calls.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
 /// Hard limit on the nesting depth, regardless of the `cjson` settings. Each nesting level needs references to Lua
 /// values, and mlua limits the total number of references.
 const MAX_NESTING: usize = 3000;
+/// Maximum number of nested objects that are written by recursion. Each takes one of Lua's 200 nested C calls.
+const MAX_RECURSION: usize = 8;
 /// The output buffer is kept for the next call if it is no larger than this many bytes. Otherwise it is freed.
 const MAX_KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
@@ -47,6 +49,7 @@ impl Encoder {
             out: self.buffer.take(),
             limit: BufferLimit::of(args.lua()),
             open: Vec::new(),
+            recursion: 0,
             max_depth: usize::try_from(load(&settings.encode_max_depth))
                 .unwrap_or(0)
                 .min(MAX_NESTING),
@@ -61,7 +64,7 @@ impl Encoder {
         run.document(args.value(1))
             .map_err(|error| args.with_location(error))?;
         let out = run.out;
-        let text = args.lua().create_string(&out)?;
+        let text = args.new_string(&out)?;
         if settings.keep_buffer.load(Relaxed) && out.capacity() <= MAX_KEPT_BUFFER_BYTES {
             self.buffer.replace(out);
         }
@@ -85,7 +88,7 @@ enum JsonTableCursor {
 /// The JSON type that a table is encoded as.
 enum JsonShape {
     Array(i32),
-    Object { has_tables: bool },
+    Object,
 }
 
 /// State of one `encode` call.
@@ -97,6 +100,8 @@ struct JsonEncoder<'a> {
     out: Vec<u8>,
     limit: BufferLimit,
     open: Vec<JsonEncodeFrame>,
+    /// Number of objects that are being written but are not in `open`.
+    recursion: usize,
     max_depth: usize,
     sparse_convert: bool,
     sparse_ratio: i32,
@@ -107,9 +112,11 @@ struct JsonEncoder<'a> {
 }
 
 impl JsonEncoder<'_> {
+    /// Writes `value` with all that it contains.
     fn document(&mut self, value: &Value) -> Result<()> {
+        let outer = self.open.len();
         self.value(value)?;
-        while let Some(innermost) = self.open.last_mut() {
+        while let Some(innermost) = self.open[outer..].last_mut() {
             match &mut innermost.place {
                 JsonTableCursor::Index(next, last) if *next > *last => {
                     self.out.push(b']');
@@ -174,7 +181,7 @@ impl JsonEncoder<'_> {
     }
 
     fn begin(&mut self, table: &Table) -> Result<()> {
-        let depth = self.open.len() + 1;
+        let depth = self.open.len() + self.recursion + 1;
         if depth > self.max_depth {
             return Err(Error::runtime(format!(
                 "Cannot serialise, excessive nesting ({depth})"
@@ -185,20 +192,20 @@ impl JsonEncoder<'_> {
                 self.out.push(b'[');
                 JsonTableCursor::Index(1, i64::from(length))
             }
-            JsonShape::Object { has_tables: true } => {
+            JsonShape::Object if self.recursion < MAX_RECURSION => return self.whole_object(table),
+            JsonShape::Object => {
                 self.out.push(b'{');
                 JsonTableCursor::Key(Value::Nil)
             }
-            JsonShape::Object { has_tables: false } => return self.flat_object(table),
         };
         let table = table.clone();
         self.open.push(JsonEncodeFrame { table, place });
         Ok(())
     }
 
-    /// Writes an object that contains no nested tables. Such an object can be written in a single pass, which is
-    /// several times faster than calling Lua's `next` for each key.
-    fn flat_object(&mut self, table: &Table) -> Result<()> {
+    /// Writes an object in a single pass, which is several times faster than calling Lua's `next` for each key.
+    fn whole_object(&mut self, table: &Table) -> Result<()> {
+        self.recursion += 1;
         self.out.push(b'{');
         let mut is_first = true;
         table.for_each(|key: Value, value: Value| {
@@ -207,8 +214,9 @@ impl JsonEncoder<'_> {
             }
             is_first = false;
             self.key(&key)?;
-            self.value(&value)
+            self.document(&value)
         })?;
+        self.recursion -= 1;
         self.out.push(b'}');
         Ok(())
     }
@@ -249,11 +257,12 @@ impl JsonEncoder<'_> {
     /// make that value negative, until a later index overwrites it. If the final value is negative, the table becomes
     /// an object.
     fn shape(&mut self, table: &Table) -> Result<JsonShape> {
-        let (mut entries, mut last, mut only_indices, mut has_tables) = (0i32, 0i32, true, false);
-        table.for_each(|key: Value, value: Value| {
-            has_tables |= value.is_table();
+        let (mut entries, mut last) = (0i32, 0i32);
+        // Read the values as booleans, because that needs no references.
+        for pair in table.pairs::<Value, bool>() {
+            self.pace.spend(1)?;
             entries = entries.wrapping_add(1);
-            match as_double(&key) {
+            match as_double(&pair?.0) {
                 Some(index) if index >= 1.0 && index.floor() == index => {
                     if index > f64::from(i32::MAX) {
                         last = i32::MIN;
@@ -261,20 +270,18 @@ impl JsonEncoder<'_> {
                         last = index as i32;
                     }
                 }
-                _ => only_indices = false,
+                _ => return Ok(JsonShape::Object),
             }
-            Ok(())
-        })?;
-        self.pace.spend(entries.unsigned_abs() as usize)?;
-        if !only_indices || last <= 0 {
-            return Ok(JsonShape::Object { has_tables });
+        }
+        if last <= 0 {
+            return Ok(JsonShape::Object);
         }
         let is_sparse = self.sparse_ratio > 0
             && last > entries.wrapping_mul(self.sparse_ratio)
             && last > self.sparse_safe;
         match (is_sparse, self.sparse_convert) {
             (false, _) => Ok(JsonShape::Array(last)),
-            (true, true) => Ok(JsonShape::Object { has_tables }),
+            (true, true) => Ok(JsonShape::Object),
             (true, false) => Err(cannot(&Value::Table(table.clone()), "excessively sparse array")),
         }
     }

@@ -1,5 +1,7 @@
 //! JSON tokenizer, including lua-cjson's nonstandard extensions. A NUL ends the input, as in a C string.
 
+use std::borrow::Cow;
+
 use super::number;
 
 /// A JSON token.
@@ -48,8 +50,8 @@ pub(super) struct Tokens<'a> {
     pub(super) position: usize,
     /// Offset of the most recent token. If that token is invalid, this is the offset of the error.
     pub(super) start: usize,
-    /// The content of the last string.
-    pub(super) string: Vec<u8>,
+    /// The content of the last string. It is a copy only if the string has escapes.
+    pub(super) string: Cow<'a, [u8]>,
     take_invalid_numbers: bool,
 }
 
@@ -59,7 +61,7 @@ impl<'a> Tokens<'a> {
             text,
             position: 0,
             start: 0,
-            string: Vec::new(),
+            string: Cow::default(),
             take_invalid_numbers,
         }
     }
@@ -134,14 +136,18 @@ impl<'a> Tokens<'a> {
 
     fn string(&mut self) -> JsonToken {
         self.position += 1;
-        self.string.clear();
+        self.string = Cow::default();
         loop {
             let plain = self
                 .rest()
                 .iter()
                 .position(|byte| matches!(byte, b'"' | b'\\' | 0));
             let plain = plain.unwrap_or(self.rest().len());
-            self.string.extend_from_slice(&self.rest()[..plain]);
+            let part = &self.rest()[..plain];
+            match &mut self.string {
+                Cow::Borrowed(first) => *first = part,
+                Cow::Owned(unescaped) => unescaped.extend_from_slice(part),
+            }
             self.position += plain;
             match self.at(0) {
                 b'"' => return self.skip(1, JsonToken::String),
@@ -170,7 +176,7 @@ impl<'a> Tokens<'a> {
             b'u' => return self.unicode_escape().ok_or("invalid unicode escape code"),
             _ => return Err("invalid escape code"),
         };
-        self.string.push(byte);
+        self.string.to_mut().push(byte);
         self.position += 2;
         Ok(())
     }
@@ -190,6 +196,7 @@ impl<'a> Tokens<'a> {
         // Fails for an unpaired low surrogate.
         let character = char::from_u32(code)?;
         self.string
+            .to_mut()
             .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         self.position += length;
         Some(())

@@ -30,7 +30,7 @@ pub(super) fn pack(args: &LuaArgs<'_>) -> Result<Value> {
             .value(value, 0)
             .map_err(|error| args.with_location(error))?;
     }
-    args.lua().create_string(packer.out).map(Value::String)
+    args.new_string(&packer.out).map(Value::String)
 }
 
 /// State of one `pack` call.
@@ -143,7 +143,7 @@ impl Packer<'_> {
 /// Returns the table's number of entries `n`, and a flag that is true if the keys are exactly 1 to `n`.
 fn count(table: &Table) -> Result<(usize, bool)> {
     let (mut entries, mut only_indices, mut max) = (0, true, 0.0);
-    table.for_each(|key: Value, _: Value| {
+    table.for_each(|key: Value, _: bool| {
         entries += 1;
         match as_double(&key) {
             Some(n) if n > 0.0 && n <= f64::from(i32::MAX) && n.trunc() == n => max = f64::max(max, n),

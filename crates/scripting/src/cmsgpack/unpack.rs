@@ -2,10 +2,11 @@
 //! nesting cannot overflow the native stack. The lengths in headers are not trusted, so tables grow only as their
 //! elements are decoded.
 
-use mlua::{Lua, MultiValue, Result, Table, Value};
+use mlua::{Either, IntoLua, Lua, MultiValue, Result, Table, Value};
 
 use crate::args::{LuaArgs, MAX_RESULTS};
 use crate::step_counter::{STEPS_PER_VALUE, StepCounter};
+use crate::values::{self, NewValue};
 
 /// Maximum nesting depth. Each nesting level needs references to Lua values, and mlua limits the total number of
 /// references.
@@ -35,6 +36,12 @@ pub(super) fn unpack_limit(args: &LuaArgs<'_>) -> Result<MultiValue> {
 fn unpack_some(args: &LuaArgs<'_>, limit: i64, offset: i64) -> Result<MultiValue> {
     let input = args.string(1)?;
     let input = input.as_bytes();
+    values::decoding(args.lua(), input.len(), || {
+        unpack_from(args, &input, limit, offset)
+    })
+}
+
+fn unpack_from(args: &LuaArgs<'_>, input: &[u8], limit: i64, offset: i64) -> Result<MultiValue> {
     // As in Redis, numbers shown in error messages are truncated to 32 bits.
     let length = input.len() as i32;
     let (Ok(wanted), Ok(start)) = (usize::try_from(limit), usize::try_from(offset)) else {
@@ -128,20 +135,20 @@ impl From<mlua::Error> for UnpackError {
 }
 
 /// A table that is being filled.
-struct UnpackFrame {
+struct UnpackFrame<'a> {
     table: Table,
-    kind: MsgpackContainer,
+    kind: MsgpackContainer<'a>,
 }
 
-enum MsgpackContainer {
+enum MsgpackContainer<'a> {
     Array { filled: u32, length: u32 },
-    Map { left: u32, key: Option<Value> },
+    Map { left: u32, key: Option<NewValue<'a>> },
 }
 
 /// The item at the reader's position.
-enum MsgpackItem {
-    Value(Value),
-    Open(MsgpackContainer),
+enum MsgpackItem<'a> {
+    Value(NewValue<'a>),
+    Open(MsgpackContainer<'a>),
 }
 
 struct MsgpackReader<'a> {
@@ -150,10 +157,10 @@ struct MsgpackReader<'a> {
     pace: StepCounter<'a>,
 }
 
-impl MsgpackReader<'_> {
+impl<'a> MsgpackReader<'a> {
     /// Reads one value, including all nested values.
     fn value(&mut self) -> std::result::Result<Value, UnpackError> {
-        let mut open: Vec<UnpackFrame> = Vec::new();
+        let mut open: Vec<UnpackFrame<'a>> = Vec::new();
         loop {
             self.pace.spend(STEPS_PER_VALUE)?;
             let mut done = match self.item()? {
@@ -170,7 +177,8 @@ impl MsgpackReader<'_> {
             // Add the completed value to its parent table. If the parent is now complete too, repeat one level up.
             loop {
                 let Some(innermost) = open.last_mut() else {
-                    return Ok(done.expect("nothing is open, so a value was complete"));
+                    let value = done.expect("nothing is open, so a value was complete");
+                    return Ok(value.into_lua(self.lua)?);
                 };
                 if let Some(value) = done.take() {
                     innermost.put(value)?;
@@ -178,18 +186,18 @@ impl MsgpackReader<'_> {
                 if !innermost.is_full() {
                     break;
                 }
-                done = open.pop().map(|full| Value::Table(full.table));
+                done = open.pop().map(|full| Either::Right(Value::Table(full.table)));
             }
         }
     }
 
-    fn item(&mut self) -> std::result::Result<MsgpackItem, UnpackError> {
+    fn item(&mut self) -> std::result::Result<MsgpackItem<'a>, UnpackError> {
         let [tag] = self.take()?;
         let value = match tag {
             0x00..=0x7f => Value::Number(f64::from(tag)),
             0x80..=0x8f => return Ok(MsgpackItem::Open(map(u32::from(tag & 15)))),
             0x90..=0x9f => return Ok(MsgpackItem::Open(array(u32::from(tag & 15)))),
-            0xa0..=0xbf => self.string(u32::from(tag & 31))?,
+            0xa0..=0xbf => return self.string(u32::from(tag & 31)),
             0xc0 => Value::Nil,
             0xc2 => Value::Boolean(false),
             0xc3 => Value::Boolean(true),
@@ -205,15 +213,15 @@ impl MsgpackReader<'_> {
             0xd2 => Value::Number(f64::from(i32::from_be_bytes(self.take()?))),
             0xd9 => {
                 let length = u8::from_be_bytes(self.take()?);
-                self.string(u32::from(length))?
+                return self.string(u32::from(length));
             }
             0xda => {
                 let length = u16::from_be_bytes(self.take()?);
-                self.string(u32::from(length))?
+                return self.string(u32::from(length));
             }
             0xdb => {
                 let length = u32::from_be_bytes(self.take()?);
-                self.string(length)?
+                return self.string(length);
             }
             0xdc => {
                 return Ok(MsgpackItem::Open(array(u32::from(u16::from_be_bytes(
@@ -230,15 +238,15 @@ impl MsgpackReader<'_> {
             0xe0..=0xff => Value::Number(f64::from(tag as i8)),
             0xc1 | 0xc4..=0xc9 | 0xd4..=0xd8 => return Err(MalformedMsgpack::BadFormat.into()),
         };
-        Ok(MsgpackItem::Value(value))
+        Ok(MsgpackItem::Value(Either::Right(value)))
     }
 
-    fn string(&mut self, length: u32) -> std::result::Result<Value, UnpackError> {
+    fn string(&mut self, length: u32) -> std::result::Result<MsgpackItem<'a>, UnpackError> {
         let Some((bytes, rest)) = self.rest.split_at_checked(length as usize) else {
             return Err(MalformedMsgpack::Truncated.into());
         };
         self.rest = rest;
-        Ok(Value::String(self.lua.create_string(bytes)?))
+        Ok(MsgpackItem::Value(values::new_string(self.lua, bytes)?))
     }
 
     fn take<const N: usize>(&mut self) -> std::result::Result<[u8; N], UnpackError> {
@@ -250,15 +258,15 @@ impl MsgpackReader<'_> {
     }
 }
 
-fn array(length: u32) -> MsgpackContainer {
+fn array<'a>(length: u32) -> MsgpackContainer<'a> {
     MsgpackContainer::Array { filled: 0, length }
 }
 
-fn map(left: u32) -> MsgpackContainer {
+fn map<'a>(left: u32) -> MsgpackContainer<'a> {
     MsgpackContainer::Map { left, key: None }
 }
 
-impl UnpackFrame {
+impl<'a> UnpackFrame<'a> {
     fn is_full(&self) -> bool {
         match &self.kind {
             MsgpackContainer::Array { filled, length } => filled == length,
@@ -266,19 +274,21 @@ impl UnpackFrame {
         }
     }
 
-    fn put(&mut self, value: Value) -> std::result::Result<(), UnpackError> {
+    fn put(&mut self, value: NewValue<'a>) -> std::result::Result<(), UnpackError> {
         match &mut self.kind {
             MsgpackContainer::Array { filled, .. } => {
                 *filled += 1;
-                self.table.raw_set(*filled, value)?;
+                self.table.raw_seti(*filled as usize, value)?;
             }
             MsgpackContainer::Map { left, key: waiting } => match waiting.take() {
                 None => {
                     *left -= 1;
                     *waiting = Some(value);
                 }
-                Some(Value::Nil) => return Err(MalformedMsgpack::BadKey("table index is nil").into()),
-                Some(Value::Number(n)) if n.is_nan() => {
+                Some(Either::Right(Value::Nil)) => {
+                    return Err(MalformedMsgpack::BadKey("table index is nil").into());
+                }
+                Some(Either::Right(Value::Number(n))) if n.is_nan() => {
                     return Err(MalformedMsgpack::BadKey("table index is NaN").into());
                 }
                 Some(key) => self.table.raw_set(key, value)?,

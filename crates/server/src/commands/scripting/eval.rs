@@ -204,8 +204,8 @@ fn run_loaded(
         command: args.frame(),
         keys,
     };
-    run::run(&mut call.request(), local, &job, &|vm, host, limit| {
-        vm.run(&loaded.code, job.keys(), job.argv(), limit, host)
+    run::run(&mut call.request(), local, &job, &|vm, arguments, host, limit| {
+        vm.run(&loaded.code, arguments, limit, host)
     })
 }
 

@@ -96,8 +96,7 @@ fn fcall_ro(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
 }
 
 fn call_function(call: &mut Call<'_, '_>, args: Args<'_>, read_only: bool) -> ServerResult {
-    let server = Arc::clone(call.server);
-    let mut local = Local::take(&server.engine.scripts).map_err(ServerError)?;
+    let mut local = Local::take(&call.server.engine.scripts).map_err(ServerError)?;
     run::refresh(&call.server.engine, &mut local);
     let result = run_function(call, &mut local, args, read_only);
     local.give_back();
@@ -123,8 +122,8 @@ fn run_function(call: &mut Call<'_, '_>, local: &mut Local, args: Args<'_>, read
         command: args.frame(),
         keys,
     };
-    run::run(&mut call.request(), local, &job, &|vm, host, limit| {
-        vm.call(&function.name, job.keys(), job.argv(), limit, host)
+    run::run(&mut call.request(), local, &job, &|vm, arguments, host, limit| {
+        vm.call(&function.name, arguments, limit, host)
             .unwrap_or_else(|| Err(ScriptError::new(NONE)))
     })
 }
