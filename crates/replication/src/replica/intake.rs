@@ -66,10 +66,15 @@ pub struct StreamBatch {
 }
 
 /// Runs the standby thread until the sender of `ended` is dropped. On an idle link, the thread waits for the lock.
-pub fn stand_by(shared: &Mutex<Intake<'_>>, ended: &Receiver<()>) {
-    let mut wait = STALL_THRESHOLD;
+pub fn stand_by(shared: &Mutex<Intake<'_>>, link: &PrimaryLink, ended: &Receiver<()>) {
+    let (mut wait, mut last_io_ms) = (STALL_THRESHOLD, None);
     while ended.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-        let mut intake = shared.lock();
+        let is_idle = std::mem::replace(&mut last_io_ms, link.last_io_ms()) == last_io_ms;
+        // On a busy link, a waiter for the lock would be woken by each batch, and would rarely get the lock.
+        let Some(mut intake) = shared.try_lock().or_else(|| is_idle.then(|| shared.lock())) else {
+            wait = STALL_THRESHOLD; // no batch is running
+            continue;
+        };
         let running = intake
             .batch
             .as_ref()

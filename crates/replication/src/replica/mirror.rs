@@ -52,7 +52,7 @@ pub fn run(
         if mirror.is_cluster {
             let shared = &shared;
             holdfast_base_threads::spawn_scoped(scope, "replica-standby", move || {
-                intake::stand_by(shared, &ended)
+                intake::stand_by(shared, link, &ended)
             })?;
         }
         mirror.follow(&mut parser, &mut shared.lock(), pace)
