@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::task::{Poll, Waker};
 
-use async_task::Runnable;
+use async_task::{Runnable, ScheduleInfo, WithInfo};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
@@ -38,6 +38,32 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
+/// Runs `future` as a task that follows its wakers. If another event loop wakes the task while this loop sleeps, the task
+/// runs on that other loop, after the tasks that are queued there. This saves a thread wakeup, and lets the task handle
+/// the work of all those tasks at once.
+///
+/// The task must not depend on the loop that runs it. Its sockets and timers stay with this loop.
+pub async fn roam(future: impl Future<Output = ()> + Send + 'static) {
+    let Some(home) = CURRENT.with_borrow(Clone::clone) else {
+        return future.await;
+    };
+    let schedule = move |task: Runnable, info: ScheduleInfo| match CURRENT.with_borrow(Clone::clone) {
+        // A task that has yielded goes home, because only there does it let the sockets be polled first.
+        Some(host) if !info.woken_while_running && !Arc::ptr_eq(&host, &home) && home.is_asleep() => {
+            // Count the task as a connection, so that a slow command of the host's only client cannot block it.
+            let count = host.count_connection();
+            host.spawn(async move {
+                task.run();
+                drop(count);
+            });
+        }
+        Some(_) | None => home.schedule(task),
+    };
+    let (runnable, task) = async_task::spawn(future, WithInfo(schedule));
+    runnable.schedule();
+    task.fallible().await;
+}
+
 /// Returns `true` if this thread is running an async task, or a job that a task awaits. A panic then ends the task or
 /// the job, but not the thread.
 pub fn in_task() -> bool {
@@ -49,8 +75,8 @@ pub fn in_task() -> bool {
 #[repr(align(128))]
 #[derive(Debug)]
 pub struct EventLoop {
-    /// Number of connections on this loop, maintained by the caller. A loop with one connection never moves to another
-    /// thread, because a slow command there delays no other client.
+    /// Number of connections on this loop. A loop with one connection never moves to another thread, because a slow
+    /// command there delays no other client.
     pub connections: AtomicUsize,
     runtime: Runtime,
     queue: Mutex<RunQueue>,
@@ -64,6 +90,16 @@ struct RunQueue {
     tasks: VecDeque<Runnable>,
     /// Wakes the loop's thread if it is waiting for a task.
     sleeper: Option<Waker>,
+}
+
+/// Counts one connection of an event loop until it is dropped, even if a command panics.
+#[derive(Debug)]
+pub struct ConnectionCount(Arc<EventLoop>);
+
+impl Drop for ConnectionCount {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Relaxed);
+    }
 }
 
 /// Another thread took over the event loop while this thread was running a task.
@@ -89,6 +125,12 @@ impl EventLoop {
         runnable.schedule();
     }
 
+    /// Adds one to [`Self::connections`].
+    pub fn count_connection(self: &Arc<Self>) -> ConnectionCount {
+        self.connections.fetch_add(1, Relaxed);
+        ConnectionCount(Arc::clone(self))
+    }
+
     /// Returns `true` if a slow task is blocking the loop and no thread is free to take over.
     pub fn is_stalled(&self) -> bool {
         self.is_stalled.load(Relaxed)
@@ -97,6 +139,11 @@ impl EventLoop {
     /// Wakes the loop's thread by queuing an empty task.
     pub(crate) fn wake(self: &Arc<Self>) {
         self.spawn(async {});
+    }
+
+    /// Returns `true` if the loop's thread is waiting for a task.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.queue.lock().sleeper.is_some()
     }
 
     fn schedule(&self, task: Runnable) {

@@ -267,6 +267,38 @@ mod tests {
     }
 
     #[test]
+    fn a_roaming_task_runs_on_the_loop_that_wakes_it_even_behind_a_slow_task() {
+        let (pool, home) = start(1);
+        // Rule out a takeover of `home`, after which it could sleep while the task is still in its first poll.
+        home.connections.store(1, Relaxed);
+        let host = EventLoop::new(crate::runtime().build().unwrap());
+        let _only_client = host.count_connection();
+        pool.add(&host).unwrap();
+        let ((wake, woken), (report, reports)) = (tokio::sync::oneshot::channel(), channel());
+        let (start, started) = channel();
+        let counted = Arc::clone(&host);
+        home.spawn(crate::event_loop::roam(async move {
+            start.send(()).unwrap();
+            woken.await.unwrap();
+            report.send(counted.connections.load(Relaxed)).unwrap();
+        }));
+        started.recv_timeout(TIMEOUT).unwrap();
+        let (release, released) = channel::<()>();
+        let deadline = Instant::now() + TIMEOUT;
+        while !home.is_asleep() {
+            assert!(Instant::now() < deadline);
+            std::thread::yield_now();
+        }
+        host.spawn(async move {
+            wake.send(()).unwrap();
+            released.recv().unwrap_err();
+        });
+        assert_eq!(reports.recv_timeout(TIMEOUT), Ok(2), "the host counts its guest");
+        drop(release);
+        pool.join();
+    }
+
+    #[test]
     fn a_panic_ends_only_its_task() {
         let (pool, event_loop) = start(0);
         event_loop.spawn(async { panic!("expected") });

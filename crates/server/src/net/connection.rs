@@ -19,6 +19,7 @@ use std::task::{Context, Poll, ready};
 
 use holdfast_base_net::certificate;
 use holdfast_base_net::stream::ClientStream;
+use holdfast_base_threads::event_loop;
 use holdfast_engine::blocking;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::memory;
@@ -76,11 +77,18 @@ pub struct Connection {
 }
 
 /// Serves a connection on event loop number `lane` until it closes.
-pub async fn serve(connection: &mut Connection, lane: usize) {
+pub async fn serve(mut connection: Box<Connection>, lane: usize) {
     connection.lane = lane as u16;
     (&mut *connection).await;
-    if let Some(link) = connection.as_link() {
-        Box::pin(link).await;
+    if connection.attached.is_some() {
+        // Each write wakes the link, so let the writer's thread send it.
+        let link = async move {
+            if let Some(link) = connection.as_link() {
+                link.await;
+            }
+        };
+        // Box the future, because it would otherwise increase the size of every connection's task.
+        Box::pin(event_loop::roam(link)).await;
     }
 }
 

@@ -49,8 +49,8 @@ async fn serve(server: Arc<Server>, accepted: Accepted, lane: usize) {
             .inspect_err(|error| tracing::debug!(%error, "a connection closed during setup")),
     }
     .map(Box::new);
-    if let Ok(mut connection) = opened {
-        connection::serve(&mut connection, lane).await;
+    if let Ok(connection) = opened {
+        connection::serve(connection, lane).await;
     }
 }
 

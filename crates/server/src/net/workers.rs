@@ -82,7 +82,7 @@ pub fn assign<F: Future<Output = ()> + Send + 'static>(server: &Arc<Server>, ser
         .get()
         .expect("the workers start before the listeners");
     let (lane, event_loop) = workers.choose(server);
-    let (count, task) = (ConnectionCount::new(event_loop), serve(lane));
+    let (count, task) = (event_loop.count_connection(), serve(lane));
     event_loop.spawn(async move {
         task.await;
         drop(count);
@@ -120,21 +120,5 @@ impl Workers {
             }
         }
         self.spare.get()
-    }
-}
-
-/// A guard that decrements an event loop's connection count when dropped, even if a command panics.
-struct ConnectionCount(Arc<EventLoop>);
-
-impl ConnectionCount {
-    fn new(event_loop: &Arc<EventLoop>) -> Self {
-        event_loop.connections.fetch_add(1, Relaxed);
-        Self(Arc::clone(event_loop))
-    }
-}
-
-impl Drop for ConnectionCount {
-    fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Relaxed);
     }
 }
