@@ -73,12 +73,12 @@ pub fn in_task() -> bool {
 /// A set of tasks with their sockets and timers. Any thread of a [`crate::pool::LoopPool`] can run the loop, but only
 /// one at a time.
 #[repr(align(128))]
-#[derive(Debug)]
 pub struct EventLoop {
     /// Number of connections on this loop. A loop with one connection never moves to another thread, because a slow
     /// command there delays no other client.
     pub connections: AtomicUsize,
     runtime: Runtime,
+    before_sleep: Box<dyn Fn() + Send + Sync>,
     queue: Mutex<RunQueue>,
     /// Incremented before and after each task runs, so it is odd while a task is running.
     progress: AtomicU64,
@@ -107,10 +107,14 @@ pub(crate) struct TakenOver;
 
 impl EventLoop {
     /// Creates a loop that uses the sockets and timers of a current-thread runtime.
-    pub fn new(runtime: Runtime) -> Arc<Self> {
+    ///
+    /// The loop calls `before_sleep` whenever it has no task left. If that call wakes tasks, they run at once, without
+    /// another system call for the sockets.
+    pub fn new(runtime: Runtime, before_sleep: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             connections: AtomicUsize::new(0),
             runtime,
+            before_sleep: Box::new(before_sleep),
             queue: Mutex::default(),
             progress: AtomicU64::new(0),
             is_stalled: AtomicBool::new(false),
@@ -160,18 +164,27 @@ impl EventLoop {
     pub(crate) fn run(self: &Arc<Self>, stop: &AtomicBool, on_task: impl Fn()) -> Result<(), TakenOver> {
         CURRENT.set(Some(Arc::clone(self)));
         let _context = self.runtime.enter();
+        // After a takeover, the previous thread's tasks may have left work for the hook.
+        (self.before_sleep)();
         while !stop.load(SeqCst) {
             let ready = self.runtime.block_on(self.ready_tasks());
             let mut has_yielded = false;
-            for done in 1..=MAX_TASKS_PER_ROUND {
-                let Some(task) = self.queue.lock().tasks.pop_front() else {
-                    break;
-                };
-                has_yielded |= self.run_task(task, &on_task)?;
-                // A task has yielded. Poll the sockets before running that task again.
-                if has_yielded && done >= ready {
+            for done in 0.. {
+                let mut queue = self.queue.lock();
+                if queue.tasks.is_empty() {
+                    drop(queue);
+                    (self.before_sleep)();
+                    queue = self.queue.lock();
+                }
+                // If a task has yielded, poll the sockets before running that task again.
+                if done == MAX_TASKS_PER_ROUND || (has_yielded && done >= ready) {
                     break;
                 }
+                let Some(task) = queue.tasks.pop_front() else {
+                    break;
+                };
+                drop(queue);
+                has_yielded |= self.run_task(task, &on_task)?;
             }
         }
         Ok(())
@@ -218,5 +231,13 @@ impl EventLoop {
         self.progress
             .compare_exchange(ticket, ticket + 1, SeqCst, SeqCst)
             .is_ok()
+    }
+}
+
+impl std::fmt::Debug for EventLoop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EventLoop")
+            .field("connections", &self.connections)
+            .finish_non_exhaustive()
     }
 }

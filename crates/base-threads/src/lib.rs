@@ -73,17 +73,9 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
 
 /// Returns a builder for a current-thread runtime that publishes its memory usage whenever it goes idle.
 pub fn runtime() -> tokio::runtime::Builder {
-    runtime_with(|| {})
-}
-
-/// Returns a runtime builder, like [`runtime`]. The runtime's thread also calls `before_sleep` whenever it goes idle.
-pub fn runtime_with(before_sleep: impl Fn() + Send + Sync + 'static) -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder
         .on_thread_start(memory::publish) // runs on the threads in which tokio resolves host names
-        .on_thread_park(move || {
-            before_sleep();
-            memory::publish();
-        });
+        .on_thread_park(memory::publish);
     builder
 }

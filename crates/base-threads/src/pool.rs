@@ -228,7 +228,7 @@ mod tests {
             on_thread_start: Box::new(|_| {}),
         })
         .unwrap();
-        let event_loop = EventLoop::new(crate::runtime().build().unwrap());
+        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), || {});
         event_loop.connections.store(2, Relaxed);
         pool.add(&event_loop).unwrap();
         (pool, event_loop)
@@ -271,7 +271,7 @@ mod tests {
         let (pool, home) = start(1);
         // Rule out a takeover of `home`, after which it could sleep while the task is still in its first poll.
         home.connections.store(1, Relaxed);
-        let host = EventLoop::new(crate::runtime().build().unwrap());
+        let host = EventLoop::new(crate::runtime().build().unwrap(), || {});
         let _only_client = host.count_connection();
         pool.add(&host).unwrap();
         let ((wake, woken), (report, reports)) = (tokio::sync::oneshot::channel(), channel());

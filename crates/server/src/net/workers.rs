@@ -58,10 +58,8 @@ pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
 /// Starts event loop number `lane`.
 fn start_loop(server: &Arc<Server>, pool: &Arc<LoopPool>, lane: usize) -> io::Result<Arc<EventLoop>> {
     let (engine, server) = (Arc::clone(&server.engine), Arc::clone(server));
-    let runtime = holdfast_base_threads::runtime_with(move || connection::before_sleep(&server, lane))
-        .enable_all()
-        .build()?;
-    let event_loop = EventLoop::new(runtime);
+    let runtime = holdfast_base_threads::runtime().enable_all().build()?;
+    let event_loop = EventLoop::new(runtime, move || connection::before_sleep(&server, lane));
     pool.add(&event_loop)?;
     let (pool, shutdown) = (Arc::clone(pool), engine.shutdown.clone());
     event_loop.spawn(async move {

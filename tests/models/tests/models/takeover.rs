@@ -16,7 +16,7 @@ fn with_loop(scenario: impl FnOnce(&std::sync::Arc<EventLoop>)) {
         on_thread_start: Box::new(|_| {}),
     };
     let pool = LoopPool::start(options).expect("threads start");
-    let event_loop = EventLoop::new(Runtime::default());
+    let event_loop = EventLoop::new(Runtime::default(), || {});
     event_loop.connections.store(2, SeqCst);
     pool.add(&event_loop).expect("threads start");
     scenario(&event_loop);
