@@ -12,6 +12,7 @@ pub mod intset;
 pub mod listpack;
 mod member_index;
 mod member_slab;
+mod packed_str;
 pub mod packed_table;
 pub(crate) mod prefetch;
 pub mod quicklist;

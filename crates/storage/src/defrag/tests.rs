@@ -78,7 +78,7 @@ fn forced_pass() -> DefragPass {
 
 #[test]
 fn a_pass_moves_every_element_in_small_steps() {
-    for (count, len) in [(3, 10), (10_000, 10), (50, 3000), (5, 5000)] {
+    for (count, len) in [(3, 10), (10_000, 10), (50, 1020), (50, 3000), (5, 5000)] {
         let keyspace = Keyspace::new(6, 1);
         for (db, value) in values(count, len).into_iter().enumerate() {
             store(&keyspace, db, value);

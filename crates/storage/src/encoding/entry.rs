@@ -14,6 +14,9 @@
 //! A 16-byte key with an 8-byte value takes 32 bytes in total. For the same data, Redis allocates a dict entry, a key
 //! string and an object.
 //!
+//! Size classes are up to a quarter apart, and values often have round sizes. The header and the key would push a value
+//! of 1,000 bytes from the class of 1,024 into that of 1,280. Such a value gets an allocation of its own.
+//!
 //! Must not know: tables, databases, time.
 
 #![allow(unsafe_code)]
@@ -25,6 +28,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 
+use super::packed_str::PackedStr;
 use super::relocate::{Defragment, Relocator};
 use super::size_class;
 use crate::features::DataFeatures;
@@ -36,8 +40,11 @@ use crate::types::stream::Stream;
 use crate::types::zset::Zset;
 use crate::value::{HeapStr, Kind, Value, ValueMut, ValueRef};
 
-/// Maximum length in bytes of a string stored inline. Longer strings get a separate allocation that can be shared.
+/// Maximum length in bytes of a string that is private to its entry. Longer strings get an allocation that can be shared.
 pub const MAX_INLINE_BYTES: usize = 2048;
+/// Strings of at most this many bytes always stay in the entry's own allocation. A second allocation would save at most
+/// 32 bytes, and would cost each read a cache miss.
+const MAX_UNSPLIT_BYTES: usize = 256;
 /// Longest string that OBJECT ENCODING calls `embstr`.
 pub const MAX_EMBSTR_BYTES: usize = 44;
 /// Maximum key length in bytes: the largest value that the length field can hold. In practice, keys reach the protocol
@@ -61,6 +68,8 @@ const P_HASH: u8 = 5;
 const P_ZSET: u8 = 6;
 const P_STREAM: u8 = 7;
 const P_EXTENSION: u8 = 8;
+/// A string like `P_INLINE`, but in a [`PackedStr`].
+const P_SPLIT: u8 = 9;
 
 const _: () = {
     assert!(size_of::<List>() == 8 && align_of::<List>() <= 8);
@@ -137,6 +146,15 @@ impl EntryHeader {
     fn value_at(self) -> usize {
         self.key_at() + self.klen
     }
+    /// Returns `true` if the inline value and the rest of the entry take less memory in two allocations than in one.
+    #[inline]
+    fn is_smaller_split(self) -> bool {
+        let split_size = || {
+            let rest = Self::new(P_SPLIT, self.klen, 0, self.flags & TTL != 0, false);
+            rest.layout().size() + size_class::round_up(self.vlen)
+        };
+        self.vlen > MAX_UNSPLIT_BYTES && split_size() < self.layout().size()
+    }
     #[inline]
     fn layout(self) -> Layout {
         let size = size_class::round_up(self.value_at() + self.vlen);
@@ -163,8 +181,7 @@ impl Entry {
         }
     }
 
-    /// Creates an entry that stores `value` in one 8-byte word. `payload` must be the `P_*` constant for `T`. The only
-    /// caller, `new`, guarantees this.
+    /// Creates an entry that stores `value` in one 8-byte word. `payload` must be the `P_*` constant for `T`.
     fn new_word<T>(key: &[u8], payload: u8, value: T, expire_at_ms: Option<i64>) -> Self {
         const { assert!(size_of::<T>() == 8 && align_of::<T>() <= ALIGN) };
         let shape = EntryHeader::new(payload, key.len(), 0, expire_at_ms.is_some(), false);
@@ -183,6 +200,9 @@ impl Entry {
             return Self::new(key, heap, expire_at_ms);
         }
         let shape = EntryHeader::new(P_INLINE, key.len(), value.len(), expire_at_ms.is_some(), raw);
+        if shape.is_smaller_split() {
+            return Self::new_word(key, P_SPLIT, PackedStr::new(value), expire_at_ms);
+        }
         let mut entry = Self::alloc(shape, key, expire_at_ms);
         entry.write_inline(shape, value);
         entry
@@ -227,6 +247,12 @@ impl Entry {
         }
         let mut new = old;
         new.flags ^= TTL;
+        if new.is_smaller_split()
+            && let ValueRef::Str { bytes, raw } = self.value()
+        {
+            self.exchange(Self::new_str(self.key(), bytes, at, raw));
+            return;
+        }
         let body = old.value_at() + old.vlen - old.lens_at();
         self.reshape(old, new, at, |from, to| {
             // SAFETY: the part after the expiry (lengths, word, key, value) is `body` bytes long in both the old and
@@ -247,7 +273,7 @@ impl Entry {
     #[inline(always)]
     pub fn kind(&self) -> Kind {
         match self.byte(0) {
-            P_INT | P_INLINE | P_HEAP => Kind::String,
+            P_INT | P_INLINE | P_SPLIT | P_HEAP => Kind::String,
             P_LIST => Kind::List,
             P_SET => Kind::Set,
             P_HASH => Kind::Hash,
@@ -324,6 +350,10 @@ impl Entry {
                     bytes: std::slice::from_raw_parts(self.start().add(s.value_at()), s.vlen),
                     raw: s.flags & RAW != 0 || s.vlen > MAX_EMBSTR_BYTES,
                 },
+                P_SPLIT => ValueRef::Str {
+                    bytes: (*word.cast::<PackedStr>()).as_slice(),
+                    raw: true,
+                },
                 P_HEAP => ValueRef::Heap(&*word.cast::<Box<HeapStr>>()),
                 P_LIST => ValueRef::List(&*word.cast::<List>()),
                 P_SET => ValueRef::Set(&*word.cast::<Set>()),
@@ -350,6 +380,7 @@ impl Entry {
                     self.start().add(s.value_at()),
                     s.vlen,
                 )),
+                P_SPLIT => ValueMut::Str((*word.cast::<PackedStr>()).as_mut_slice()),
                 P_HEAP => ValueMut::Heap(&mut *word.cast::<Box<HeapStr>>()),
                 P_LIST => ValueMut::List(&mut *word.cast::<List>()),
                 P_SET => ValueMut::Set(&mut *word.cast::<Set>()),
@@ -369,13 +400,7 @@ impl Entry {
         match value {
             Value::Str(s) if s.len() <= MAX_INLINE_BYTES => self.replace_str(&s, expire_at_ms, false),
             Value::RawStr(s) if s.len() <= MAX_INLINE_BYTES => self.replace_str(&s, expire_at_ms, true),
-            other => {
-                let (access, epoch) = (self.access(), self.epoch());
-                let mut old = std::mem::replace(self, Self::new(self.key(), other, expire_at_ms));
-                self.set_access(access);
-                self.set_epoch(epoch);
-                old.take_owned()
-            }
+            other => self.exchange(Self::new(self.key(), other, expire_at_ms)),
         }
     }
 
@@ -391,11 +416,15 @@ impl Entry {
             self.write_inline(new, value);
             return None;
         }
-        let (access, epoch) = (self.access(), self.epoch());
-        let mut old = std::mem::replace(self, Self::new_str(self.key(), value, expire_at_ms, raw));
-        self.set_access(access);
-        self.set_epoch(epoch);
-        old.take_owned()
+        self.exchange(Self::new_str(self.key(), value, expire_at_ms, raw))
+    }
+
+    /// Replaces this entry with `new`, but keeps the access data and the epoch. Returns the old value if it owned an
+    /// allocation.
+    fn exchange(&mut self, mut new: Self) -> Option<Value> {
+        new.set_access(self.access());
+        new.set_epoch(self.epoch());
+        std::mem::replace(self, new).take_owned()
     }
 
     /// Replaces the value with an integer. If the old value was also an integer, the entry is updated in place.
@@ -463,9 +492,18 @@ impl Entry {
         }
     }
 
-    /// Returns the size of the entry's own allocation in bytes.
+    /// Returns the bytes that are allocated for the entry, without those that its value reports.
     pub fn allocation_size(&self) -> usize {
-        self.shape().layout().size()
+        // SAFETY: `split` returns a pointer to an initialized value, which lives as long as the entry.
+        let split = self.split().map(|text| unsafe { (*text).allocation_size() });
+        self.shape().layout().size() + split.unwrap_or(0)
+    }
+
+    /// Returns a pointer to the string if the payload kind is `P_SPLIT`.
+    #[inline]
+    fn split(&self) -> Option<*mut PackedStr> {
+        let s = self.shape();
+        (s.payload == P_SPLIT).then(|| self.start().wrapping_add(s.word_at()).cast())
     }
 
     /// Returns the address of the allocation.
@@ -617,10 +655,10 @@ impl Entry {
     }
 
     /// Moves a separately allocated value out of the entry and replaces it with the integer 0. Dropping the entry then
-    /// frees only the entry itself.
+    /// frees only the entry itself. Returns `None` for integers and for strings that are private to the entry.
     fn take_owned(&mut self) -> Option<Value> {
         let s = self.shape();
-        if matches!(s.payload, P_INT | P_INLINE) {
+        if matches!(s.payload, P_INT | P_INLINE | P_SPLIT) {
             return None;
         }
         // SAFETY: the word holds an initialized value, and `s.payload` gives its type. The value cannot be moved out
@@ -652,6 +690,10 @@ impl Defragment for Entry {
             // SAFETY: the entry owns an allocation with this layout, and nothing else points into it.
             let start = unsafe { relocator.raw(NonNull::new_unchecked(self.start()), layout) };
             self.set_start(start.as_ptr(), layout);
+            if let Some(text) = self.split() {
+                // SAFETY: the value is initialized, and `&mut self` makes the borrow exclusive.
+                unsafe { (*text).relocate(relocator) };
+            }
         }
         match self.value_mut() {
             ValueMut::Int(_) | ValueMut::Str(_) | ValueMut::Extension(_) => false,
@@ -672,6 +714,10 @@ impl Defragment for Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         drop(self.take_owned());
+        if let Some(text) = self.split() {
+            // SAFETY: the value is initialized, and is not used again.
+            unsafe { text.drop_in_place() };
+        }
         let layout = self.shape().layout();
         // SAFETY: the pointer came from `alloc` or `realloc`, called with exactly the entry's current layout.
         unsafe { dealloc(self.start(), layout) };
@@ -719,9 +765,22 @@ mod tests {
     }
 
     #[test]
+    fn the_key_does_not_push_a_value_into_the_next_size_class() {
+        let key = [b'k'; 16];
+        for (len, size) in [(256, 320), (400, 448), (500, 544), (1000, 1056), (1024, 1056)] {
+            let entry = Entry::new_str(&key, &vec![b'v'; len], None, false);
+            assert_eq!(entry.allocation_size(), size, "{len}");
+        }
+        let mut entry = Entry::new_str(&key, &[b'v'; 990], None, false);
+        assert_eq!(entry.allocation_size(), 1024);
+        entry.set_expire_at_ms(Some(1));
+        assert_eq!((entry.allocation_size(), text(&entry)), (1064, vec![b'v'; 990]));
+    }
+
+    #[test]
     fn every_length_survives_every_change() {
         let lens = [
-            0, 1, 7, 8, 44, 45, 100, 254, 255, 256, 1000, 2047, 2048, 2049, 5000,
+            0, 1, 7, 8, 44, 45, 100, 254, 255, 256, 257, 990, 1000, 2047, 2048, 2049, 5000,
         ];
         for &k in &[0usize, 1, 16, 255, 256, 3000] {
             let key = vec![b'k'; k];

@@ -470,6 +470,10 @@ impl KeyTable {
 
     fn push_bucket(&mut self) {
         if self.buckets.is_multiple_of(CHUNK) {
+            // A vector starts with room for four. In a small cache, that would take more than the table's buckets.
+            if self.chunks.is_empty() {
+                self.chunks.reserve_exact(1);
+            }
             self.chunks.push(BucketChunk {
                 buckets: Vec::new(),
                 stash: Vec::new(),
