@@ -37,7 +37,15 @@ pub fn lru_clock(now_ms: i64) -> u32 {
 
 /// Returns the milliseconds since the access recorded in `clock`.
 pub fn lru_idle_ms(clock: u32, now_ms: i64) -> u64 {
-    u64::from(lru_clock(now_ms).wrapping_sub(clock) & CLOCK_MAX) * 1000
+    u64::from(ticks_since(clock, lru_clock(now_ms), CLOCK_MAX)) * 1000
+}
+
+/// Returns the ticks from `then` to `now` on a clock that wraps after `max`. Each thread caches the time, so another
+/// thread may already have recorded the next tick. That counts as 0, not as a full turn of the clock.
+fn ticks_since(then: u32, now: u32, max: u32) -> u32 {
+    Some(now.wrapping_sub(then) & max)
+        .filter(|ticks| *ticks != max)
+        .unwrap_or(0)
 }
 
 /// Returns the LRU clock value of a key that has been idle for `idle_s` seconds. The idle time is capped at the maximum
@@ -54,7 +62,7 @@ fn minutes(now_ms: i64) -> u32 {
 /// Returns the LFU counter stored in `clock`, reduced by 1 for every `decay_minutes` since the last access.
 pub fn lfu_counter(clock: u32, now_ms: i64, decay_minutes: u32) -> u8 {
     let counter = (clock & 0xFF) as u8;
-    let idle = minutes(now_ms).wrapping_sub(clock >> 8) & 0xFFFF;
+    let idle = ticks_since(clock >> 8, minutes(now_ms), 0xFFFF);
     match idle.checked_div(decay_minutes) {
         None => counter,
         Some(periods) => counter.saturating_sub(periods.min(255) as u8),
@@ -124,6 +132,12 @@ mod tests {
             16_777_214_000
         );
         assert_eq!(lru_idle_ms(CLOCK_MAX, (i64::from(CLOCK_MAX) + 3) * 1000), 3_000);
+    }
+
+    #[test]
+    fn an_access_by_a_thread_with_a_later_time_is_recent() {
+        assert_eq!(lru_idle_ms(lru_clock(60_000), 59_999), 0);
+        assert_eq!(lfu_counter(lfu_clock(60_000, 200), 59_999, 1), 200);
     }
 
     #[test]
