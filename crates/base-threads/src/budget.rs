@@ -85,13 +85,16 @@ impl MemoryCharge {
         // Eviction compares the usage minus the charges with `maxmemory`. This order ensures that the difference is
         // never too high, not even briefly.
         let before = std::mem::replace(&mut self.bytes, bytes);
+        let (added, removed) = (bytes.saturating_sub(before), before.saturating_sub(bytes));
         for total in [&CHARGED, &*self.pool.0] {
-            total.fetch_add(bytes.saturating_sub(before), Ordering::SeqCst);
+            total.fetch_add(added, Ordering::SeqCst);
         }
+        memory::note_charge(added as i64);
         memory::publish();
         for total in [&CHARGED, &*self.pool.0] {
-            total.fetch_sub(before.saturating_sub(bytes), Ordering::SeqCst);
+            total.fetch_sub(removed, Ordering::SeqCst);
         }
+        memory::note_charge(-(removed as i64));
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::mpsc::channel;
 
+use holdfast_base_threads::budget::MemoryCharge;
 use holdfast_base_threads::{blocking, memory, runtime, spawn};
 use tikv_jemalloc_ctl::{epoch, stats};
 
@@ -75,4 +76,38 @@ fn the_sum_is_right_whichever_thread_allocates_and_frees() {
         .join()
         .expect("it does not panic");
     assert_exact("after a runtime's end", 2);
+    check_growth();
+}
+
+/// Checks that one thread sees every way in which another thread can raise the memory that counts toward a limit.
+fn check_growth() {
+    let growth_during = |work: fn() -> Vec<Vec<u8>>| {
+        let before = memory::growth();
+        let kept = spawn("grower", work).expect("a thread starts").join();
+        let grown = memory::growth() - before;
+        drop(kept);
+        grown
+    };
+    let least = 4 * MB as i64 - memory::GROWTH_STEP_BYTES;
+    let in_small_steps = || {
+        let step = |_| (vec![1u8; 1024], memory::publish()).0;
+        (0..4096).map(step).collect()
+    };
+    assert!(growth_during(in_small_steps) >= least);
+    let as_a_client_buffer = || {
+        let buffer = vec![1u8; 4 * MB];
+        memory::note_client_buffers(4 * MB as i64);
+        memory::publish();
+        vec![buffer]
+    };
+    assert!(growth_during(as_a_client_buffer) < MB as i64);
+    let until_a_charge_ends = || {
+        let (buffer, mut charge) = (vec![1u8; 4 * MB], MemoryCharge::default());
+        charge.set(4 * MB as u64);
+        let before = memory::growth();
+        drop(charge);
+        assert!(memory::growth() - before >= 4 * MB as i64);
+        vec![buffer]
+    };
+    assert!(growth_during(until_a_charge_ends) >= least);
 }
