@@ -62,7 +62,7 @@ choices! {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
         VolatileTtl = "volatile-ttl", VolatileLrm = "volatile-lrm", AllkeysLru = "allkeys-lru",
         AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
-        Noeviction = "noeviction",
+        VolatileLrfu = "volatile-lrfu", AllkeysLrfu = "allkeys-lrfu", Noeviction = "noeviction",
     }
     /// How `oom-score-adj-values` changes the score for the kernel's OOM killer.
     OomScoreAdj { No = "no", Relative = "relative", Absolute = "absolute" }

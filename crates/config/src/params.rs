@@ -534,9 +534,10 @@ table! {
     MaxmemoryPolicy, maxmemory_policy: MaxmemoryPolicy => Directive::new("maxmemory-policy", choice(), "noeviction",
         "Eviction policy at maxmemory. The allkeys policies consider all keys, and the volatile policies only \
          keys with a TTL. They evict the least recently used key, the least frequently used, a random one, or \
-         the next to expire. The lrm policies evict the least recently modified key.").cluster_wide();
+         the next to expire. The lrm policies evict the least recently modified key. The lrfu policies weigh \
+         recency and frequency, and usually miss least.").cluster_wide();
     MaxmemorySamples, maxmemory_samples: usize => Directive::new("maxmemory-samples", count(1, INT_MAX), "5",
-        "Number of keys sampled per eviction.");
+        "Number of keys compared per evicted key. Values above 320 act like 320. The random policies ignore it.");
     MinInSyncReplicas, min_in_sync_replicas: usize => Directive::new("min-in-sync-replicas", count(0, INT_MAX), "0",
         "Minimum in-sync replicas for a cluster primary to accept writes; 0 disables the check.");
     MinIoThreadsAvoidCopyReply => Directive::new("min-io-threads-avoid-copy-reply", int(0, INT_MAX), "7",

@@ -18,6 +18,7 @@ use holdfast_replication_log::LogRecord;
 use holdfast_resp::{Frame, OwnedFrame, ReplyMark, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 use holdfast_storage::effects::RemovalCause;
+use holdfast_storage::evict::{EvictionRules, NoVictim};
 use holdfast_storage::keyspace::{HashedKey, KeyHash, Locked};
 use smallvec::SmallVec;
 
@@ -414,22 +415,49 @@ fn publish_and_free(w: &mut Worker) {
     }
 }
 
-/// Evicts one key. Returns `false` if the key no longer exists or may not be evicted under the current policy. Also
-/// returns `false` on a replica that ignores `maxmemory`. The caller must hold no locks.
-pub fn evict(w: &mut Worker, db: u32, key: &[u8]) -> bool {
-    if w.engine.keyspace.hidden.has(key) {
-        return false;
-    }
-    let volatile_only = w.settings.policy.volatile_only();
-    // Free the value immediately unless lazy eviction is enabled. If the `reclaim` thread freed it later, eviction
-    // would continue in the meantime and remove too many keys.
-    let free_now = !w.engine.config.lazyfree_lazy_eviction();
+/// When the memory of an evicted key is freed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freed {
+    /// The calling thread has freed it.
+    Now,
+    /// The `reclaim` thread will free it.
+    Later,
+}
+
+/// Evicts the key that the policy chooses. The caller must hold no locks.
+///
+/// # Errors
+/// Fails if no key was chosen, or on a replica that ignores `maxmemory`.
+pub fn evict(w: &mut Worker) -> Result<Freed, NoVictim> {
     let engine = w.engine_handle();
-    remove_one(w, db, key, free_now, |data, key| {
-        // Check the role again under the shard lock, where it cannot change. The server may have just become a replica,
-        // and a replica would not log the eviction.
-        !engine.ignores_maxmemory() && data.evict(key, volatile_only)
-    })
+    let rules = EvictionRules {
+        policy: w.settings.policy,
+        samples: engine.config.maxmemory_samples(),
+        lfu_decay_minutes: w.settings.access.lfu_decay_minutes,
+        now_ms: w.steady_ms,
+    };
+    let (mut locked, victim) = w.evictor.choose(&engine.keyspace, rules, &mut w.rng)?;
+    // Check the role under the shard lock, where it cannot change. The server may have just become a replica, and a
+    // replica would not log the eviction.
+    if engine.ignores_maxmemory() {
+        return Err(NoVictim::TryLater);
+    }
+    let began = engine.observe.begin_event(&engine.config);
+    let change = Change::begin(w, ChangeKind::Cleanup);
+    w.data(&mut locked, 0).evict(victim);
+    change.commit(w, &mut locked);
+    drop(locked);
+    let freed = if !w.command.effects.garbage.is_empty() && engine.config.lazyfree_lazy_eviction() {
+        Freed::Later
+    } else {
+        w.command.effects.garbage.clear();
+        Freed::Now
+    };
+    react(w);
+    engine
+        .observe
+        .end_event(LatencyEvent::EvictionDel, began, w.now_ms);
+    Ok(freed)
 }
 
 /// Returns `false` while expired keys and fields must be kept: on a replica, in import mode, or while clients are
@@ -444,7 +472,7 @@ pub fn expire(w: &mut Worker, db: u32, key: &[u8]) {
         return;
     }
     let began = w.engine.observe.begin_event(&w.engine.config);
-    remove_one(w, db, key, false, |data, key| {
+    remove_one(w, db, key, |data, key| {
         data.expire_if_due(key);
         true
     });
@@ -522,14 +550,13 @@ fn expire_in_bucket(w: &mut Worker, db: u32, hash: KeyHash, locked: &mut Locked<
 pub fn expire_fields(w: &mut Worker, db: u32, key: &[u8]) -> bool {
     may_expire(w)
         && !w.engine.keyspace.hidden.has(key)
-        && remove_one(w, db, key, false, |data, key| data.expire_fields_if_due(key))
+        && remove_one(w, db, key, |data, key| data.expire_fields_if_due(key))
 }
 
 fn remove_one(
     w: &mut Worker,
     db: u32,
     key: &[u8],
-    free_now: bool,
     how: impl FnOnce(&mut Data<'_, '_>, &[u8]) -> bool,
 ) -> bool {
     let engine = w.engine_handle();
@@ -537,12 +564,7 @@ fn remove_one(
     let mut locked = engine.keyspace.lock_one(shard);
     let change = Change::begin(w, ChangeKind::Cleanup);
     let done = how(&mut w.data(&mut locked, db), key);
-    change.commit(w, &mut locked);
-    drop(locked);
-    if free_now {
-        w.command.effects.garbage.clear();
-    }
-    react(w);
+    change.finish(w, locked);
     done
 }
 

@@ -2,7 +2,7 @@
 
 pub use holdfast_base_threads::budget::{MemoryCharge, MemoryPool, charged, process_limit, system_total};
 pub use holdfast_base_threads::memory::{
-    allocated_by_thread, client_buffers, note_client_buffers, publish, used,
+    GROWTH_STEP_BYTES, allocated_by_thread, client_buffers, growth, note_client_buffers, publish, used,
 };
 use nix::unistd::{SysconfVar, sysconf};
 use parking_lot::Mutex;

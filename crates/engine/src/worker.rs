@@ -15,12 +15,13 @@ use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::Data;
 use holdfast_storage::effects::Effects;
-use holdfast_storage::evict::{EvictionPolicy, Pool};
+use holdfast_storage::evict::{EvictionPolicy, Evictor};
 use holdfast_storage::keyspace::Locked;
 use rand::rngs::SmallRng;
 
 use crate::client::Client;
 use crate::clock::SteadyClock;
+use crate::engine::eviction::Headroom;
 use crate::observe::Meter;
 use crate::routing::router::Router;
 use crate::stats::Counters;
@@ -79,8 +80,10 @@ pub struct Worker {
     steady: SteadyClock,
     /// Number of error replies since the thread started.
     pub(crate) errors: u64,
-    /// Candidates for eviction.
-    pub pool: Pool,
+    /// Chooses the keys to evict.
+    pub(crate) evictor: Evictor,
+    /// The result of this thread's last comparison of memory use with `maxmemory`.
+    pub headroom: Headroom,
     /// This worker's counters. They have not been added to the server's statistics yet.
     pub counters: Counters,
     /// The command timer.
@@ -236,7 +239,8 @@ impl Worker {
             steady_ms: 0,
             steady: SteadyClock::default(),
             errors: 0,
-            pool: Pool::default(),
+            evictor: Evictor::default(),
+            headroom: Headroom::default(),
             counters: Counters::default(),
             meter: Meter::default(),
             router,

@@ -18,7 +18,6 @@ use holdfast_persistence_files::rdb::Watcher;
 use holdfast_rdb::RdbFormat;
 use holdfast_rdb::file::{Clocks, FileWriter};
 use holdfast_replication_log::SnapshotContent;
-use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::Locked;
 use holdfast_storage::snapshot::Walker;
 use parking_lot::{Condvar, Mutex};
@@ -343,7 +342,7 @@ pub fn begin_file(
         now_ms: persistence.engine.steady_ms(),
         lfu: policy.is_lfu(),
         lfu_decay_minutes: persistence.engine.config.lfu_decay_minutes(),
-        lru: matches!(policy, EvictionPolicy::AllKeysLru | EvictionPolicy::VolatileLru),
+        lru: policy.uses_idle_time(),
     };
     let config = &persistence.engine.config;
     let dialect = config.rdb_dialect().into();

@@ -299,7 +299,8 @@ fn evict(_: &mut Cron, w: &mut Worker) {
     engine.stats.peak_memory.fetch_max(used, Ordering::Relaxed);
     let over = w.settings.maxmemory > 0 && engine.is_over(w.settings.maxmemory);
     engine.stats.note_exceeded(over, w.steady_ms);
-    if w.settings.maxmemory > 0 && w.settings.policy != EvictionPolicy::NoEviction {
+    if over && w.settings.policy != EvictionPolicy::NoEviction {
+        w.headroom.forget();
         engine.make_room(w);
     }
 }

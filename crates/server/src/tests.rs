@@ -58,6 +58,12 @@ impl ServerFixture {
         Self::with(&[], |_| {})
     }
 
+    /// Evicts one key under `policy`. Returns `false` if no key was evicted.
+    fn evict(&mut self, policy: EvictionPolicy) -> bool {
+        self.w.settings.policy = policy;
+        execute::evict(&mut self.w).is_ok()
+    }
+
     fn cluster(&self) -> Arc<holdfast_cluster::Cluster> {
         Arc::clone(self.server.cluster.get().expect("cluster mode"))
     }
@@ -259,12 +265,10 @@ fn a_key_without_expiry_is_not_evicted_under_a_volatile_policy() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     fixture.run(&mut s, "SET stays v\nSET goes v EX 100");
-    fixture.w.settings.policy = EvictionPolicy::VolatileLru;
-    // Simulate a race: the key `stays` was chosen for eviction, but its expiry was removed before the eviction ran.
-    assert!(!execute::evict(&mut fixture.w, 0, b"stays"));
-    assert!(execute::evict(&mut fixture.w, 0, b"goes"));
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut fixture.w, 0, b"stays"));
+    assert!(fixture.evict(EvictionPolicy::VolatileLru));
+    assert!(!fixture.evict(EvictionPolicy::VolatileLru));
+    assert_eq!(fixture.run(&mut s, "EXISTS stays"), ":1 ");
+    assert!(fixture.evict(EvictionPolicy::AllKeysLru));
 }
 
 #[test]
@@ -274,8 +278,7 @@ fn evicted_memory_is_freed_before_the_next_eviction() {
     for i in 0..200 {
         fixture.run(&mut s, &format!("RPUSH big {i} {}", "x".repeat(5_000)));
     }
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut fixture.w, 0, b"big"));
+    assert!(fixture.evict(EvictionPolicy::AllKeysLru));
     assert!(fixture.garbage.try_recv().is_err());
 }
 
@@ -666,21 +669,4 @@ fn only_some_commands_run_while_loading() {
     d.server.engine.set_loading(false);
     assert!(d.run(&mut s, "EXEC").starts_with("-EXECABORT"));
     assert_eq!(d.run(&mut s, "SET k v").trim_end(), "+OK");
-}
-
-#[test]
-fn eviction_finds_the_only_key_whichever_shard_has_it() {
-    let mut fixture = ServerFixture::new();
-    let mut s = fixture.session();
-    fixture.run(&mut s, "SET only v");
-    let (w, policy) = (&mut fixture.w, EvictionPolicy::AllKeysLru);
-    for _ in 0..200 {
-        let chosen = w
-            .pool
-            .choose(&w.engine.keyspace, policy, 1, 1, w.steady_ms, &mut w.rng);
-        assert!(
-            chosen.is_some(),
-            "a write would get OOM although a key can be evicted"
-        );
-    }
 }

@@ -1,11 +1,13 @@
 //! The 24-bit access clock of an entry, as Redis defines it for OBJECT IDLETIME, OBJECT FREQ and RESTORE. Under LRU
 //! policies it holds the last access time in seconds, modulo 2^24. Under LFU policies it holds a 16-bit time in minutes
-//! and an 8-bit logarithmic counter.
+//! and an 8-bit logarithmic counter. Under all policies, an entry also has a [`Usage`].
 //!
 //! Must not know: which keys exist.
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
+
+use crate::encoding::entry::Entry;
 
 /// Initial LFU counter of a new key. It is above 0 so that new keys are not the first to be evicted.
 pub const LFU_INIT: u8 = 5;
@@ -27,6 +29,47 @@ pub struct AccessPolicy {
     /// Offset in milliseconds that is added to the system time to get the LRU/LFU time. It compensates for changes to
     /// the system time, so that the idle times of keys do not jump.
     pub ahead_ms: i64,
+}
+
+/// How a key has been used, measured in sweeps of the eviction hand (ADR 0062). The hand moves in step with evictions, so
+/// this also tells keys apart in a cache that turns over faster than the access clock ticks.
+///
+/// ```text
+/// | age: 6 bits | hits: 2 bits |
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage(pub(crate) u8);
+
+impl Usage {
+    /// The age at which counting stops.
+    pub(crate) const MAX_AGE: u8 = 63;
+    const MAX_HITS: u8 = 3;
+
+    /// Returns how often the hand has passed the key since its last access.
+    #[inline]
+    pub(crate) fn age(self) -> u8 {
+        self.0 >> 2
+    }
+
+    /// Returns how often the key was used again after its creation, up to 3. Accesses between the same two sweeps count
+    /// once, because a burst says little about later use.
+    #[inline]
+    pub(crate) fn hits(self) -> u8 {
+        self.0 & Self::MAX_HITS
+    }
+
+    /// Returns the usage after the hand has passed the key.
+    #[inline]
+    pub(crate) fn aged(self) -> Self {
+        self.0.checked_add(1 << 2).map_or(self, Self)
+    }
+
+    /// Returns the usage after an access, or `None` if it does not change.
+    #[inline(always)]
+    fn touched(self) -> Option<Self> {
+        let is_counted = (1..=Self::MAX_HITS).contains(&self.0);
+        (!is_counted).then(|| Self((self.hits() + 1).min(Self::MAX_HITS)))
+    }
 }
 
 /// Returns the LRU clock value for a Unix time.
@@ -92,16 +135,23 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns a key's new LRU/LFU clock value after an access. `now_ms` is wall-clock time.
+    /// Records an access to `entry`. Writes to the entry only if something changes. `now_ms` is wall-clock time.
     #[inline(always)]
-    pub fn touched(&self, clock: u32, now_ms: i64, rng: &mut SmallRng) -> u32 {
-        let now_ms = self.time_ms(now_ms);
+    pub(crate) fn record(&self, entry: &mut Entry, now_ms: i64, rng: &mut SmallRng) {
         if self.no_touch {
-            clock
-        } else if self.lfu {
-            self.counted(clock, now_ms, rng)
+            return;
+        }
+        let (before, now_ms) = (entry.access(), self.time_ms(now_ms));
+        let clock = if self.lfu {
+            self.counted(before, now_ms, rng)
         } else {
             lru_clock(now_ms)
+        };
+        if clock != before {
+            entry.set_access(clock);
+        }
+        if let Some(usage) = entry.usage().touched() {
+            entry.set_usage(usage);
         }
     }
 
@@ -141,6 +191,18 @@ mod tests {
     }
 
     #[test]
+    fn usage_counts_one_hit_per_sweep_and_saturates() {
+        let mut usage = Usage::default();
+        for hits in [1, 2, 3, 3] {
+            usage = usage.touched().unwrap();
+            assert_eq!((usage.age(), usage.hits(), usage.touched()), (0, hits, None));
+            usage = usage.aged();
+        }
+        let old = (0..100).fold(usage, |usage, _| usage.aged());
+        assert_eq!((old.age(), old.hits()), (Usage::MAX_AGE, 3));
+    }
+
+    #[test]
     fn counters_grow_slowly_and_decay() {
         let policy = AccessPolicy {
             lfu: true,
@@ -153,7 +215,7 @@ mod tests {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(1);
         let mut clock = policy.fresh(0);
         for _ in 0..1000 {
-            clock = policy.touched(clock, 0, &mut rng);
+            clock = policy.counted(clock, 0, &mut rng);
         }
         let counter = lfu_counter(clock, 0, 1);
         assert!((15..60).contains(&counter), "{counter}");

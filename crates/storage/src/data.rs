@@ -27,6 +27,7 @@ use crate::access::AccessPolicy;
 use crate::effects::{Class, Effects, Event, Garbage, Removal, RemovalCause};
 use crate::encoding::entry::Entry;
 use crate::encoding::table::Pos;
+use crate::evict::Victim;
 use crate::features::DataFeatures;
 use crate::keyspace::{Db, HashCache, HashedKey, KeyHash, Keyspace, Locked, Shard};
 use crate::snapshot::{self, SnapshotCut};
@@ -146,43 +147,42 @@ impl<'a, 'k> Data<'a, 'k> {
         let d = &self.locked.shard(s).dbs[db as usize];
         let (pos, entry) = d.table.find_entry(h.hash, key)?;
         match entry.expire_at_ms() {
-            Some(at) if at <= self.now_ms => self.expired(db, s, pos, key),
+            Some(at) if at <= self.now_ms => self.expired(db, s, pos),
             Some(_) | None if d.fields.is_due(self.now_ms) => self.expire_fields(db, s, pos, key),
             Some(_) | None => Some((s, pos)),
         }
     }
 
     #[cold]
-    fn expired(&mut self, db: u32, s: u16, pos: Pos, key: &[u8]) -> Option<(u16, Pos)> {
+    fn expired(&mut self, db: u32, s: u16, pos: Pos) -> Option<(u16, Pos)> {
         match self.on_expired {
             OnExpired::Ignore => Some((s, pos)),
             OnExpired::Hide => None,
             OnExpired::Remove => {
-                self.remove_silently(db, s, pos, RemovalCause::Expired, key);
+                self.remove_silently(db, s, pos, RemovalCause::Expired);
                 None
             }
         }
     }
 
-    fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: RemovalCause, key: &[u8]) {
+    fn remove_silently(&mut self, db: u32, s: u16, pos: Pos, why: RemovalCause) {
         let keyspace = self.keyspace();
         let shard = self.locked.shard(s);
         save_pre_image(shard, db, pos);
         let entry = remove_entry(keyspace, &mut shard.dbs[db as usize], pos);
-        shard.touch(db, key);
-        signal_key_removed(self.effects, shard, db, key, &entry);
-        discard(self.effects, entry.into_value());
-        self.effects.removals.push(Removal {
-            db,
-            key: key.into(),
-            why,
-        });
-        note_touched(self.effects, db, key);
-        match why {
-            RemovalCause::Expired => self.effects.event(db, Event::EXPIRED, key),
-            RemovalCause::Evicted => self.effects.event(db, Event::EVICTED, key),
-            RemovalCause::Emptied => self.notify_emptied(db, key),
+        let key: Box<[u8]> = entry.key().into();
+        shard.touch(db, &key);
+        signal_key_removed(self.effects, shard, db, &key, &entry);
+        if let Some(value) = entry.into_owned() {
+            discard(self.effects, value);
         }
+        note_touched(self.effects, db, &key);
+        match why {
+            RemovalCause::Expired => self.effects.event(db, Event::EXPIRED, &key),
+            RemovalCause::Evicted => self.effects.event(db, Event::EVICTED, &key),
+            RemovalCause::Emptied => self.notify_emptied(db, &key),
+        }
+        self.effects.removals.push(Removal { db, key, why });
     }
 
     fn entry(&mut self, s: u16, pos: Pos) -> &Entry {
@@ -231,7 +231,7 @@ impl<'a, 'k> Data<'a, 'k> {
                 let old_features = entry.counted_features();
                 let old = replace(entry, at);
                 d.features.update(old_features, entry.counted_features());
-                entry.set_access(access.touched(entry.access(), now_ms, self.rng));
+                access.record(entry, now_ms, self.rng);
                 let changed_kind = entry.kind() != old_kind;
                 let new_next_field = entry.next_field_expiry_ms();
                 if at != had {
@@ -378,19 +378,16 @@ impl<'a, 'k> Data<'a, 'k> {
         record_change(self.locked.shard(s), self.effects, db, key, event);
     }
 
-    /// Evicts a key. Returns `false` if the key was not evicted or no longer exists.
-    ///
-    /// With `volatile_only`, the key is evicted only if it still has an expiry. This is checked again here because the
-    /// expiry may have been removed since the key was chosen for eviction.
-    pub fn evict(&mut self, key: &[u8], volatile_only: bool) -> bool {
-        let Some((s, pos)) = self.find(key) else {
-            return false;
+    /// Removes a key that was chosen for eviction. Its shard must have stayed locked since then. A key that has already
+    /// expired is reported as expired.
+    pub fn evict(&mut self, victim: Victim) {
+        let Victim { shard, db, pos } = victim;
+        let entry = self.locked.shard(shard).dbs[db as usize].table.get(pos);
+        let why = match entry.expire_at_ms() {
+            Some(at) if at <= self.now_ms => RemovalCause::Expired,
+            Some(_) | None => RemovalCause::Evicted,
         };
-        if volatile_only && self.entry(s, pos).expire_at_ms().is_none() {
-            return false;
-        }
-        self.remove_silently(self.db, s, pos, RemovalCause::Evicted, key);
-        true
+        self.remove_silently(db, shard, pos, why);
     }
 
     /// Removes a key if it has expired.
@@ -406,17 +403,16 @@ impl<'a, 'k> Data<'a, 'k> {
         /// can move another key from the overflow list into the bucket.
         const MAX_EXPIRED_KEYS: usize = 16;
         let s = self.keyspace().shard_of(hash.slot);
-        let (db, now_ms) = (self.db, self.now_ms);
+        let (db, now_ms, keyspace) = (self.db, self.now_ms, self.keyspace());
         for _ in 0..MAX_EXPIRED_KEYS {
             let table = &self.locked.shard(s).dbs[db as usize].table;
             let Some(pos) = table.expired_in_bucket(hash.hash, now_ms) else {
                 break;
             };
-            let key: Box<[u8]> = table.get(pos).key().into();
-            if self.keyspace().hidden.has(&key) {
+            if keyspace.hidden.has(table.get(pos).key()) {
                 break;
             }
-            self.remove_silently(db, s, pos, RemovalCause::Expired, &key);
+            self.remove_silently(db, s, pos, RemovalCause::Expired);
         }
         let fields = &self.locked.shard(s).dbs[db as usize].fields;
         let key: Option<Box<[u8]>> = fields.due(now_ms, 1).next().map(Into::into);

@@ -64,7 +64,7 @@ pub struct Keyspace {
     /// One entry per shard. While a slow command has the shard locked, the entry gives other clients access to the keys
     /// that the command does not need. See [`Locked::narrow`].
     remainders: Box<[Remainder]>,
-    hasher: foldhash::fast::RandomState,
+    hasher: foldhash::fast::SeedableRandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
     contended: AtomicU64,
@@ -127,7 +127,7 @@ impl Keyspace {
         Self {
             shards: (0..shards).map(|_| shard()).collect(),
             remainders: (0..shards).map(|_| Remainder::default()).collect(),
-            hasher: foldhash::fast::RandomState::default(),
+            hasher: foldhash::fast::SeedableRandomState::random(),
             databases,
             contended: AtomicU64::new(0),
             stalled_threads: AtomicU64::new(0),
@@ -138,6 +138,15 @@ impl Keyspace {
             extender: Mutex::new(()),
             extending: AtomicBool::new(false),
             extension: Mutex::new(()),
+        }
+    }
+
+    /// Creates an empty keyspace whose tables have the same order in every run.
+    #[cfg(test)]
+    pub(crate) fn with_fixed_hashes(databases: u32, shards: usize) -> Self {
+        Self {
+            hasher: foldhash::fast::SeedableRandomState::fixed(),
+            ..Self::new(databases, shards)
         }
     }
 

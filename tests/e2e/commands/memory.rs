@@ -408,6 +408,45 @@ fn maxmemory_holds_within_one_percent_under_eviction() -> Result<()> {
     Ok(())
 }
 
+/// Scenario: two workers take turns, and each write is far smaller than the steps in which they report their growth.
+#[test]
+fn small_writes_on_two_workers_stop_at_maxmemory() -> Result<()> {
+    let server = start("noeviction")?;
+    let mut clients = <[Client; 2]>::from(connect_to_different_workers(&server)?);
+    let limit = ask::number(&mut clients[0], "memory", "used_memory")? + MB;
+    ask::text(&mut clients[0], &format!("CONFIG SET maxmemory {limit}"))?;
+    let (value, mut stored) = ("v".repeat(1000), 0);
+    while !clients[stored % 2]
+        .call(&["SET", &stored.to_string(), &value])?
+        .is_error()
+    {
+        stored += 1;
+        ensure!(stored < 1200, "the limit does not hold");
+    }
+    ensure!(stored > 500, "only {stored} keys fit");
+    Ok(())
+}
+
+#[test]
+fn lrfu_keeps_a_key_that_is_in_use_through_a_scan() -> Result<()> {
+    let server = start("allkeys-lrfu")?;
+    let mut client = server.connect()?;
+    let limit = ask::number(&mut client, "memory", "used_memory")? + MB;
+    ask::text(&mut client, &format!("CONFIG SET maxmemory {limit}"))?;
+    ask::text(&mut client, "SET hot v")?;
+    let value = "v".repeat(1000);
+    for n in 0..3000 {
+        let replies = client.pipeline(&[vec!["GET", "hot"], vec!["SET", &n.to_string(), &value]])?;
+        ensure!(
+            replies[0].text() == Some("v") && !replies[1].is_error(),
+            "{n}: {replies:?}"
+        );
+    }
+    assert!(ask::number(&mut client, "stats", "evicted_keys")? > 1500);
+    assert!(client.command("OBJECT IDLETIME hot")?.integer().is_some());
+    Ok(())
+}
+
 /// Scenario: after one large write, a SET must wait until thousands of small keys are evicted. The only worker must
 /// serve other clients in the meantime.
 #[test]

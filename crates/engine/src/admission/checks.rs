@@ -201,6 +201,10 @@ fn evict(session: &Session, w: &mut Worker, entry: &CommandEntry) -> Checked {
         let limit = w.settings.maxmemory - w.settings.maxmemory / IMPORT_RESERVE_DIVISOR;
         deny_if(session.engine.is_over(limit), IMPORT_OOM)?;
     }
+    // While nothing can be evicted, commands that need no memory check at most once per millisecond.
+    if w.headroom.exhausted_ms == Some(w.steady_ms) && !needs_memory() {
+        return Ok(());
+    }
     match session.engine.run_eviction(w) {
         EvictionOutcome::Proceed => Ok(()),
         EvictionOutcome::OutOfMemory => deny_if(needs_memory(), OOM),
@@ -252,7 +256,7 @@ pub(super) fn script_memory_and_disk(script: &mut ScriptState, w: &mut Worker) -
         && match script.in_exec {
             // Inside EXEC, check `maxmemory` but do not evict. Eviction needs to lock shards, which is not allowed
             // while EXEC holds its locks.
-            true => w.engine.is_over(w.settings.maxmemory),
+            true => !w.headroom.remains(w.settings.maxmemory) && w.engine.is_over(w.settings.maxmemory),
             false => !w.engine_handle().make_room(w),
         };
     script.out_of_memory = is_over && !script.flags.has(ScriptFlags::ALLOW_OOM);

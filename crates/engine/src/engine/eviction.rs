@@ -1,19 +1,25 @@
 //! Checks `maxmemory` and evicts keys to stay within it. [`holdfast_storage::evict`] chooses the keys.
 //!
+//! The exact memory use is a sum over all threads, so a thread computes it only when it has used up its [`Headroom`].
+//! Eviction frees a little more than necessary, so that the next commands find headroom too (ADR 0062).
+//!
 //! Must not know: how keys are chosen for eviction.
 
-use std::ops::ControlFlow;
 use std::time::Instant;
 
-use holdfast_storage::evict::EvictionPolicy;
+use holdfast_storage::evict::{EvictionPolicy, NoVictim};
 
 use super::Engine;
+use crate::execute::Freed;
 use crate::observe::latency::LatencyEvent;
 use crate::worker::Worker;
 use crate::{execute, memory};
 
 /// The lowest result of [`Engine::cache_budget`].
 const MIN_CACHE_BUDGET_BYTES: u64 = 16 << 20;
+
+/// Eviction stops at most this fraction of `maxmemory` below the limit.
+const SLACK_DIVISOR: u64 = 512;
 
 /// The result of one time-limited eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,21 +39,63 @@ pub(super) struct EvictionLow {
     used: u64,
 }
 
+/// How much memory use may still grow, as of a thread's last exact measurement.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Headroom {
+    /// The `maxmemory` that the measurement was compared with.
+    maxmemory: u64,
+    /// The value of [`memory::growth`] above which memory use may exceed `maxmemory`.
+    max_growth: i64,
+    /// The monotonic time at which memory was last full and no key could be evicted, in ms.
+    pub(crate) exhausted_ms: Option<i64>,
+}
+
+impl Headroom {
+    /// Returns `true` if memory use is known to be within `maxmemory`, apart from the other threads' unreported growth.
+    #[inline]
+    pub(crate) fn remains(&self, maxmemory: u64) -> bool {
+        self.maxmemory == maxmemory && memory::growth() <= self.max_growth
+    }
+
+    /// Makes the thread measure again before its next write.
+    pub fn forget(&mut self) {
+        *self = Self::default();
+    }
+}
+
 impl Engine {
     /// Returns `true` if memory use exceeds `maxmemory`. The bytes reported by `uncounted_bytes` are excluded.
     #[inline]
     pub fn is_over(&self, maxmemory: u64) -> bool {
-        memory::used() > maxmemory && self.is_over_without_transients(maxmemory)
+        memory::used() > maxmemory && self.counted_bytes() > maxmemory
     }
 
-    fn is_over_without_transients(&self, maxmemory: u64) -> bool {
+    /// Returns the bytes that count toward `maxmemory`.
+    fn counted_bytes(&self) -> u64 {
         let pending_free_bytes = self.pending_free_bytes();
         // Other threads can change the exempt bytes at any time, so sample them both before and after `used`. Take the
         // larger sample, because subtracting too little would evict keys needlessly.
         let exempt = self.exempt_bytes();
         let used = memory::used();
         let exempt = exempt.max(self.exempt_bytes());
-        used.saturating_sub(pending_free_bytes + exempt) > maxmemory
+        used.saturating_sub(pending_free_bytes + exempt)
+    }
+
+    /// Measures and records the worker's headroom. Returns it in bytes; it is negative above `maxmemory`.
+    fn measure_headroom(&self, w: &mut Worker) -> i64 {
+        let maxmemory = w.settings.maxmemory;
+        // Read the growth first. Anything that is allocated meanwhile then counts twice rather than not at all.
+        let growth = memory::growth();
+        let headroom = i64::try_from(maxmemory).unwrap_or(i64::MAX) - self.counted_bytes() as i64;
+        w.headroom.maxmemory = maxmemory;
+        // A measurement is too low while a large value is being freed, so rely on it only for a little growth.
+        w.headroom.max_growth = growth + headroom.min(2 * self.max_slack_bytes());
+        headroom
+    }
+
+    /// Returns the headroom with which every worker can grow by one step before it measures again.
+    fn max_slack_bytes(&self) -> i64 {
+        memory::GROWTH_STEP_BYTES * self.rows.io_threads as i64
     }
 
     /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
@@ -109,48 +157,79 @@ impl Engine {
     }
 
     /// Like [`Engine::make_room`], but also reports whether the time limit was reached.
+    #[inline]
     pub(crate) fn run_eviction(&self, w: &mut Worker) -> EvictionOutcome {
-        if !self.should_evict(w) {
+        if w.headroom.remains(w.settings.maxmemory) {
+            EvictionOutcome::Proceed
+        } else {
+            self.measure_and_evict(w)
+        }
+    }
+
+    fn measure_and_evict(&self, w: &mut Worker) -> EvictionOutcome {
+        if self.is_eviction_suspended(w) {
             return EvictionOutcome::Proceed;
         }
-        if w.settings.policy == EvictionPolicy::NoEviction || w.settings.import_mode {
-            self.stats.note_exceeded(true, w.steady_ms);
-            return EvictionOutcome::OutOfMemory;
+        let headroom = self.measure_headroom(w);
+        if headroom >= 0 {
+            return EvictionOutcome::Proceed;
         }
-        let cycle = self.observe.begin_event(&self.config);
-        let outcome = self.evict_until_time_limit(w);
-        self.observe
-            .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
-        w.meter.skip(); // eviction does not count toward the command's duration
+        let outcome = if w.settings.policy == EvictionPolicy::NoEviction || w.settings.import_mode {
+            EvictionOutcome::OutOfMemory
+        } else {
+            let cycle = self.observe.begin_event(&self.config);
+            let outcome = self.evict_until_time_limit(w, headroom);
+            self.observe
+                .end_event(LatencyEvent::EvictionCycle, cycle, w.now_ms);
+            w.meter.skip(); // eviction does not count toward the command's duration
+            outcome
+        };
+        if outcome != EvictionOutcome::Proceed {
+            self.stats.note_exceeded(true, w.steady_ms);
+        }
+        w.headroom.exhausted_ms = (outcome == EvictionOutcome::OutOfMemory).then_some(w.steady_ms);
         outcome
     }
 
-    /// Returns `true` if memory is full and eviction is allowed. When eviction is suspended, as during a pause, full
-    /// memory causes no OOM errors either.
-    fn should_evict(&self, w: &Worker) -> bool {
-        memory::publish();
-        self.is_over(w.settings.maxmemory) && !self.ignores_maxmemory() && !self.is_frozen_at(w.steady_ms)
+    /// Returns `true` if no key may be evicted now, as during a pause. Full memory then causes no OOM errors either.
+    fn is_eviction_suspended(&self, w: &Worker) -> bool {
+        self.ignores_maxmemory() || self.is_frozen_at(w.steady_ms)
     }
 
-    fn evict_until_time_limit(&self, w: &mut Worker) -> EvictionOutcome {
-        const KEYS_PER_TIME_CHECK: usize = 16;
+    /// Evicts keys until there is some headroom again. `headroom` is the current one, in bytes.
+    fn evict_until_time_limit(&self, w: &mut Worker, mut headroom: i64) -> EvictionOutcome {
+        const KEYS_PER_TIME_CHECK: u64 = 16;
         let began = Instant::now();
-        let samples = self.config.maxmemory_samples();
         let limit_us = eviction_limit_us(self.config.maxmemory_eviction_tenacity());
-        loop {
-            for _ in 0..KEYS_PER_TIME_CHECK {
-                if let ControlFlow::Break(outcome) = self.evict_one(w, samples) {
-                    return outcome;
+        let slack = ((w.settings.maxmemory / SLACK_DIVISOR) as i64).min(self.max_slack_bytes());
+        // Between measurements, this thread's own counters tell how much it has freed.
+        let (mut keys, mut freed_bytes, mut unmeasured_bytes) = (0, 0, 0);
+        while !self.is_eviction_suspended(w) {
+            let before = memory::allocated_by_thread();
+            let freed = match execute::evict(w) {
+                Ok(freed) => freed,
+                Err(NoVictim::NoKeys) if self.measure_headroom(w) < 0 => return EvictionOutcome::OutOfMemory,
+                Err(NoVictim::NoKeys | NoVictim::TryLater) => break,
+            };
+            let bytes = before - memory::allocated_by_thread();
+            keys += 1;
+            freed_bytes += bytes.max(0);
+            unmeasured_bytes += bytes;
+            let is_late = keys % KEYS_PER_TIME_CHECK == 0
+                && limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us);
+            let is_due = unmeasured_bytes >= (slack - headroom).min(memory::GROWTH_STEP_BYTES);
+            if is_due || is_late || freed == Freed::Later || bytes <= 0 {
+                (headroom, unmeasured_bytes) = (self.measure_headroom(w), 0);
+                // Other threads may use up the slack as fast as this thread frees it.
+                if headroom >= slack || (headroom >= 0 && (is_late || freed_bytes >= slack)) {
+                    break;
                 }
-                if !self.should_evict(w) {
-                    return EvictionOutcome::Proceed;
+                if is_late {
+                    return EvictionOutcome::Unfinished;
                 }
-            }
-            if limit_us.is_some_and(|us| began.elapsed().as_micros() as u64 > us) {
-                self.stats.note_exceeded(true, w.steady_ms);
-                return EvictionOutcome::Unfinished;
             }
         }
+        EvictionOutcome::Proceed
     }
 
     /// Returns `true` if eviction is freeing memory fast enough. One of two conditions must hold:
@@ -168,33 +247,6 @@ impl Engine {
             return true;
         }
         used.saturating_sub(maxmemory) <= maxmemory / 200
-    }
-
-    /// Tries to evict one key. Returns `Continue` on success, and otherwise `Break` with the outcome of the eviction
-    /// run.
-    fn evict_one(&self, w: &mut Worker, samples: usize) -> ControlFlow<EvictionOutcome> {
-        let decay = w.settings.access.lfu_decay_minutes;
-        for _ in 0..32 {
-            let chosen = w.pool.choose(
-                &self.keyspace,
-                w.settings.policy,
-                samples,
-                decay,
-                w.steady_ms,
-                &mut w.rng,
-            );
-            let Some(candidate) = chosen else {
-                return ControlFlow::Break(EvictionOutcome::OutOfMemory);
-            };
-            let began = self.observe.begin_event(&self.config);
-            if execute::evict(w, candidate.db, &candidate.key) {
-                self.observe.end_event(LatencyEvent::EvictionDel, began, w.now_ms);
-                return ControlFlow::Continue(());
-            }
-        }
-        // No key was evicted: the chosen keys are in hidden slots, or other threads evicted them first. The next
-        // command will try again.
-        ControlFlow::Break(EvictionOutcome::Proceed)
     }
 }
 

@@ -131,9 +131,11 @@ impl Engine {
             MaxmemoryPolicy::Noeviction => EvictionPolicy::NoEviction,
             MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => EvictionPolicy::AllKeysLru,
             MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
+            MaxmemoryPolicy::AllkeysLrfu => EvictionPolicy::AllKeysLrfu,
             MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
             MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLrm => EvictionPolicy::VolatileLru,
             MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
+            MaxmemoryPolicy::VolatileLrfu => EvictionPolicy::VolatileLrfu,
             MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
             MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,
         }

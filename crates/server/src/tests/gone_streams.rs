@@ -126,7 +126,7 @@ const ACTIONS: &[(&str, Act, Member, bool)] = &[
     ),
     (
         "it is evicted",
-        |fixture, _| assert!(execute::evict(&mut fixture.w, 0, b"k")),
+        |fixture, _| assert!(fixture.evict(EvictionPolicy::AllKeysLru)),
         NoGroup,
         false,
     ),

@@ -62,7 +62,7 @@ fn every_kind_of_change_is_reported_while_its_shard_is_locked() {
     }
     fixture.later(200_000);
     execute::expire(&mut fixture.w, 0, b"expires");
-    execute::evict(&mut fixture.w, 0, b"evicted");
+    fixture.evict(EvictionPolicy::AllKeysLru);
     assert_eq!(calls(), "-expires, -evicted");
 
     let mut replica = Applier::new(

@@ -1,7 +1,6 @@
 //! Tests commands on a server whose replication role changes.
 
 use holdfast_engine::acks::AckCondition;
-use holdfast_engine::execute;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::keyspace::ShardSet;
 
@@ -12,13 +11,12 @@ fn nothing_is_evicted_once_this_server_is_a_replica() {
     let mut fixture = ServerFixture::new();
     let mut s = fixture.session();
     fixture.run(&mut s, "SET k v");
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
     let server = std::sync::Arc::clone(&fixture.server);
     let all = server.engine.keyspace.lock(&ShardSet::All);
     server.replication.become_replica(&all, "primary".into(), 1, None);
     drop(all);
     // Simulate an eviction that picked its key before the role changed. The key must not be deleted.
-    assert!(!execute::evict(&mut fixture.w, 0, b"k"));
+    assert!(!fixture.evict(EvictionPolicy::AllKeysLru));
     assert_eq!(fixture.run(&mut s, "EXISTS k"), ":1 ");
 }
 

@@ -92,8 +92,7 @@ fn automatically_removed_keys_are_invalidated() {
     assert_eq!(fixture.run(&mut reader, ""), K);
     fixture.run(&mut writer, "SET k v");
     fixture.run(&mut reader, "GET k");
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert!(fixture.evict(EvictionPolicy::AllKeysLru));
     assert_eq!(fixture.run(&mut reader, ""), K);
     // Scenario: the client's own GET removes an expired key. The invalidation must arrive after the reply, and the key
     // must be tracked again afterwards.
@@ -109,8 +108,7 @@ fn eviction_is_not_attributed_to_a_client() {
     let mut fixture = ServerFixture::new();
     let (mut reader, _) = pair(&mut fixture, "NOLOOP");
     fixture.run(&mut reader, "SET k v\nGET k");
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert!(fixture.evict(EvictionPolicy::AllKeysLru));
     assert_eq!(fixture.run(&mut reader, ""), K);
 }
 
@@ -119,8 +117,7 @@ fn a_key_evicted_for_a_command_is_invalidated_before_the_reply() {
     let mut fixture = ServerFixture::new();
     let (mut reader, _) = pair(&mut fixture, "");
     fixture.run(&mut reader, "CONFIG SET maxmemory 100gb\nSET k v\nGET k");
-    fixture.w.settings.policy = EvictionPolicy::AllKeysLru;
-    assert!(execute::evict(&mut fixture.w, 0, b"k"));
+    assert!(fixture.evict(EvictionPolicy::AllKeysLru));
     assert_eq!(fixture.run(&mut reader, "EXISTS k"), format!("{K}:0 "));
 }
 

@@ -80,7 +80,7 @@ impl Data<'_, '_> {
                     .map(|(field, ..)| field.to_vec().into_boxed_slice());
                 self.effects.subkeys.extend(fields);
             }
-            self.remove_silently(db, s, pos, RemovalCause::Emptied, key);
+            self.remove_silently(db, s, pos, RemovalCause::Emptied);
             return None;
         }
         hash.hide_until(i64::MIN);

@@ -66,11 +66,7 @@ impl Data<'_, '_> {
     #[inline(always)]
     pub(super) fn touch(&mut self, s: u16, pos: Pos) -> &mut Entry {
         let entry = self.locked.shard(s).dbs[self.db as usize].table.get_mut(pos);
-        let clock = entry.access();
-        let touched = self.access.touched(clock, self.now_ms, self.rng);
-        if touched != clock {
-            entry.set_access(touched);
-        }
+        self.access.record(entry, self.now_ms, self.rng);
         entry
     }
 

@@ -3,11 +3,11 @@
 //! pointer.
 //!
 //! ```text
-//!  0      1      2     3     4            7      8
-//!  +------+------+-----+-----+-------------+------+----------+-----------+--------+-------+---------+
-//!  | kind | flags| klen| vlen| access (24b)| epoch| expiry   | klen,vlen | word   | key   | value   |
-//!  | u8   | u8   | u8  | u8  | u24         | u8   | i64, opt.| 2xu32,opt.| 8, opt.| bytes | bytes   |
-//!  +------+------+-----+-----+-------------+------+----------+-----------+--------+-------+---------+
+//!  0            1      2     3     4       7      8
+//!  +------------+------+-----+-----+-------+------+----------+-----------+--------+-------+---------+
+//!  | kind, flags| usage| klen| vlen| access| epoch| expiry   | klen,vlen | word   | key   | value   |
+//!  | u4, u4     | u8   | u8  | u8  | u24   | u8   | i64, opt.| 2xu32,opt.| 8, opt.| bytes | bytes   |
+//!  +------------+------+-----+-----+-------+------+----------+-----------+--------+-------+---------+
 //!                                                  flag TTL   flag LONG   kind     always  inline strings
 //! ```
 //!
@@ -31,6 +31,7 @@ use bytes::Bytes;
 use super::packed_str::PackedStr;
 use super::relocate::{Defragment, Relocator};
 use super::size_class;
+use crate::access::Usage;
 use crate::features::DataFeatures;
 use crate::types::extension::Extension;
 use crate::types::hash::Hash;
@@ -54,9 +55,11 @@ pub const KEY_MAX: usize = u32::MAX as usize;
 const HEADER: usize = 8;
 const ALIGN: usize = 8;
 
-const TTL: u8 = 1;
-const LONG: u8 = 2;
-const RAW: u8 = 4;
+/// The bits of the first byte that hold a `P_*` constant. The others hold the flags.
+const PAYLOAD_MASK: u8 = 0x0F;
+const TTL: u8 = 0x10;
+const LONG: u8 = 0x20;
+const RAW: u8 = 0x40;
 
 // The `P_*` constants say how an entry stores its value. They are unrelated to the discriminants of `Kind`.
 const P_INT: u8 = 0;
@@ -227,7 +230,7 @@ impl Entry {
     /// Returns the key's expiry as Unix time in milliseconds.
     #[inline]
     pub fn expire_at_ms(&self) -> Option<i64> {
-        if self.byte(1) & TTL == 0 {
+        if self.byte(0) & TTL == 0 {
             return None;
         }
         // SAFETY: the TTL flag means that an initialized i64 follows the header; the offset is a multiple of 8.
@@ -269,10 +272,16 @@ impl Entry {
         super::prefetch::prefetch(self.start().wrapping_add(64));
     }
 
+    /// Prefetches the entry's header.
+    #[inline]
+    pub(super) fn prefetch_header(&self) {
+        super::prefetch::prefetch(self.start());
+    }
+
     /// Returns the type of the value.
     #[inline(always)]
     pub fn kind(&self) -> Kind {
-        match self.byte(0) {
+        match self.payload() {
             P_INT | P_INLINE | P_SPLIT | P_HEAP => Kind::String,
             P_LIST => Kind::List,
             P_SET => Kind::Set,
@@ -288,7 +297,7 @@ impl Entry {
     /// or the value is not a hash.
     #[inline]
     pub fn next_field_expiry_ms(&self) -> Option<i64> {
-        if self.byte(0) == P_HASH
+        if self.payload() == P_HASH
             && let ValueRef::Hash(hash) = self.value()
         {
             return hash.next_expiry_ms();
@@ -300,7 +309,7 @@ impl Entry {
     /// such features.
     #[inline]
     pub(crate) fn counted_features(&self) -> DataFeatures {
-        match self.byte(0) {
+        match self.payload() {
             P_STREAM | P_EXTENSION => DataFeatures::of(self.value()),
             _ => DataFeatures::NONE,
         }
@@ -318,6 +327,19 @@ impl Entry {
         let v = (self.word4() & 0xFF00_0000) | (clock & 0x00FF_FFFF);
         // SAFETY: bytes 4..8 belong to the header; the offset is aligned to 4.
         unsafe { self.start().add(4).cast::<u32>().write(v) };
+    }
+
+    /// Returns the key's age and hits.
+    #[inline]
+    pub(crate) fn usage(&self) -> Usage {
+        Usage(self.byte(1))
+    }
+
+    /// Sets the key's age and hits.
+    #[inline]
+    pub(crate) fn set_usage(&mut self, usage: Usage) {
+        // SAFETY: byte 1 belongs to the header.
+        unsafe { self.start().add(1).write(usage.0) };
     }
 
     /// Returns the entry's snapshot generation number (its epoch). A running snapshot still has to save every entry
@@ -423,6 +445,7 @@ impl Entry {
     /// allocation.
     fn exchange(&mut self, mut new: Self) -> Option<Value> {
         new.set_access(self.access());
+        new.set_usage(self.usage());
         new.set_epoch(self.epoch());
         std::mem::replace(self, new).take_owned()
     }
@@ -446,7 +469,7 @@ impl Entry {
         if self.kind() != Kind::String {
             return None;
         }
-        if self.byte(0) != P_HEAP {
+        if self.payload() != P_HEAP {
             let bytes = match self.value() {
                 ValueRef::Int(i) => Bytes::copy_from_slice(itoa::Buffer::new().format(i).as_bytes()),
                 ValueRef::Str { bytes, .. } => Bytes::copy_from_slice(bytes),
@@ -492,6 +515,11 @@ impl Entry {
         }
     }
 
+    /// Frees the entry, and returns its value if that has allocations of its own to free. Copies nothing.
+    pub(crate) fn into_owned(mut self) -> Option<Value> {
+        self.take_owned()
+    }
+
     /// Returns the bytes that are allocated for the entry, without those that its value reports.
     pub fn allocation_size(&self) -> usize {
         // SAFETY: `split` returns a pointer to an initialized value, which lives as long as the entry.
@@ -528,7 +556,7 @@ impl Entry {
 
     #[inline(always)]
     fn shape(&self) -> EntryHeader {
-        let flags = self.byte(1);
+        let flags = self.byte(0) & !PAYLOAD_MASK;
         let (klen, vlen) = if flags & LONG == 0 {
             (self.byte(2) as usize, self.byte(3) as usize)
         } else {
@@ -540,11 +568,16 @@ impl Entry {
             }
         };
         EntryHeader {
-            payload: self.byte(0),
+            payload: self.payload(),
             flags,
             klen,
             vlen,
         }
+    }
+
+    #[inline(always)]
+    fn payload(&self) -> u8 {
+        self.byte(0) & PAYLOAD_MASK
     }
 
     #[inline]
@@ -610,8 +643,7 @@ impl Entry {
         // SAFETY: the header, expiry and lengths lie inside the allocation, because it has the layout that `s`
         // requires.
         unsafe {
-            p.write(s.payload);
-            p.add(1).write(s.flags);
+            p.write(s.payload | s.flags);
             if let Some(ms) = expire_at_ms {
                 p.add(HEADER).cast::<i64>().write(ms);
             }
@@ -676,7 +708,7 @@ impl Entry {
                 P_EXTENSION => Value::Extension(word.cast::<Extension>().read()),
                 other => unreachable!("entry with payload kind {other}"),
             };
-            self.start().write(P_INT);
+            self.start().write(P_INT | s.flags);
             word.cast::<u64>().write(0);
             Some(value)
         }
@@ -789,6 +821,7 @@ mod tests {
                     let (va, vb) = (vec![b'a'; a], vec![b'b'; b]);
                     let mut e = Entry::new_str(&key, &va, None, false);
                     e.set_access(0x00AB_CDEF);
+                    e.set_usage(Usage(0xFE));
                     assert_eq!((e.key(), text(&e)), (&key[..], va.clone()));
                     e.set_expire_at_ms(Some(77));
                     assert_eq!(
@@ -819,8 +852,8 @@ mod tests {
                     );
                     e.replace(Value::Str(va.clone().into()), None);
                     assert_eq!(
-                        (e.key(), text(&e), e.access()),
-                        (&key[..], va.clone(), 0x00AB_CDEF)
+                        (e.key(), text(&e), e.access(), e.usage()),
+                        (&key[..], va.clone(), 0x00AB_CDEF, Usage(0xFE))
                     );
                 }
             }

@@ -265,6 +265,17 @@ impl KeyTable {
         }
     }
 
+    /// Returns the entry at a position that may be outdated. It may be another entry than before.
+    #[inline]
+    pub(crate) fn get_if_present(&self, pos: Pos) -> Option<&Entry> {
+        let (chunk, b, slot) = pos.parts();
+        let chunk = self.chunks.get(chunk)?;
+        match slot.checked_sub(SLOTS) {
+            None => chunk.buckets.get(b)?.slots[slot].as_ref(),
+            Some(i) => chunk.stash.get(i).map(|s| &s.entry),
+        }
+    }
+
     /// Returns a mutable reference to the entry at `pos`. The key must not change. Call [`KeyTable::note_expiry`] after
     /// changing the expiry.
     #[inline(always)]
@@ -378,6 +389,47 @@ impl KeyTable {
     /// Iterates over all entries.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.chunks.iter().flat_map(BucketChunk::iter)
+    }
+
+    /// Appends the positions of the entries in `count` buckets to `out`, and prefetches those entries. Begins with bucket
+    /// number `start` and wraps around, but visits no bucket twice. Stops early when `out` has `enough` items. If
+    /// `volatile` is set, leaves out entries without an expiry. Returns the number of the next bucket.
+    pub(crate) fn sweep(
+        &self,
+        start: usize,
+        count: usize,
+        volatile: bool,
+        enough: usize,
+        out: &mut Vec<Pos>,
+    ) -> usize {
+        let mut index = start;
+        for _ in 0..count.min(self.buckets) {
+            if out.len() >= enough {
+                break;
+            }
+            if index >= self.buckets {
+                index = 0;
+            }
+            let (chunk, b) = (&self.chunks[index >> CHUNK_BITS], index & (CHUNK - 1));
+            if !volatile || chunk.min_expire_ms != i64::MAX {
+                let mut offer = |slot: usize, entry: &Entry| {
+                    if !volatile || entry.has_expiry() {
+                        entry.prefetch_header();
+                        out.push(Pos::new(index, slot));
+                    }
+                };
+                let bucket = &chunk.buckets[b];
+                for (slot, entry) in bucket.slots.iter().enumerate() {
+                    entry.iter().for_each(|entry| offer(slot, entry));
+                }
+                if bucket.stash_filter != 0 {
+                    let stashed = (SLOTS..).zip(&chunk.stash).filter(|(_, s)| s.bucket == b as u8);
+                    stashed.for_each(|(slot, s)| offer(slot, &s.entry));
+                }
+            }
+            index += 1;
+        }
+        index
     }
 
     /// Returns a random entry. If `volatile` is set, only entries with an expiry are considered. The choice is nearly

@@ -26,6 +26,8 @@ pub struct Db {
     pub(crate) features: FeatureCounts,
     /// The number that this database had when the running snapshot started. SWAPDB may have changed the number since.
     pub(crate) cut_db: u32,
+    /// The bucket at which eviction continues its sweep. Tables have far fewer than 2^32 buckets.
+    pub(crate) eviction_hand: u32,
     /// The position in this table where the running snapshot continues its scan. `None` once the table is fully
     /// scanned.
     pub(crate) unwalked: Option<u64>,
