@@ -25,6 +25,7 @@ pub struct Db {
     /// Counts the keys that older RDB versions cannot store.
     pub(crate) features: FeatureCounts,
     /// The number that this database had when the running snapshot started. SWAPDB may have changed the number since.
+    /// Unused if this part was created later, because the snapshot then needs none of its keys.
     pub(crate) cut_db: u32,
     /// The bucket at which eviction continues its sweep. Tables have far fewer than 2^32 buckets.
     pub(crate) eviction_hand: u32,
@@ -96,7 +97,7 @@ impl Shard {
     /// Creates an empty shard.
     pub(super) fn new(databases: u32) -> Self {
         Self {
-            dbs: (0..databases).map(|_| Db::default()).collect(),
+            dbs: DbList::new(databases as usize),
             ..Self::default()
         }
     }
@@ -110,7 +111,7 @@ impl Shard {
             ..Db::default()
         };
         let mut part = Self {
-            dbs: self.dbs.iter().map(empty).collect(),
+            dbs: self.dbs.map(empty),
             logged_to: self.logged_to,
             snapshot: self.snapshot.clone(),
             epoch: self.epoch,
@@ -136,8 +137,9 @@ impl Shard {
 
     fn move_key(&mut self, key: &[u8], target: &mut Self, hash: &impl Fn(&[u8]) -> u64) {
         let key_hash = hash(key);
-        for (db, (from, to)) in (0..).zip(self.dbs.iter_mut().zip(target.dbs.iter_mut())) {
-            if let Some(pos) = from.table.find(key_hash, key) {
+        for db in 0..self.dbs.len() as u32 {
+            if let Some(pos) = self.dbs[db as usize].table.find(key_hash, key) {
+                let (from, to) = (&mut self.dbs[db as usize], &mut target.dbs[db as usize]);
                 let entry = from.table.remove(pos, hash);
                 from.fields.note(key, entry.next_field_expiry_ms(), None);
                 to.fields.note(key, None, entry.next_field_expiry_ms());
