@@ -150,7 +150,8 @@ const MAX_ERROR_CODES: usize = 128;
 #[derive(Debug)]
 pub struct Stats {
     rows: Box<[Row]>,
-    commands: Box<[Box<[CommandRow]>]>,
+    /// A thread's counters are created by its first command, because most of the threads never run one.
+    commands: Box<[OnceLock<Box<[CommandRow]>>]>,
     errors: Box<[Errors]>,
     /// True if there were too many error codes. Error statistics then stay off until they are reset.
     errors_off: AtomicBool,
@@ -175,13 +176,7 @@ impl Stats {
     pub fn new(rows: usize) -> Self {
         Self {
             rows: (0..rows).map(|_| Row::default()).collect(),
-            commands: (0..rows)
-                .map(|_| {
-                    (0..Registry::get().count())
-                        .map(|_| CommandRow::default())
-                        .collect()
-                })
-                .collect(),
+            commands: (0..rows).map(|_| OnceLock::new()).collect(),
             errors: (0..rows).map(|_| Errors::default()).collect(),
             errors_off: AtomicBool::new(false),
             expire_us: AtomicU64::new(0),
@@ -202,13 +197,23 @@ impl Stats {
     /// Returns the counters of command `id` for thread `row`. Only that thread may update them.
     #[inline]
     pub fn command(&self, row: usize, id: usize) -> &CommandRow {
-        &self.commands[row][id]
+        let create = || {
+            (0..Registry::get().count())
+                .map(|_| CommandRow::default())
+                .collect()
+        };
+        &self.commands[row].get_or_init(create)[id]
+    }
+
+    /// Returns the command counters of each thread that has any.
+    fn command_rows(&self) -> impl Iterator<Item = &[CommandRow]> {
+        self.commands.iter().filter_map(|row| row.get().map(|row| &**row))
     }
 
     /// Returns a command's counters summed over all threads.
     pub fn command_total(&self, id: usize) -> CommandTotal {
         let mut sums = [0; 4];
-        for row in &self.commands {
+        for row in self.command_rows() {
             for (sum, cell) in sums.iter_mut().zip(row[id].cells()) {
                 *sum += cell.load(Ordering::Relaxed);
             }
@@ -225,7 +230,7 @@ impl Stats {
     /// Returns a command's latency distribution over all threads.
     pub fn times(&self, id: usize) -> Distribution {
         let mut sum = Distribution::default();
-        let rows = self.commands.iter().filter_map(|row| row[id].times.get());
+        let rows = self.command_rows().filter_map(|row| row[id].times.get());
         rows.for_each(|times| sum.add(times));
         sum
     }
@@ -233,7 +238,7 @@ impl Stats {
     /// Returns the latency distribution of all commands together.
     pub fn all_times(&self) -> Distribution {
         let mut sum = Distribution::default();
-        let rows = self.commands.iter().flatten().filter_map(|row| row.times.get());
+        let rows = self.command_rows().flatten().filter_map(|row| row.times.get());
         rows.for_each(|times| sum.add(times));
         sum
     }
@@ -315,11 +320,11 @@ impl Stats {
     pub fn reset(&self) {
         self.rows.iter().for_each(Row::reset);
         self.defrag.reset();
-        let cells = self.commands.iter().flatten().flat_map(CommandRow::cells);
+        let cells = self.command_rows().flatten().flat_map(CommandRow::cells);
         for cell in cells.chain([&self.expire_us, &self.expire_caps, &self.exceeded_ms]) {
             cell.store(0, Ordering::Relaxed);
         }
-        let times = self.commands.iter().flatten().filter_map(|row| row.times.get());
+        let times = self.command_rows().flatten().filter_map(|row| row.times.get());
         times.for_each(|times| times.clear());
         self.errors.iter().for_each(|errors| errors.lock().clear());
         self.errors_off.store(false, Ordering::Relaxed);
