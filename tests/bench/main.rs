@@ -1,5 +1,6 @@
 //! The benchmarks, with a module per subcommand. docs/reference/benchmarks.md has their results.
 
+mod cache;
 mod compare;
 mod instructions;
 mod large_commands;
@@ -20,6 +21,7 @@ use holdfast_tests::server::tool;
 #[derive(Parser)]
 #[command(name = "bench")]
 enum Benchmark {
+    Cache(cache::Arguments),
     Compare(compare::Arguments),
     Instructions(instructions::Arguments),
     LargeCommands(large_commands::Arguments),
@@ -64,6 +66,7 @@ impl Scope {
 
 fn main() -> Result<()> {
     match Benchmark::parse() {
+        Benchmark::Cache(arguments) => cache::main(&arguments),
         Benchmark::Compare(arguments) => compare::main(&arguments),
         Benchmark::Instructions(arguments) => instructions::main(&arguments),
         Benchmark::LargeCommands(arguments) => large_commands::main(arguments),
