@@ -40,6 +40,8 @@ pub(super) struct Tls {
     pub(super) key: KeyType,
     /// True if a client resumes its previous session when it connects again.
     pub(super) resumes: bool,
+    /// True if a client offers no other key exchange than X25519. Otherwise each server chooses its own.
+    pub(super) has_only_x25519: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -77,11 +79,21 @@ const DEFAULTS: Configuration = Configuration {
     subscription: None,
 };
 
-const fn tls(name: &'static str, key: KeyType, resumes: bool, usual: &'static [Workload]) -> Configuration {
+const RSA: Tls = Tls {
+    key: KeyType::Rsa2048,
+    resumes: false,
+    has_only_x25519: false,
+};
+const ECDSA: Tls = Tls {
+    key: KeyType::EcdsaP256,
+    ..RSA
+};
+
+const fn tls(name: &'static str, tls: Tls, usual: &'static [Workload]) -> Configuration {
     Configuration {
         name,
         usual,
-        tls: Some(Tls { key, resumes }),
+        tls: Some(tls),
         ..DEFAULTS
     }
 }
@@ -148,12 +160,23 @@ pub const CONFIGURATIONS: &[Configuration] = &[
     },
     tls(
         "TLS with RSA",
-        KeyType::Rsa2048,
-        false,
+        RSA,
         &[GET, GET.value_bytes(100_000), NEW_CONNECTION],
     ),
-    tls("TLS with ECDSA", KeyType::EcdsaP256, false, &[NEW_CONNECTION]),
-    tls("TLS with resumption", KeyType::Rsa2048, true, &[NEW_CONNECTION]),
+    tls("TLS with ECDSA", ECDSA, &[NEW_CONNECTION]),
+    tls(
+        "TLS with ECDSA and only X25519",
+        Tls {
+            has_only_x25519: true,
+            ..ECDSA
+        },
+        &[NEW_CONNECTION],
+    ),
+    tls(
+        "TLS with resumption",
+        Tls { resumes: true, ..RSA },
+        &[NEW_CONNECTION],
+    ),
     Configuration {
         name: "ACL",
         usual: &[GET.pipeline(16), NEW_CONNECTION],

@@ -152,7 +152,7 @@ impl EventLoop {
 
     fn open(&mut self, plan: &Plan, group: &Group, id: u64) -> Result<()> {
         let index = self.connections.len();
-        let tls = plan.tls.map(|tls| tls_config(tls.resumes)).transpose()?;
+        let tls = plan.tls.map(tls_config).transpose()?;
         self.connections.push(Connection {
             transport: Transport::connect(self.address, tls.as_ref(), self.poll.registry(), Token(index))?,
             tls,

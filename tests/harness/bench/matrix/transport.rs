@@ -12,8 +12,11 @@ use mio::{Interest, Registry, Token};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
+
+use super::configurations::Tls;
 
 pub(super) struct Transport {
     socket: TcpStream,
@@ -94,16 +97,22 @@ fn ready<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Returns the TLS configuration of one client, with its own session cache if it `resumes` sessions.
-pub(super) fn tls_config(resumes: bool) -> Result<Arc<ClientConfig>> {
+/// Returns the TLS configuration of one client, which has its own session cache.
+pub(super) fn tls_config(tls: Tls) -> Result<Arc<ClientConfig>> {
     #[expect(deprecated, reason = "the server uses ring too")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut provider = rustls::crypto::ring::default_provider();
+    // The order of OpenSSL, on which most clients are built.
+    provider.kx_groups = match tls.has_only_x25519 {
+        true => vec![X25519],
+        false => vec![X25519, SECP256R1, SECP384R1],
+    };
+    let provider = Arc::new(provider);
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AcceptAnyServer(provider)))
         .with_no_client_auth();
-    if !resumes {
+    if !tls.resumes {
         config.resumption = Resumption::disabled();
     }
     Ok(Arc::new(config))

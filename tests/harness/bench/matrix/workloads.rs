@@ -51,8 +51,6 @@ pub(super) enum Scripts {
     BullMq,
 }
 
-/// Limit for the total size of a workload's values, in bytes.
-const MAX_DATA_BYTES: u64 = 256_000_000;
 /// Limit for the total size of the values that are stored before the load starts, in bytes.
 const MAX_FILL_BYTES: u64 = 50_000_000;
 /// A number of keys that makes random IDs unique in practice.
@@ -84,7 +82,6 @@ impl Workload {
     pub(super) fn key_count(&self) -> u64 {
         match self.fill {
             Some(_) => self.keys.min(MAX_FILL_BYTES / self.value_bytes as u64),
-            None if self.has_values() => self.keys.min(MAX_DATA_BYTES / self.value_bytes as u64),
             None => self.keys,
         }
     }
@@ -193,6 +190,11 @@ pub(super) const GET: Workload = Workload {
 pub(super) const SET: Workload = Workload {
     keys: 1_000_000,
     ..workload("SET", "SET key:__rand_int__ __value__")
+};
+/// Its keys exist before the load starts. Otherwise a short run would mostly measure the page faults of a growing heap.
+const OVERWRITE: Workload = Workload {
+    fill: GET.fill,
+    ..SET
 };
 pub(super) const SET_WITH_TTL: Workload = Workload {
     name: "SET with a TTL",
@@ -318,9 +320,9 @@ pub const WORKLOADS: &[Workload] = &[
     SET,
     SET.pipeline(16),
     SET.value_bytes(16).pipeline(64),
-    SET.value_bytes(10_000),
-    SET.value_bytes(100_000),
-    SET.value_bytes(1_000_000),
+    OVERWRITE.value_bytes(10_000),
+    OVERWRITE.value_bytes(100_000),
+    OVERWRITE.value_bytes(1_000_000),
     EXPIRING.pipeline(16),
     NEW_CONNECTION,
     TRANSACTION,
