@@ -3,15 +3,39 @@
 //!
 //! Must not know: what commands do, which clients subscribe.
 
-use holdfast_config::{Param, events};
+use holdfast_config::events;
 use holdfast_storage::effects::{Class, KeyEvent};
 
 use super::Engine;
 
+/// Each event class, with its flag in `notify-keyspace-events`.
+const CLASSES: [(i64, Class); 15] = [
+    (events::GENERIC, Class::Generic),
+    (events::STRING, Class::String),
+    (events::LIST, Class::List),
+    (events::SET, Class::Set),
+    (events::HASH, Class::Hash),
+    (events::ZSET, Class::Zset),
+    (events::EXPIRED, Class::Expired),
+    (events::EVICTED, Class::Evicted),
+    (events::STREAM, Class::Stream),
+    (events::KEY_MISS, Class::KeyMiss),
+    (events::MODULE, Class::Module),
+    (events::ARRAY, Class::Array),
+    (events::NEW, Class::New),
+    (events::OVERWRITTEN, Class::Overwritten),
+    (events::TYPE_CHANGED, Class::TypeChanged),
+];
+
 impl Engine {
     /// Returns the event classes enabled by `notify-keyspace-events`.
     pub(super) fn event_mask(&self) -> u16 {
-        self.notify_flags().map_or(0, |n| n.classes)
+        let flags = self.config.notify_keyspace_events();
+        if flags & (events::KEYSPACE | events::KEYEVENT | events::SUBKEYS) == 0 {
+            return 0;
+        }
+        let enabled = CLASSES.iter().filter(|(flag, _)| flags & flag != 0);
+        enabled.fold(0, |mask, (_, class)| mask | *class as u16)
     }
 
     /// Returns `true` if `notify-keyspace-events` enables subkey notifications, which list the affected hash fields.
@@ -20,16 +44,12 @@ impl Engine {
         flags & events::SUBKEYS != 0 && flags & events::HASH != 0
     }
 
-    fn notify_flags(&self) -> Option<Notify> {
-        Notify::parse(&self.config.print(Param::NotifyKeyspaceEvents))
-    }
-
     /// Publishes keyspace events.
     pub fn publish_events(&self, events: &[KeyEvent]) {
-        let Some(notify) = self.notify_flags() else { return };
         if !self.pubsub.is_used() {
             return;
         }
+        let flags = self.config.notify_keyspace_events();
         for key_event @ KeyEvent {
             db,
             event,
@@ -37,13 +57,15 @@ impl Engine {
             subkeys,
         } in events
         {
-            if notify.keyspace {
-                let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
-                self.pubsub.publish(&channel, event.1.as_bytes());
-            }
-            if notify.keyevent {
+            let db = db.to_string();
+            let (db, name) = (db.as_bytes(), event.1.as_bytes());
+            if flags & events::KEYSPACE != 0 {
                 self.pubsub
-                    .publish(format!("__keyevent@{db}__:{}", event.1).as_bytes(), key);
+                    .publish(&[b"__keyspace@", db, b"__:", key].concat(), name);
+            }
+            if flags & events::KEYEVENT != 0 {
+                self.pubsub
+                    .publish(&[b"__keyevent@", db, b"__:", name].concat(), key);
             }
             if !subkeys.is_empty() {
                 self.publish_subkeys(key_event);
@@ -92,64 +114,4 @@ impl Engine {
 /// Formats a name as `length:name`.
 fn length_prefixed(name: &[u8]) -> Vec<u8> {
     [format!("{}:", name.len()).as_bytes(), name].concat()
-}
-
-/// The flags of `notify-keyspace-events`.
-struct Notify {
-    keyspace: bool,
-    keyevent: bool,
-    classes: u16,
-}
-
-impl Notify {
-    fn parse(text: &[u8]) -> Option<Self> {
-        let mut n = Self {
-            keyspace: false,
-            keyevent: false,
-            classes: 0,
-        };
-        for b in text {
-            n.classes |= match b {
-                b'K' => {
-                    n.keyspace = true;
-                    0
-                }
-                b'E' => {
-                    n.keyevent = true;
-                    0
-                }
-                b'A' => {
-                    Class::Generic as u16
-                        | Class::String as u16
-                        | Class::List as u16
-                        | Class::Set as u16
-                        | Class::Hash as u16
-                        | Class::Zset as u16
-                        | Class::Expired as u16
-                        | Class::Evicted as u16
-                        | Class::Stream as u16
-                        | Class::Module as u16
-                        | Class::Array as u16
-                }
-                b'g' => Class::Generic as u16,
-                b'$' => Class::String as u16,
-                b'l' => Class::List as u16,
-                b's' => Class::Set as u16,
-                b'h' => Class::Hash as u16,
-                b'z' => Class::Zset as u16,
-                b'x' => Class::Expired as u16,
-                b'e' => Class::Evicted as u16,
-                b't' => Class::Stream as u16,
-                b'm' => Class::KeyMiss as u16,
-                b'd' => Class::Module as u16,
-                b'a' => Class::Array as u16,
-                b'n' => Class::New as u16,
-                b'o' => Class::Overwritten as u16,
-                b'c' => Class::TypeChanged as u16,
-                _ => 0,
-            };
-        }
-        let has_channel = text.iter().any(|letter| b"KESTIV".contains(letter));
-        (has_channel && n.classes != 0).then_some(n)
-    }
 }
