@@ -246,7 +246,7 @@ fn spawn_acceptors(
 ) -> io::Result<Accepting> {
     let mut tasks = tokio::task::JoinSet::new();
     for Listening { socket, tls } in &sockets {
-        let listener = tokio::net::TcpListener::from_std(socket.try_clone()?)?;
+        let listener = listener::TcpAcceptor::new(socket.try_clone()?)?;
         let (accept, after) = (
             listener::accept_tcp(Arc::clone(server), listener, *tls),
             after.cloned(),

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use holdfast_base_net::stream::ClientStream;
 use holdfast_engine::client::{Client, flag};
 use holdfast_engine::rows::RowOwner;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::io::Interest;
+use tokio::net::UnixListener;
 
 use crate::net::connection::{self, Connection};
 use crate::net::workers;
@@ -31,6 +32,55 @@ pub enum Accepted {
     Unix(UnixStream),
     /// A client of the web console. The admin port connects it to the server through a socket pair.
     Console(UnixStream, Box<HttpPeer>, Arc<Account>),
+}
+
+/// A listening TCP socket. Its connections are not registered with this thread's runtime, because a worker serves them.
+///
+/// A connection inherits the listener's socket options, which saves five system calls.
+#[derive(Debug)]
+pub struct TcpAcceptor {
+    listener: mio::net::TcpListener,
+    /// The same socket, used only to wait for a connection. Tokio's listener cannot wait without accepting, and its
+    /// `AsyncFd` needs `unsafe`.
+    readiness: tokio::net::TcpStream,
+    /// The value of `tcp-keepalive` in the listener's options, once they are set.
+    keepalive: Option<Duration>,
+    /// True while the backlog may hold connections that are older than the listener's options.
+    has_old_connections: bool,
+}
+
+impl TcpAcceptor {
+    /// Registers a non-blocking listener with this thread's runtime.
+    pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
+        Ok(Self {
+            readiness: tokio::net::TcpStream::from_std(OwnedFd::from(listener.try_clone()?).into())?,
+            listener: mio::net::TcpListener::from_std(listener),
+            keepalive: None,
+            has_old_connections: true,
+        })
+    }
+
+    async fn accept(&mut self) -> io::Result<(std::net::TcpStream, SocketAddr)> {
+        let accept = || {
+            let accepted = self.listener.accept();
+            self.has_old_connections &= !matches!(&accepted, Err(e) if e.kind() == io::ErrorKind::WouldBlock);
+            accepted
+        };
+        let (stream, peer) = self.readiness.async_io(Interest::READABLE, accept).await?;
+        Ok((stream.into(), peer))
+    }
+
+    /// Ensures that a connection that was just accepted has the current socket options.
+    fn configure(&mut self, stream: &std::net::TcpStream, keepalive: Duration) -> io::Result<()> {
+        if self.keepalive != Some(keepalive) {
+            set_options(&self.listener, keepalive)?;
+            (self.keepalive, self.has_old_connections) = (Some(keepalive), true);
+        }
+        match self.has_old_connections {
+            true => set_options(stream, keepalive),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Serves an accepted socket on event loop number `lane` until the connection closes.
@@ -143,16 +193,12 @@ fn enter(
 }
 
 /// Accepts TCP connections until shutdown.
-pub async fn accept_tcp(server: Arc<Server>, listener: TcpListener, tls: bool) {
+pub async fn accept_tcp(server: Arc<Server>, mut listener: TcpAcceptor, tls: bool) {
     let _needed = AbortOnPanic;
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) => match stream.into_std() {
-                Ok(stream) => {
-                    if let Err(error) = admit_tcp(&server, stream, peer, tls) {
-                        tracing::debug!(%error, "a connection could not be set up");
-                    }
-                }
+            Ok((stream, peer)) => match listener.configure(&stream, server.engine.config.tcp_keepalive()) {
+                Ok(()) => admit_tcp(&server, stream, peer, tls),
                 Err(error) => tracing::debug!(%error, "a connection could not be set up"),
             },
             Err(error) => accept_failed(&error).await,
@@ -211,35 +257,21 @@ fn max_clients(server: &Server) -> usize {
     server.engine.config.maxclients()
 }
 
-fn admit_tcp(
-    server: &Arc<Server>,
-    stream: std::net::TcpStream,
-    peer: SocketAddr,
-    tls: bool,
-) -> io::Result<()> {
+fn admit_tcp(server: &Arc<Server>, stream: std::net::TcpStream, peer: SocketAddr, tls: bool) {
     if server.engine.clients.count() >= max_clients(server) {
         refuse(
             server,
             SockRef::from(&stream),
             if tls { "" } else { MAX_CLIENTS_ERROR },
         );
-        return Ok(());
+        return;
     }
     if server.engine.config.protected_mode()
         && server.engine.acl.users.default_is_open()
         && !is_loopback(&peer)
     {
         refuse(server, SockRef::from(&stream), if tls { "" } else { PROTECTED });
-        return Ok(());
-    }
-    stream.set_nodelay(true)?;
-    let idle = server.engine.config.tcp_keepalive();
-    if !idle.is_zero() {
-        let probe = TcpKeepalive::new()
-            .with_time(idle)
-            .with_interval((idle / 3).max(Duration::from_secs(1)))
-            .with_retries(3);
-        SockRef::from(&stream).set_tcp_keepalive(&probe)?;
+        return;
     }
     count_connection(server, true);
     let accepted = if tls {
@@ -248,7 +280,22 @@ fn admit_tcp(
         Accepted::Tcp(stream, peer)
     };
     give(server, accepted);
-    Ok(())
+}
+
+/// Sets `TCP_NODELAY`, and the idle time after which keepalive probes start. Zero disables the probes.
+fn set_options(socket: &impl AsFd, keepalive: Duration) -> io::Result<()> {
+    /// Linux rejects longer times.
+    const MAX_KEEPALIVE: Duration = Duration::from_secs(32_767);
+    let (socket, keepalive) = (SockRef::from(socket), keepalive.min(MAX_KEEPALIVE));
+    socket.set_tcp_nodelay(true)?;
+    if keepalive.is_zero() {
+        return socket.set_keepalive(false);
+    }
+    let probes = TcpKeepalive::new()
+        .with_time(keepalive)
+        .with_interval((keepalive / 3).max(Duration::from_secs(1)))
+        .with_retries(3);
+    socket.set_tcp_keepalive(&probes)
 }
 
 fn is_loopback(peer: &SocketAddr) -> bool {
@@ -280,4 +327,36 @@ fn count_connection(server: &Server, welcome: bool) {
 
 fn give(server: &Arc<Server>, accepted: Accepted) {
     workers::assign(server, |lane| serve(Arc::clone(server), accepted, lane));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_connection_gets_the_current_options() -> io::Result<()> {
+        holdfast_base_threads::runtime()
+            .enable_all()
+            .build()?
+            .block_on(async {
+                let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+                listener.set_nonblocking(true)?;
+                let address = listener.local_addr()?;
+                let mut acceptor = TcpAcceptor::new(listener)?;
+                for keepalive in [300, 300, 60, 60, 0, 0].map(Duration::from_secs) {
+                    let _clients = [(); 2].map(|()| std::net::TcpStream::connect(address).unwrap());
+                    for _ in 0..2 {
+                        let (stream, _) = acceptor.accept().await?;
+                        acceptor.configure(&stream, keepalive)?;
+                        let socket = SockRef::from(&stream);
+                        assert!(socket.tcp_nodelay()?);
+                        assert_eq!(socket.keepalive()?, !keepalive.is_zero());
+                        assert!(keepalive.is_zero() || socket.tcp_keepalive_time()? == keepalive);
+                    }
+                    assert!(futures_util::FutureExt::now_or_never(acceptor.accept()).is_none());
+                    assert!(!acceptor.has_old_connections);
+                }
+                Ok(())
+            })
+    }
 }
