@@ -64,6 +64,16 @@ pub async fn roam(future: impl Future<Output = ()> + Send + 'static) {
     task.fallible().await;
 }
 
+/// Wakes a task after the tasks that are now ready on this thread's event loop have run. Those tasks may have more work
+/// for it, which it can then do in one batch. Wakes it at once if no other connection is ready.
+pub fn wake_after_ready_tasks(waker: Waker) {
+    CURRENT.with_borrow(|current| match current {
+        // A loop with one connection does not move to another thread, so a slow task would delay the wakeup.
+        Some(event_loop) if event_loop.connections.load(Relaxed) > 1 => event_loop.defer(waker),
+        Some(_) | None => waker.wake(),
+    });
+}
+
 /// Returns `true` if this thread is running an async task, or a job that a task awaits. A panic then ends the task or
 /// the job, but not the thread.
 pub fn in_task() -> bool {
@@ -90,6 +100,8 @@ struct RunQueue {
     tasks: VecDeque<Runnable>,
     /// Wakes the loop's thread if it is waiting for a task.
     sleeper: Option<Waker>,
+    /// See [`wake_after_ready_tasks`]. If this is not empty, the task that wakes them has been started.
+    deferred: Vec<Waker>,
 }
 
 /// Counts one connection of an event loop until it is dropped, even if a command panics.
@@ -148,6 +160,23 @@ impl EventLoop {
     /// Returns `true` if the loop's thread is waiting for a task.
     pub(crate) fn is_asleep(&self) -> bool {
         self.queue.lock().sleeper.is_some()
+    }
+
+    fn defer(self: &Arc<Self>, waker: Waker) {
+        let mut queue = self.queue.lock();
+        if queue.tasks.is_empty() {
+            drop(queue);
+            return waker.wake();
+        }
+        queue.deferred.push(waker);
+        if queue.deferred.len() == 1 {
+            drop(queue);
+            let this = Arc::clone(self);
+            self.spawn(async move {
+                let deferred = std::mem::take(&mut this.queue.lock().deferred);
+                deferred.into_iter().for_each(Waker::wake);
+            });
+        }
     }
 
     fn schedule(&self, task: Runnable) {

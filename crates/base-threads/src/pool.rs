@@ -299,6 +299,34 @@ mod tests {
     }
 
     #[test]
+    fn a_deferred_wakeup_follows_the_ready_tasks_and_survives_a_slow_one() {
+        struct Signal(Sender<&'static str>);
+        impl std::task::Wake for Signal {
+            fn wake(self: Arc<Self>) {
+                self.0.send("woken").unwrap();
+            }
+        }
+        for standby_threads in [0, 1] {
+            let (pool, event_loop) = start(standby_threads);
+            let ((send, events), (release, released)) = (channel(), channel::<()>());
+            event_loop.spawn(async move {
+                let waker = Arc::new(Signal(send.clone())).into();
+                // With a standby thread, this task blocks until the wakeup has happened.
+                crate::event_loop::spawn(async move {
+                    send.send("ready task").unwrap();
+                    assert!(standby_threads == 0 || released.recv().is_err());
+                });
+                crate::event_loop::wake_after_ready_tasks(waker);
+            });
+            let order = [(); 2].map(|()| events.recv_timeout(TIMEOUT).unwrap());
+            // A takeover may let the tasks overlap, so the order is certain only without a standby thread.
+            assert!(standby_threads > 0 || order == ["ready task", "woken"]);
+            drop(release);
+            pool.join();
+        }
+    }
+
+    #[test]
     fn a_panic_ends_only_its_task() {
         let (pool, event_loop) = start(0);
         event_loop.spawn(async { panic!("expected") });

@@ -206,13 +206,19 @@ pub struct Client {
     pub commands: AtomicU64,
     /// Wakes the connection's task.
     pub waker: AtomicWaker,
-    mail: Mutex<Vec<u8>>,
+    mail: Mutex<Mailbox>,
     has_mail: AtomicBool,
     mail_limit: AtomicUsize,
-    /// True if the mailbox has a message that may tell the client the result of a write.
-    mail_tells_of_writes: AtomicBool,
     end: AtomicU32,
     ended: Notifier,
+}
+
+/// The messages that other threads have sent to a client.
+#[derive(Debug, Default)]
+struct Mailbox {
+    bytes: Vec<u8>,
+    /// True if a message may tell the client the result of a write.
+    tells_of_writes: bool,
 }
 
 const END_KILL: u32 = 1;
@@ -257,10 +263,9 @@ impl Client {
             net_out: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             waker: AtomicWaker::new(),
-            mail: Mutex::new(Vec::new()),
+            mail: Mutex::default(),
             has_mail: AtomicBool::new(false),
             mail_limit: AtomicUsize::new(usize::MAX),
-            mail_tells_of_writes: AtomicBool::new(false),
             end: AtomicU32::new(0),
             ended: Notifier::default(),
         }
@@ -395,10 +400,20 @@ impl Client {
         self.waits.lock().upgrade().filter(|w| !w.is_done())
     }
 
-    /// Appends bytes (a published message) to the mailbox and wakes the connection. Closes the connection if the
+    /// Appends bytes to the mailbox and wakes the connection. Closes the connection if the
     /// mailbox exceeds its limit, so that a slow reader cannot use unbounded memory.
     pub fn send(&self, bytes: &[u8]) {
         self.send_reply(bytes, true);
+    }
+
+    /// Sends a Pub/Sub message, like [`Client::send`]. The publishers that are ready on this thread run before the
+    /// connection is woken, so that it sends their messages with one system call.
+    pub fn send_published(&self, bytes: &[u8]) {
+        if self.append_mail(bytes, true)
+            && let Some(waker) = self.waker.take()
+        {
+            holdfast_base_threads::event_loop::wake_after_ready_tasks(waker);
+        }
     }
 
     /// Sends the reply to a blocked command, like [`Client::send`].
@@ -406,20 +421,25 @@ impl Client {
     /// Set `tells_of_writes` if the reply may contain the result of a write. Such a reply always waits until the write
     /// is durable. Other replies stop waiting if the disk fails.
     pub fn send_reply(&self, bytes: &[u8], tells_of_writes: bool) {
+        self.append_mail(bytes, tells_of_writes);
+        self.waker.wake();
+    }
+
+    /// Returns `true` if the mailbox was empty. Otherwise the sender of its first message wakes the connection.
+    fn append_mail(&self, bytes: &[u8], tells_of_writes: bool) -> bool {
         let mut mail = self.mail.lock();
-        if mail.len() + bytes.len() + self.output.load(Ordering::Relaxed)
+        if mail.bytes.len() + bytes.len() + self.output.load(Ordering::Relaxed)
             > self.mail_limit.load(Ordering::Relaxed)
         {
             drop(mail);
             self.end(END_OVERFLOW);
-            return;
+            return false;
         }
-        mail.extend_from_slice(bytes);
-        self.mail_tells_of_writes
-            .fetch_or(tells_of_writes, Ordering::Relaxed);
+        let was_empty = mail.bytes.is_empty();
+        mail.bytes.extend_from_slice(bytes);
+        mail.tells_of_writes |= tells_of_writes;
         self.has_mail.store(true, Ordering::Release);
-        drop(mail);
-        self.waker.wake();
+        was_empty
     }
 
     /// Limits the combined size of the mailbox and the unsent output, in bytes. This is the hard limit; 0 disables it.
@@ -438,15 +458,15 @@ impl Client {
     pub fn take_mail(&self, out: &mut Vec<u8>) -> bool {
         let mut mail = self.mail.lock();
         self.has_mail.store(false, Ordering::Release);
-        if out.is_empty() && mail.len() > 4096 {
-            std::mem::swap(out, &mut mail);
+        if out.is_empty() && mail.bytes.len() > 4096 {
+            std::mem::swap(out, &mut mail.bytes);
         } else {
-            out.append(&mut mail);
+            out.append(&mut mail.bytes);
         }
-        if mail.capacity() > 64 << 10 {
-            *mail = Vec::new();
+        if mail.bytes.capacity() > 64 << 10 {
+            mail.bytes = Vec::new();
         }
-        self.mail_tells_of_writes.swap(false, Ordering::Relaxed)
+        std::mem::take(&mut mail.tells_of_writes)
     }
 
     /// Counts bytes read from the socket.
@@ -472,7 +492,7 @@ impl Client {
     /// Returns the number of bytes in the mailbox.
     pub fn mail_len(&self) -> usize {
         if self.has_mail() {
-            self.mail.lock().len()
+            self.mail.lock().bytes.len()
         } else {
             0
         }

@@ -246,7 +246,7 @@ impl PubSub {
 fn deliver(listeners: &Listeners, words: &[&[u8]]) -> usize {
     let mut texts = Texts::default();
     for client in listeners.values() {
-        client.send(texts.get(client, |r| {
+        client.send_published(texts.get(client, |r| {
             r.push(words.len());
             words.iter().for_each(|word| r.bulk(word));
         }));
