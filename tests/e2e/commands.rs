@@ -10,6 +10,7 @@ mod dump_and_restore;
 mod expiry;
 mod introspection;
 mod large_commands;
+mod large_values;
 mod memory;
 mod migrate_keys;
 mod panics;

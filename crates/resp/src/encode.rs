@@ -8,11 +8,16 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
+
 use crate::number::format_double;
 
+/// [`Reply::bulk_shared`] copies a string that has fewer bytes than this.
+const MIN_SHARED_BYTES: usize = 16 << 10;
 /// A reply reserves memory from its [`ReplyPool`] in steps of this many bytes. The first step is free.
 const RESERVATION_BYTES: usize = 1 << 20;
 
@@ -85,9 +90,22 @@ const DEFERRED: &[u8; 4] = b"*0\r\n";
 
 /// The output buffer of a client. All connections of a worker can reuse the same `Vec`: pass it to [`Reply::new`], and
 /// get it back with [`Reply::into_inner`].
+///
+/// After [`Reply::enable_sharing`], a reply refers to large strings instead of copying them. All lengths and positions
+/// include those strings.
+///
+/// ```text
+/// buf      +OK $100000 CRLF| CRLF :1
+/// shared                   ^ (position in buf, the 100,000 bytes)
+/// ```
 #[derive(Debug)]
 pub struct Reply {
     buf: Vec<u8>,
+    /// The shared strings in order, each with its position in `buf`.
+    shared: Vec<(usize, Bytes)>,
+    /// The total length of the shared strings.
+    shared_bytes: usize,
+    may_share: bool,
     proto: Proto,
     /// Buffer size limit, in bytes. See [`Reply::set_limit`].
     limit: usize,
@@ -109,6 +127,9 @@ impl Reply {
     pub fn new(buf: Vec<u8>, proto: Proto) -> Self {
         Self {
             buf,
+            shared: Vec::new(),
+            shared_bytes: 0,
+            may_share: false,
             proto,
             limit: usize::MAX,
             unchecked: RESERVATION_BYTES,
@@ -131,6 +152,12 @@ impl Reply {
         self
     }
 
+    /// Lets [`Reply::bulk_shared`] skip its copy. The owner must then read the reply with [`Reply::slices`] instead of
+    /// [`Reply::as_bytes`].
+    pub fn enable_sharing(&mut self) {
+        self.may_share = true;
+    }
+
     /// Returns the reserved memory to the pool.
     #[inline]
     pub fn release(&mut self) {
@@ -149,7 +176,7 @@ impl Reply {
 
     #[inline]
     fn has_room(&mut self, bytes: usize) -> bool {
-        let size = self.buf.len() + bytes;
+        let size = self.len() + bytes;
         size <= self.unchecked || self.make_room(size)
     }
 
@@ -172,31 +199,84 @@ impl Reply {
     }
 
     /// Consumes the encoder and returns its buffer.
-    pub fn into_inner(self) -> Vec<u8> {
-        self.buf
+    pub fn into_inner(mut self) -> Vec<u8> {
+        self.take()
     }
 
     /// Takes the buffer out and leaves an empty one.
     pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.buf)
+        std::mem::take(self.buffer())
+    }
+
+    /// Returns the whole reply as one buffer, which the caller may change. Copies the shared strings into it.
+    #[inline]
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
+        if self.has_shared() {
+            self.copy_shared();
+        }
+        &mut self.buf
+    }
+
+    #[cold]
+    fn copy_shared(&mut self) {
+        let whole = self.slices(0..self.len()).collect::<Vec<_>>().concat();
+        self.clear();
+        self.buf = whole;
     }
 
     /// Clears the buffer but keeps its capacity.
     #[inline]
     pub fn clear(&mut self) {
         self.buf.clear();
+        if self.has_shared() {
+            (self.shared, self.shared_bytes) = (Vec::new(), 0);
+        }
+    }
+
+    /// Clears the buffer, and frees it if it held more than `max_bytes`.
+    #[inline]
+    pub fn clear_and_shrink(&mut self, max_bytes: usize) {
+        if self.buf.len() > max_bytes {
+            self.buf = Vec::new();
+        }
+        self.clear();
+    }
+
+    /// Returns `true` if the reply refers to a shared string.
+    #[inline]
+    pub fn has_shared(&self) -> bool {
+        self.shared_bytes > 0
     }
 
     /// Returns the bytes written so far.
+    ///
+    /// # Panics
+    /// Panics if the reply [has a shared string](Reply::has_shared).
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
+        assert!(!self.has_shared(), "the reply is not contiguous");
         &self.buf
+    }
+
+    /// Returns the bytes in `range`, as slices that are not empty.
+    pub fn slices(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let (mut from, mut position) = (0, 0);
+        let shared = self.shared.iter().map(|(at, bytes)| (*at, &bytes[..]));
+        shared
+            .chain([(self.buf.len(), &[][..])])
+            .flat_map(move |(at, bytes)| [&self.buf[std::mem::replace(&mut from, at)..at], bytes])
+            .filter_map(move |slice| {
+                let start = position;
+                position += slice.len();
+                let within = |bound: usize| bound.clamp(start, position) - start;
+                Some(&slice[within(range.start)..within(range.end)]).filter(|part| !part.is_empty())
+            })
     }
 
     /// Returns the number of bytes written.
     #[inline]
     pub fn len(&self) -> usize {
-        self.buf.len()
+        self.buf.len() + self.shared_bytes
     }
 
     /// Returns `true` if nothing has been written.
@@ -220,12 +300,15 @@ impl Reply {
     /// Returns the current position.
     #[inline]
     pub fn mark(&self) -> ReplyMark {
-        ReplyMark(self.buf.len())
+        ReplyMark(self.len())
     }
 
     /// Discards everything written since `mark`, so that an error can replace a partial reply.
     pub fn truncate_to(&mut self, mark: ReplyMark) {
-        self.buf.truncate(mark.0);
+        while let Some((_, bytes)) = self.shared.pop_if(|(at, _)| *at + self.shared_bytes > mark.0) {
+            self.shared_bytes -= bytes.len();
+        }
+        self.buf.truncate(mark.0 - self.shared_bytes);
     }
 
     /// Appends encoded bytes as they are.
@@ -287,6 +370,19 @@ impl Reply {
         self.header(b'$', bytes.len());
         self.raw(bytes);
         self.raw(b"\r\n");
+    }
+
+    /// Appends a bulk string like [`Reply::bulk`]. A large string is not copied if sharing is enabled.
+    #[inline]
+    pub fn bulk_shared(&mut self, bytes: &Bytes) {
+        if bytes.len() < MIN_SHARED_BYTES || !self.may_share {
+            self.bulk(bytes);
+        } else if self.has_room(bytes.len()) {
+            self.header(b'$', bytes.len());
+            self.shared.push((self.buf.len(), bytes.clone()));
+            self.shared_bytes += bytes.len();
+            self.raw(b"\r\n");
+        }
     }
 
     /// Appends an integer as a bulk string.
@@ -454,7 +550,16 @@ impl Reply {
             self.buf[at + 1] = b'0' + len as u8;
         } else {
             let mut digits = itoa::Buffer::new();
-            self.buf.splice(at + 1..at + 2, digits.format(len).bytes());
+            let digits = digits.format(len);
+            self.buf.splice(at + 1..at + 2, digits.bytes());
+            for (position, _) in self
+                .shared
+                .iter_mut()
+                .rev()
+                .take_while(|(position, _)| *position > at)
+            {
+                *position += digits.len() - 1;
+            }
         }
     }
 

@@ -1,6 +1,8 @@
 //! GET: <https://redis.io/commands/get>.
 
+use holdfast_resp::Reply;
 use holdfast_storage::data::{StrRef, WrongType};
+use holdfast_storage::value::HeapStr;
 
 use crate::args::Args;
 use crate::cost::Cost;
@@ -40,7 +42,16 @@ pub(crate) fn reply_string(ctx: &mut Ctx<'_, '_>, key: &[u8]) -> Result<bool, Wr
         }
         Some(StrRef::Int(i)) => ctx.reply.bulk_int(i),
         Some(StrRef::Bytes(b)) => ctx.reply.bulk(b),
-        Some(StrRef::Heap(h)) => ctx.reply.bulk(h.as_slice()),
+        Some(StrRef::Heap(h)) => reply_heap_string(ctx.reply, h),
     }
     Ok(true)
+}
+
+/// Replies with a separately allocated string, without copying it if possible.
+#[inline]
+pub(super) fn reply_heap_string(reply: &mut Reply, text: &HeapStr) {
+    match text {
+        HeapStr::Shared(bytes) => reply.bulk_shared(bytes),
+        HeapStr::Owned(_) | HeapStr::Walked(_) => reply.bulk(text.as_slice()),
+    }
 }

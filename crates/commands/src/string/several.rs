@@ -77,7 +77,7 @@ fn mget(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         match ctx.data.get(key) {
             Some(ValueRef::Int(i)) => ctx.reply.bulk_int(i),
             Some(ValueRef::Str { bytes, .. }) => ctx.reply.bulk(bytes),
-            Some(ValueRef::Heap(text)) => ctx.reply.bulk(text.as_slice()),
+            Some(ValueRef::Heap(text)) => super::get::reply_heap_string(ctx.reply, text),
             Some(
                 ValueRef::List(_)
                 | ValueRef::Set(_)

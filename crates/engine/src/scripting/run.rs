@@ -252,7 +252,7 @@ fn answer(
             let counted = local.vm.is_counted(&answer);
             let most = call.session.engine.reply_limit(&call.session.client).min(limit);
             local.vm.write(answer, &mut call.w.reply, most);
-            let reply = &call.w.reply.as_bytes()[begin..];
+            let reply = &call.w.reply.buffer()[begin..];
             if let Some(text) = reply.strip_prefix(b"-")
                 && !counted
             {

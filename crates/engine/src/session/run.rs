@@ -176,7 +176,7 @@ impl Session {
         if w.errors != errors
             && let Some(importing) = &mut self.importing
         {
-            importing.fail(&w.reply.as_bytes()[begin..]);
+            importing.fail(&w.reply.buffer()[begin..]);
         }
         if !matches!(flow.as_deref(), Some(Flow::Wait(_))) {
             w.reply.truncate_to(mark);

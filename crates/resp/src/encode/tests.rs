@@ -169,3 +169,55 @@ fn large_replies_share_their_pool() {
     drop(second);
     assert!(fits(&mut first, 3_500_000));
 }
+
+#[test]
+fn shared_strings_give_the_same_bytes_as_copies() {
+    let large = |byte| Bytes::from(vec![byte; MIN_SHARED_BYTES]);
+    let write = |reply: &mut Reply| {
+        reply.bulk_shared(&large(b'a'));
+        let array = reply.defer();
+        reply.bulk_shared(&large(b'b'));
+        let mark = reply.mark();
+        reply.bulk_shared(&large(b'c'));
+        reply.bulk_shared(&large(b'd'));
+        reply.truncate_to(mark);
+        reply.bulk_shared(&large(b'e'));
+        reply.finish_array(array, 100);
+    };
+    let (mut copied, mut shared) = (Reply::default(), Reply::default());
+    shared.enable_sharing();
+    write(&mut copied);
+    write(&mut shared);
+    assert!(shared.has_shared());
+    let (expected, len) = (copied.as_bytes(), shared.len());
+    for split in [
+        0,
+        3,
+        8,
+        100,
+        MIN_SHARED_BYTES + 8,
+        MIN_SHARED_BYTES + 12,
+        len - 1,
+        len,
+    ] {
+        let slices = shared.slices(0..split).chain(shared.slices(split..len));
+        assert!(
+            slices.collect::<Vec<_>>().concat() == expected,
+            "split at {split}"
+        );
+    }
+    assert!(shared.take() == expected);
+    assert!(shared.is_empty() && !shared.has_shared());
+}
+
+#[test]
+fn shared_strings_count_toward_the_limit() {
+    let mut reply = Reply::default();
+    reply.enable_sharing();
+    reply.set_limit(2 * MIN_SHARED_BYTES);
+    let large = Bytes::from(vec![0; MIN_SHARED_BYTES]);
+    reply.bulk_shared(&large);
+    assert!(!reply.take_truncated());
+    reply.bulk_shared(&large);
+    assert!(reply.take_truncated());
+}

@@ -90,10 +90,9 @@ impl<'a, 'k> Call<'a, 'k> {
     /// for replies to its next commands.
     pub fn deliver_mail(&mut self, at: usize) {
         if self.session.client.has_mail() && self.session.replies == Replies::On {
-            let mut reply = self.w.reply.take();
+            let reply = self.w.reply.buffer();
             let behind = reply.split_off(at);
-            self.session.client.take_mail(&mut reply);
-            self.w.reply.raw(&reply);
+            self.session.client.take_mail(reply);
             self.w.reply.raw(&behind);
         }
     }

@@ -279,7 +279,7 @@ fn confirm(reply: &mut Reply, what: &str, name: Option<&[u8]>, count: usize) {
 /// Pub/Sub messages, not as replies.
 fn send_if_muted(call: &mut Call<'_, '_>, from: usize) {
     if call.session.replies != Replies::On && call.locked.is_none() {
-        call.session.client.send(&call.w.reply.as_bytes()[from..]);
+        call.session.client.send(&call.w.reply.buffer()[from..]);
     }
 }
 

@@ -41,6 +41,9 @@ const BATCH_REPLY_BYTES: usize = 512 << 10;
 const BACKLOG_STEP_BYTES: usize = 256 << 10;
 /// Maximum number of socket reads before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
+/// Size of the read that follows a large argument, in bytes. The next argument is probably large too, and the part of it
+/// that this read receives must be copied.
+const READ_AFTER_BIG_ARG_BYTES: usize = 4 << 10;
 /// Maximum buffered input for a client that has yet to authenticate, in bytes.
 const MAX_UNAUTHENTICATED_INPUT_BYTES: usize = 2 * READ_BUFFER;
 /// A buffer larger than this many bytes is freed after use.
@@ -70,6 +73,8 @@ pub struct Connection {
     waiting: Waiting,
     /// Index of the event loop that serves this connection.
     lane: u16,
+    /// True if the last read went directly into a large argument.
+    has_read_big_arg: bool,
     closing: bool,
     eof: bool,
     /// `Some` after the client has become a replica. The task then continues as a [`ReplicaLink`].
@@ -113,6 +118,7 @@ impl Connection {
             running_backlog_bytes: 0,
             waiting: Waiting::Nothing,
             lane: 0,
+            has_read_big_arg: false,
             closing: false,
             eof: false,
             attached: None,
@@ -251,14 +257,19 @@ impl Connection {
                 if n == 0 {
                     return Poll::Ready(Ok(false));
                 }
+                self.has_read_big_arg = true;
                 self.note_read(w, n);
                 w.begin_batch();
                 let mut nothing: &[u8] = &[];
                 self.run(&mut nothing, w, cx);
                 return Poll::Ready(Ok(true));
             }
-            let mut buf = ReadBuf::new(read);
+            let mut buf = ReadBuf::new(match self.has_read_big_arg {
+                true => &mut read[..READ_AFTER_BIG_ARG_BYTES],
+                false => read,
+            });
             ready!(self.stream.poll_read(cx, &mut buf))?;
+            self.has_read_big_arg = false;
             let mut input = buf.filled();
             if input.is_empty() {
                 return Poll::Ready(Ok(false));
@@ -309,16 +320,12 @@ impl Connection {
         client.last_active_ms.store(w.steady_ms, Ordering::Relaxed);
         if client.has_mail() {
             // Send the messages in the client's mailbox first, because they are older than the commands in `input`.
-            let mut mail = w.reply.take();
-            self.note_mail(client.take_mail(&mut mail));
-            w.reply.raw(&mail);
+            self.note_mail(client.take_mail(w.reply.buffer()));
         }
         loop {
             let flow = self.session.process(input, w, BATCH_REPLY_BYTES);
             if client.has_mail() && matches!(flow, Flow::Continue | Flow::Close) {
-                let mut reply = w.reply.take();
-                self.note_mail(client.take_mail(&mut reply));
-                w.reply.raw(&reply);
+                self.note_mail(client.take_mail(w.reply.buffer()));
             }
             self.send_reply(w, cx);
             match flow {

@@ -41,7 +41,11 @@ pub fn start(server: &Arc<Server>) -> io::Result<Arc<LoopPool>> {
     let pool = LoopPool::start(PoolOptions {
         standby_threads: STANDBY_THREADS,
         stack_bytes: WORKER_STACK_BYTES,
-        on_thread_start: Box::new(move |row| Worker::install(Worker::new(Arc::clone(&engine), row))),
+        on_thread_start: Box::new(move |row| {
+            let mut worker = Worker::new(Arc::clone(&engine), row);
+            worker.reply.enable_sharing();
+            Worker::install(worker);
+        }),
     })?;
     let loops = (0..server.engine.rows.io_threads)
         .map(|lane| start_loop(server, &pool, lane))

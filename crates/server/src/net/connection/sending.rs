@@ -3,7 +3,7 @@
 //!
 //! Must not know: which commands produced the replies.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
@@ -63,7 +63,7 @@ impl Connection {
         if w.reply.take_truncated() {
             self.note_overflow(w.reply.len());
             self.session.client.kill();
-            drop(w.reply.take());
+            w.reply.clear_and_shrink(0);
             return;
         }
         if w.reply.is_empty() {
@@ -79,7 +79,13 @@ impl Connection {
         if self.pending() == 0 && reply_dependency == Awaits::Nothing {
             let end = w.reply.len().min(MAX_WRITE_BYTES);
             while done < end {
-                match self.stream.poll_write(cx, &w.reply.as_bytes()[done..end]) {
+                let written = if w.reply.has_shared() {
+                    let slices: Vec<_> = w.reply.slices(done..end).map(IoSlice::new).collect();
+                    self.stream.poll_write_vectored(cx, &slices)
+                } else {
+                    self.stream.poll_write(cx, &w.reply.as_bytes()[done..end])
+                };
+                match written {
                     Poll::Ready(Ok(n)) if n > 0 => {
                         w.counters.net_out += n as u64;
                         self.session.client.count_sent(n);
@@ -94,19 +100,21 @@ impl Connection {
                 }
             }
         }
-        if done < w.reply.len() {
-            if w.reply.len() > MAX_KEPT_BUFFER_BYTES && self.pending() == 0 {
+        let len = w.reply.len();
+        if done < len {
+            // Unsent output never refers to a shared string, because that would keep a deleted value in memory.
+            if len > MAX_KEPT_BUFFER_BYTES && self.pending() == 0 && !w.reply.has_shared() {
                 self.out.adopt(w.reply.take(), done);
             } else {
-                self.out.buffer().extend_from_slice(&w.reply.as_bytes()[done..]);
+                let out = self.out.buffer();
+                out.reserve(len - done);
+                w.reply
+                    .slices(done..len)
+                    .for_each(|slice| out.extend_from_slice(slice));
             }
             self.mark(reply_dependency, w.era);
         }
-        if w.reply.len() > MAX_KEPT_BUFFER_BYTES {
-            drop(w.reply.take());
-        } else {
-            w.reply.clear();
-        }
+        w.reply.clear_and_shrink(MAX_KEPT_BUFFER_BYTES);
         self.session
             .client
             .output
