@@ -300,7 +300,7 @@ fn append(w: &mut Worker, db: u32, count: usize) {
     }
     match &mut w.command.transaction {
         None => {
-            w.command.written_to = w.engine.log.append(LogRecord {
+            w.command.written_to = w.log.append(LogRecord {
                 db,
                 commands: &w.log_buf,
             });
@@ -364,7 +364,7 @@ fn append_transaction(w: &mut Worker, commands: &[(u32, Vec<u8>)], count: usize)
     if count > 1 {
         encode_command(&mut w.log_buf, &[b"EXEC"]);
     }
-    w.command.written_to = w.engine.log.append_block(*first_db, db, &w.log_buf);
+    w.command.written_to = w.log.append_block(*first_db, db, &w.log_buf);
     w.record_read_dependency(w.command.written_to);
     w.logged = true;
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use holdfast_commands::ctx::Propagation;
 use holdfast_commands::limits::Limits;
+use holdfast_replication_log::LogWriter;
 use holdfast_resp::{DecodeLimits, DecodeScratch, Proto, Reply};
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::data::Data;
@@ -67,6 +68,8 @@ pub struct Worker {
     pub era: u64,
     /// True if data has been appended to the log but the log's readers have not been woken yet.
     pub logged: bool,
+    /// This thread's handle for appending to the replication log.
+    pub(crate) log: LogWriter,
     /// Buffer for encoding commands before they are logged.
     pub log_buf: Vec<u8>,
     /// The random number generator.
@@ -223,6 +226,7 @@ impl Worker {
         let replies = Arc::clone(&engine.client_memory.replies);
         let mut w = Self {
             local_engine: Arc::new(LocalEngine(Arc::clone(&engine))),
+            log: LogWriter::new(Arc::clone(&engine.log)),
             engine,
             id,
             source: Source::Clients,

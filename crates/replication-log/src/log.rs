@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Writers append while holding the shard locks of the changed keys, so the log order matches the order of changes to
-//! each key. The log's own lock is held only while the bytes are copied in. Large commands are copied outside the lock.
+//! each key. A worker appends through its [`LogWriter`], which does not take the log's lock for most commands. The
+//! `append` methods of the log itself take it.
 //!
 //! All readers share the same blocks, so memory use depends only on the slowest reader. The newest `keep` bytes
 //! (`repl-backlog-size`) are retained even if no reader needs them. The log also retains all unread data, without any
@@ -21,20 +22,22 @@
 
 mod reader;
 mod skipping;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod unapplied;
 
 use std::collections::VecDeque;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::task::Waker;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 pub use reader::{LogChunk, LogReader, OffsetGone};
+pub use staging::LogWriter;
 pub use unapplied::{UnappliedPause, UnappliedWriter};
 
 /// A group of commands for one database, appended together.
@@ -73,23 +76,44 @@ const BLOCK: usize = 16 << 10;
 const MIN_OWN_BLOCK_BYTES: usize = 64 << 10;
 
 /// The in-memory replication log, shared by all writers and readers.
+///
+/// Every command reads some of the fields. The fields that change often are therefore padded.
 #[derive(Debug)]
 pub struct ReplicationLog {
-    inner: Mutex<LogBlocks>,
+    inner: Padded<Mutex<LogBlocks>>,
     /// True once [`Self::start_recording`] has been called. Written only while `inner` is locked.
     is_recording: AtomicBool,
     /// True if the log is not recording yet and has already discarded at least one write. This flag changes only while
     /// `inner` is locked.
     is_skipping: AtomicBool,
-    end: AtomicU64,
-    /// Offset just past the last data change.
+    /// Offset just past the last reserved byte. The blocks may end earlier. See [`staging`].
+    end: Padded<AtomicU64>,
+    /// The last range of offsets that changed no data is `changed..unchanged_to`. All later bytes are changes.
     changed: AtomicU64,
+    unchanged_to: AtomicU64,
+    /// Copies of the values in [`Extent`], for threads that do not lock the log.
+    first: Padded<AtomicU64>,
+    held: Padded<AtomicU64>,
+    keep: AtomicUsize,
     /// True if the log retains blocks beyond the backlog size because a reader still needs them.
-    holding: AtomicBool,
+    holding: Padded<AtomicBool>,
     /// True if a reader is waiting to be woken.
-    asleep: AtomicBool,
-    sleepers: Mutex<Vec<Waker>>,
-    unapplied: unapplied::Unapplied,
+    asleep: Padded<AtomicBool>,
+    sleepers: Padded<Mutex<Vec<Waker>>>,
+    unapplied: Padded<unapplied::Unapplied>,
+}
+
+/// A value that shares its cache lines with no other.
+#[repr(align(128))]
+#[derive(Debug, Default)]
+struct Padded<T>(T);
+
+impl<T> Deref for Padded<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
 }
 
 #[derive(Debug)]
@@ -98,13 +122,14 @@ struct Block {
     bytes: Bytes,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct LogBlocks {
     /// Full blocks, oldest first, without gaps.
     blocks: VecDeque<Block>,
     /// Bytes written after the last full block.
     tail: BytesMut,
     tail_at: u64,
+    staging: staging::Staging,
     keep: usize,
     selected: Option<u32>,
     /// The database that is selected after the last command in the log. `None` unless the log is a copy of another
@@ -124,39 +149,36 @@ impl ReplicationLog {
     /// Creates an empty log. The log retains its newest `keep` bytes, and may exceed that size by one block. A `keep`
     /// below 16 KiB is treated as 16 KiB, the minimum of `repl-backlog-size`.
     pub fn new(keep: usize) -> Self {
+        let keep = keep.max(BLOCK);
         Self {
-            inner: Mutex::new(LogBlocks {
-                blocks: VecDeque::new(),
-                tail: BytesMut::new(),
-                tail_at: 0,
-                keep: keep.max(BLOCK),
-                selected: None,
-                mirrored: None,
-                selections: VecDeque::new(),
-                control_ranges: VecDeque::new(),
-                readers: Vec::new(),
-                generation: 0,
-            }),
+            inner: Padded(Mutex::new(LogBlocks {
+                keep,
+                ..LogBlocks::default()
+            })),
             is_recording: AtomicBool::new(false),
             is_skipping: AtomicBool::new(false),
-            end: AtomicU64::new(0),
+            end: Padded::default(),
             changed: AtomicU64::new(0),
-            holding: AtomicBool::new(false),
-            asleep: AtomicBool::new(false),
-            sleepers: Mutex::new(Vec::new()),
-            unapplied: unapplied::Unapplied::default(),
+            unchanged_to: AtomicU64::new(0),
+            first: Padded::default(),
+            held: Padded::default(),
+            keep: AtomicUsize::new(keep),
+            holding: Padded::default(),
+            asleep: Padded::default(),
+            sleepers: Padded::default(),
+            unapplied: Padded::default(),
         }
     }
 
     /// Appends commands, preceded by a SELECT if the database has changed. Returns the new end offset.
     pub fn append(&self, record: LogRecord<'_>) -> u64 {
-        self.write(|inner| inner.select(record.db), record.commands, |_| {})
+        self.append_between(|inner| inner.select(record.db), record.commands, |_| {})
     }
 
     /// Appends a sequence of commands that contains its own SELECT commands. `first_db` is the database selected at the
     /// start of the sequence, and `last_db` is the database selected at its end. Returns the new end offset.
     pub fn append_block(&self, first_db: u32, last_db: u32, commands: &[u8]) -> u64 {
-        self.write(
+        self.append_between(
             |inner| inner.select(first_db),
             commands,
             |inner| {
@@ -169,7 +191,7 @@ impl ReplicationLog {
     /// Appends complete commands from another server's log verbatim. `db` is the database selected after these
     /// commands. Returns the new end offset.
     pub fn append_mirrored(&self, db: u32, bytes: &[u8]) -> u64 {
-        self.write(
+        self.append_between(
             |_| {},
             bytes,
             |inner| {
@@ -183,7 +205,7 @@ impl ReplicationLog {
     /// Appends complete commands that are part of the stream but change no data (PING, REPLCONF GETACK). Readers may
     /// skip them. Returns the new end offset.
     pub fn append_control(&self, commands: &[u8]) -> u64 {
-        self.write(
+        self.append_between(
             |_| {},
             commands,
             |inner| {
@@ -200,9 +222,7 @@ impl ReplicationLog {
     /// Forces a SELECT before the next record, and returns the end offset. Call this when a new file or a replica's
     /// stream starts at the current end of the log.
     pub fn force_select(&self) -> u64 {
-        let mut inner = self.inner.lock();
-        inner.selected = None;
-        inner.end()
+        self.cut().0
     }
 
     /// Prepares the log for a new AOF file or replica, which will start reading at the current end of the log.
@@ -211,8 +231,8 @@ impl ReplicationLog {
     /// preceded by a SELECT.
     pub fn cut(&self) -> (u64, Option<u32>) {
         let mut inner = self.inner.lock();
-        inner.selected = None;
-        (inner.end(), inner.mirrored)
+        let end = self.write_locked(&mut inner, |inner| inner.selected = None);
+        (end, inner.mirrored)
     }
 
     /// Returns the database selected at `offset`, which must be the start of a retained record. Returns `None` if the
@@ -229,6 +249,7 @@ impl ReplicationLog {
     pub fn start_at(&self, offset: u64) {
         self.start_recording();
         let mut inner = self.inner.lock();
+        self.close_buffers(&mut inner);
         inner.blocks.clear();
         inner.tail.clear();
         inner.control_ranges.clear();
@@ -238,8 +259,9 @@ impl ReplicationLog {
         inner.selections.clear();
         inner.readers.clear();
         inner.generation += 1;
-        self.holding.store(false, Ordering::Relaxed);
+        self.trim(&mut inner);
         self.changed.store(offset, Ordering::SeqCst);
+        self.unchanged_to.store(offset, Ordering::SeqCst);
         self.end.store(offset, Ordering::SeqCst);
         drop(inner);
         self.notify();
@@ -248,10 +270,7 @@ impl ReplicationLog {
     /// Records that the log is a copy of another server's replication stream from now on. `db` is the database
     /// currently selected in that stream.
     pub fn start_mirroring(&self, db: u32) {
-        let mut inner = self.inner.lock();
-        inner.selected = None;
-        inner.mirrored = Some(db);
-        inner.note_selection(Some(db));
+        self.append_mirrored(db, &[]);
     }
 
     /// Returns the end offset: the starting offset (0 on a new server) plus all bytes appended since.
@@ -259,28 +278,48 @@ impl ReplicationLog {
         self.end.load(Ordering::Acquire)
     }
 
+    /// Returns the end offset, and synchronizes with the writers: a thread that appends after this offset sees everything
+    /// that the caller has done before.
+    pub fn end_offset_with_barrier(&self) -> u64 {
+        let _inner = self.inner.lock();
+        self.end.fetch_add(0, Ordering::AcqRel)
+    }
+
     /// Returns the offset just past the last data change. Unlike [`Self::end_offset`], this excludes trailing [control
     /// commands](Self::append_control).
     pub fn last_change_offset(&self) -> u64 {
-        self.changed.load(Ordering::Acquire)
+        // These three values are loaded in the opposite order of their stores.
+        let end = self.end_offset();
+        if end > self.unchanged_to.load(Ordering::Acquire) {
+            end
+        } else {
+            self.changed.load(Ordering::Acquire)
+        }
     }
 
-    /// Returns the extent of the retained data.
+    /// Returns the extent of the retained data. Takes no lock, so the fields may be from slightly different times.
     pub fn extent(&self) -> Extent {
-        let inner = self.inner.lock();
-        let (first, end) = (inner.first(), inner.end());
+        let (first, end) = (self.first.load(Ordering::Acquire), self.end_offset());
         Extent {
-            first,
+            first: first.min(end),
             end,
-            keep: inner.keep,
-            held: (end - first).saturating_sub(inner.keep as u64 + BLOCK as u64),
+            keep: self.keep.load(Ordering::Relaxed),
+            held: self.held_bytes(),
         }
+    }
+
+    /// Returns [`Extent::held`]. Every write may call this, because it does not read the end offset, which all writers
+    /// change.
+    #[inline]
+    pub fn held_bytes(&self) -> u64 {
+        self.held.load(Ordering::Relaxed)
     }
 
     /// Copies up to `max` bytes starting at `offset`. Returns `None` if the offset is no longer retained or is past the
     /// end.
     pub fn read(&self, offset: u64, max: usize) -> Option<Vec<u8>> {
         let mut inner = self.inner.lock();
+        self.merge(&mut inner);
         if offset < inner.first() || offset > inner.end() {
             return None;
         }
@@ -292,6 +331,7 @@ impl ReplicationLog {
     pub fn reader(self: &Arc<Self>, offset: u64) -> Option<LogReader> {
         self.start_recording();
         let mut inner = self.inner.lock();
+        self.merge(&mut inner);
         if offset < inner.first() || offset > inner.end() {
             return None;
         }
@@ -311,6 +351,8 @@ impl ReplicationLog {
     pub fn resize(&self, keep: usize) {
         let mut inner = self.inner.lock();
         inner.keep = keep.max(BLOCK);
+        self.keep.store(inner.keep, Ordering::Relaxed);
+        self.merge(&mut inner);
         self.trim(&mut inner);
     }
 
@@ -343,7 +385,8 @@ impl ReplicationLog {
         self.end.load(Ordering::Relaxed) != offset
     }
 
-    fn write(
+    /// Appends `bytes` directly to the blocks, and calls `before` and `after` under the same lock.
+    fn append_between(
         &self,
         before: impl FnOnce(&mut LogBlocks),
         bytes: &[u8],
@@ -351,28 +394,64 @@ impl ReplicationLog {
     ) -> u64 {
         let large = bytes.len() >= MIN_OWN_BLOCK_BYTES;
         let own = (large && !self.inner.lock().readers.is_empty()).then(|| Bytes::copy_from_slice(bytes));
-        let mut inner = self.inner.lock();
-        let blocks = inner.blocks.len();
-        before(&mut inner);
-        match own {
-            Some(own) => inner.push(own),
-            None if bytes.len() > inner.keep && inner.readers.is_empty() => inner.write_end(bytes),
-            None => inner.write(bytes),
-        }
-        after(&mut inner);
+        self.write(|inner| {
+            before(inner);
+            match own {
+                Some(own) => inner.push(own),
+                None if bytes.len() > inner.keep && inner.readers.is_empty() => inner.write_end(bytes),
+                None => inner.write(bytes),
+            }
+            after(inner);
+        })
+    }
+
+    /// Lets `change` append to the blocks or change the selected database. Returns the new end offset.
+    fn write(&self, change: impl FnOnce(&mut LogBlocks)) -> u64 {
+        self.write_locked(&mut self.inner.lock(), change)
+    }
+
+    /// Works like [`Self::write`] for a caller that has locked the log.
+    fn write_locked(&self, inner: &mut LogBlocks, change: impl FnOnce(&mut LogBlocks)) -> u64 {
+        let tail_at = inner.tail_at;
+        self.close_buffers(inner);
+        change(inner);
         let end = inner.end();
         if inner
             .control_ranges
             .back()
-            .is_none_or(|control| control.end != end)
+            .is_some_and(|control| control.end == end)
         {
-            self.changed.store(end, Ordering::Release);
-        }
-        if inner.blocks.len() != blocks {
-            self.trim(&mut inner);
+            self.changed.store(self.last_change_offset(), Ordering::Release);
+            self.unchanged_to.store(end, Ordering::Release);
         }
         self.end.store(end, Ordering::Release);
+        if inner.tail_at != tail_at {
+            self.trim(inner);
+        }
         end
+    }
+
+    /// Moves all records into the blocks. The log cannot grow afterwards until it is unlocked.
+    fn close_buffers(&self, inner: &mut LogBlocks) {
+        inner.staging.collect(true);
+        inner.merge_collected(self.end_offset());
+    }
+
+    /// Moves all records whose offsets were reserved before this call into the blocks.
+    fn merge(&self, inner: &mut LogBlocks) {
+        let end = self.end_offset();
+        if inner.end() < end {
+            inner.staging.collect(false);
+            inner.merge_collected(end);
+        }
+    }
+
+    fn merge_and_trim(&self, inner: &mut LogBlocks) {
+        let tail_at = inner.tail_at;
+        self.merge(inner);
+        if inner.tail_at != tail_at {
+            self.trim(inner);
+        }
     }
 
     /// Drops the blocks that are no longer needed.
@@ -398,6 +477,11 @@ impl ReplicationLog {
         }
         let holding = held_from.is_some_and(|held| held < keep_from);
         self.holding.store(holding, Ordering::Relaxed);
+        self.first.store(first, Ordering::Release);
+        let held = (inner.end() - first).saturating_sub(inner.keep as u64 + BLOCK as u64);
+        if held != self.held_bytes() {
+            self.held.store(held, Ordering::Relaxed);
+        }
     }
 }
 
@@ -408,6 +492,16 @@ impl LogBlocks {
 
     fn end(&self) -> u64 {
         self.tail_at + self.tail.len() as u64
+    }
+
+    /// Moves the collected records into the blocks. They must reach at least to offset `end`.
+    fn merge_collected(&mut self, end: u64) {
+        if self.end() < end {
+            let mut staging = std::mem::take(&mut self.staging);
+            staging.drain(self.end(), |bytes| self.write(bytes));
+            self.staging = staging;
+            assert!(self.end() >= end, "a reserved part of the log is in no buffer");
+        }
     }
 
     fn select(&mut self, db: u32) {

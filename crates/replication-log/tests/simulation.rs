@@ -13,7 +13,8 @@ use holdfast_replication_log::replica::{
     Greeting, HandshakeRefusal, HandshakeStep, LineBuffer, ReplicaHandshake, ResumePoint,
 };
 use holdfast_replication_log::{
-    History, LogReader, LogRecord, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId, ReplicationLog,
+    History, LogReader, LogRecord, LogWriter, PreviousReplId, PsyncAnswer, PsyncRequest, ReplId,
+    ReplicationLog,
 };
 
 const NODES: usize = 5;
@@ -77,6 +78,7 @@ enum Role {
 
 struct Node {
     log: Arc<ReplicationLog>,
+    writers: [LogWriter; 2],
     history: History,
     data: Data,
     role: Role,
@@ -112,8 +114,10 @@ impl World {
                 let history = History::new(chance.id());
                 // Each server starts with different data.
                 let data = Data(chance.next());
+                let log = Arc::new(ReplicationLog::new(0));
                 Node {
-                    log: Arc::new(ReplicationLog::new(0)),
+                    writers: [(); 2].map(|()| LogWriter::new(Arc::clone(&log))),
+                    log,
                     history,
                     data,
                     role: Role::Primary,
@@ -165,7 +169,7 @@ impl World {
         // Create a reader first, so that the log retains the new bytes even with a tiny backlog.
         let reader = node.log.reader(node.log.end_offset()).expect("the end is there");
         let db = u32::from(len.is_multiple_of(7));
-        node.log.append(LogRecord { db, commands: &bytes });
+        node.writers[len % 2].append(LogRecord { db, commands: &bytes });
         let logged = reader.read(usize::MAX).expect("it was written just now");
         node.data.apply(&logged.pieces.concat());
     }

@@ -32,6 +32,11 @@ mod engine {
     pub mod gate;
 }
 
+#[path = "../../../crates/replication-log/src"]
+mod replication_log {
+    pub mod log;
+}
+
 /// The real shard locks, on a keyspace of counters.
 #[path = "../../../crates/storage/src/keyspace"]
 pub mod keyspace {
@@ -47,8 +52,11 @@ pub use base_threads::{event_loop, pool};
 pub use engine::gate;
 pub use notify::{Notifier, Subscription};
 pub use primitives::*;
+pub use replication_log::log;
 pub use stand_ins::*;
 
 // Only the included files use these crates.
 use async_task as _;
+use bytes as _;
 use smallvec as _;
+use thiserror as _;

@@ -79,6 +79,10 @@ pub struct Condvar(shuttle::sync::Condvar);
 
 #[allow(missing_docs, reason = "see parking_lot")]
 impl<T> Mutex<T> {
+    pub fn new(value: T) -> Self {
+        Self(shuttle::sync::Mutex::new(value))
+    }
+
     pub fn lock(&self) -> MutexGuard<'_, T> {
         let held = self.0.lock().ok();
         MutexGuard { mutex: self, held }
@@ -128,6 +132,12 @@ impl Condvar {
 
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         guard.held = guard.held.take().and_then(|held| self.0.wait(held).ok());
+    }
+
+    pub fn wait_while<T>(&self, guard: &mut MutexGuard<'_, T>, must_wait: impl Fn(&mut T) -> bool) {
+        while must_wait(guard) {
+            self.wait(guard);
+        }
     }
 
     pub fn notify_one(&self) {

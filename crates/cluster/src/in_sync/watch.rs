@@ -213,11 +213,12 @@ pub fn reconcile(cluster: &Arc<Cluster>) {
     let due = inner.evaluate_replicas(cluster, &view, node_group);
     // The order of the next steps matters. First make client replies wait for the replicas that are joining the in-sync
     // set. Then read the log's end offset, which those replicas must reach before they join. In the opposite order, a
-    // replica could join without a write that was acknowledged between the two steps. The log's lock guarantees the
-    // ordering.
+    // replica could join without a write that was acknowledged between the two steps.
     inner.follow(cluster, &view);
     inner.publish(cluster);
-    inner.rule.note_answered(cluster.engine.log.extent().end);
+    inner
+        .rule
+        .note_answered(cluster.engine.log.end_offset_with_barrier());
     inner.note_removals(cluster, &due.remove);
     if inner.on_time().count() < inner.least {
         cluster.engine.gate.disconnect_waiting();

@@ -101,7 +101,7 @@ impl Engine {
     /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
     /// `reclaim` thread.
     fn pending_free_bytes(&self) -> u64 {
-        self.log.extent().held + self.reclaim.pending_bytes()
+        self.log.held_bytes() + self.reclaim.pending_bytes()
     }
 
     /// Returns the bytes that do not count toward `maxmemory`, because they will be freed without eviction ([ADR

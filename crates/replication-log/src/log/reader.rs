@@ -74,6 +74,7 @@ impl LogReader {
         if inner.generation != self.generation {
             return Err(OffsetGone);
         }
+        self.log.merge_and_trim(&mut inner);
         debug_assert!(offset >= self.place() && offset <= inner.end());
         let pieces = inner.pieces(offset, max);
         let end = offset + pieces.iter().map(|p| p.len() as u64).sum::<u64>();

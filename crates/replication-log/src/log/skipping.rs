@@ -1,4 +1,4 @@
-//! Lets writers skip the replication log until it is first needed, so that they do not contend for its lock.
+//! Lets writers skip the replication log until it is first needed, so that they neither copy nor share anything.
 //!
 //! No reader misses a write. A writer decides whether to skip the log while holding its shard locks. The log's first
 //! reader starts from a snapshot. That snapshot begins with all shards locked and with skipping turned off. Each write
@@ -36,11 +36,11 @@ impl ReplicationLog {
     fn start_skipping(&self) -> bool {
         let mut inner = self.inner.lock();
         if !self.is_recording.load(Acquire) && !self.is_skipping() {
-            inner.tail_at = inner.end() + 1;
-            inner.tail.clear();
-            inner.blocks.clear();
-            self.changed.store(inner.tail_at, Release);
-            self.end.store(inner.tail_at, Release);
+            self.write_locked(&mut inner, |inner| {
+                inner.tail_at = inner.end() + 1;
+                inner.tail.clear();
+                inner.blocks.clear();
+            });
             self.is_skipping.store(true, Release);
         }
         self.is_skipping()

@@ -313,3 +313,68 @@ fn a_thread_that_waits_misses_nothing() {
     }
     writing.join().unwrap();
 }
+
+#[test]
+fn writers_produce_the_same_log_as_direct_appends() {
+    let (staged, direct) = (
+        Arc::new(ReplicationLog::new(0)),
+        ReplicationLog::new(usize::MAX / 2),
+    );
+    let mut reader = staged.reader(0).unwrap();
+    let mut writers = [(); 3].map(|()| LogWriter::new(Arc::clone(&staged)));
+    let mut seen = Vec::new();
+    for i in 0..20_000usize {
+        let (writer, db) = (&mut writers[i * i / 7 % 3], (i / 900 % 2) as u32);
+        let text = format!("<{i}>").repeat(if i % 1501 == 0 { 4000 } else { i % 40 });
+        let commands = text.as_bytes();
+        match i % 1009 {
+            0 => assert_eq!(staged.append_control(b"PING"), direct.append_control(b"PING")),
+            300 => assert_eq!(staged.cut(), direct.cut()),
+            500 => *writer = LogWriter::new(Arc::clone(&staged)),
+            700 | 701 => {
+                let last_db = i as u32 % 2;
+                let end = writer.append_block(db, last_db, commands);
+                assert_eq!(end, direct.append_block(db, last_db, commands));
+            }
+            900 => {
+                let chunk = reader.read(usize::MAX).unwrap();
+                seen.extend(chunk.pieces.concat());
+                reader.advance_to(chunk.end);
+            }
+            _ => {
+                let record = LogRecord { db, commands };
+                assert_eq!(writer.append(record), direct.append(record));
+            }
+        }
+        let end = direct.end_offset();
+        assert_eq!(staged.last_change_offset(), direct.last_change_offset());
+        assert_eq!(staged.selected_at(end), direct.selected_at(end));
+    }
+    seen.extend(reader.read(usize::MAX).unwrap().pieces.concat());
+    assert!(seen == direct.read(0, usize::MAX).unwrap());
+}
+
+#[test]
+fn a_writer_without_readers_keeps_only_the_backlog() {
+    let log = Arc::new(ReplicationLog::new(0));
+    let mut writer = LogWriter::new(Arc::clone(&log));
+    for _ in 0..10_000 {
+        let commands = &[b'x'; 100];
+        writer.append(LogRecord { db: 0, commands });
+        assert!(log.extent().stored() <= 4 * BLOCK as u64);
+    }
+}
+
+#[test]
+fn a_reset_discards_the_records_of_writers() {
+    let log = Arc::new(ReplicationLog::new(0));
+    let mut writer = LogWriter::new(Arc::clone(&log));
+    let mut append = |commands| writer.append(LogRecord { db: 0, commands });
+    append(b"old");
+    append(b"staged");
+    log.start_at(5);
+    assert_eq!(log.last_change_offset(), 5);
+    let want = [SELECT_0, b"new"].concat();
+    assert_eq!(append(b"new"), 5 + want.len() as u64);
+    assert_eq!(log.read(5, usize::MAX).unwrap(), want);
+}

@@ -2,6 +2,7 @@
 //! wakeup fails as a deadlock.
 
 mod gate;
+mod log;
 mod narrowing;
 mod takeover;
 mod waiting;
