@@ -10,6 +10,7 @@
 //!
 //! Must not know: commands, time, effects.
 
+mod contention;
 mod db_list;
 mod exchange;
 mod hashed;
@@ -53,21 +54,22 @@ pub struct KeyHash {
     pub hash: u64,
 }
 
+/// A value that shares its cache lines with no other. Writing it does not slow down the readers of its neighbours.
 #[repr(align(128))]
 #[derive(Debug, Default)]
-struct PaddedShard(Mutex<Shard>);
+struct Padded<T>(T);
 
 /// All data of the process.
 #[derive(Debug)]
 pub struct Keyspace {
-    shards: Box<[PaddedShard]>,
+    shards: Box<[Padded<Mutex<Shard>>]>,
     /// One entry per shard. While a slow command has the shard locked, the entry gives other clients access to the keys
     /// that the command does not need. See [`Locked::narrow`].
     remainders: Box<[Remainder]>,
     hasher: foldhash::fast::SeedableRandomState,
     databases: u32,
     /// Number of lock attempts that found the lock held by another thread.
-    contended: AtomicU64,
+    contended: Padded<AtomicU64>,
     /// Number of threads that have been waiting for a shard lock for more than a millisecond.
     stalled_threads: AtomicU64,
     /// Notified when a narrowed lock ends, and when [`Keyspace::is_congested`] becomes false.
@@ -80,7 +82,7 @@ pub struct Keyspace {
     cut: Mutex<Weak<SnapshotCut>>,
     /// A thread that has already locked some shards must hold this mutex to lock more. Two threads that did so at the
     /// same time could deadlock. See [`Extender`].
-    extender: Mutex<()>,
+    extender: Padded<Mutex<()>>,
     /// True while a thread runs `Locked::extend_to_all`. During that time, any other thread that waits for a shard must
     /// release the shards that it has already locked. Otherwise the two threads could deadlock.
     extending: AtomicBool,
@@ -123,19 +125,19 @@ impl Keyspace {
     /// Panics if `shards` is not a power of two from 1 to 16384.
     pub fn new(databases: u32, shards: usize) -> Self {
         assert!(shards.is_power_of_two() && shards <= slot::SLOTS as usize);
-        let shard = || PaddedShard(Mutex::new(Shard::new(databases)));
+        let shard = || Padded(Mutex::new(Shard::new(databases)));
         Self {
             shards: (0..shards).map(|_| shard()).collect(),
             remainders: (0..shards).map(|_| Remainder::default()).collect(),
             hasher: foldhash::fast::SeedableRandomState::random(),
             databases,
-            contended: AtomicU64::new(0),
+            contended: Padded::default(),
             stalled_threads: AtomicU64::new(0),
             slow_commands: Arc::default(),
             timed_hashes: AtomicIsize::new(0),
             hidden: Hidden::default(),
             cut: Mutex::new(Weak::new()),
-            extender: Mutex::new(()),
+            extender: Padded::default(),
             extending: AtomicBool::new(false),
             extension: Mutex::new(()),
         }
@@ -179,7 +181,7 @@ impl Keyspace {
 
     /// Returns the number of lock attempts that found the lock held by another thread.
     pub fn contended(&self) -> u64 {
-        self.contended.load(Ordering::Relaxed)
+        self.contended.0.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if any hash has expiring fields.

@@ -11,9 +11,9 @@ use crate::{Mutex, Notifier};
 pub struct Keyspace {
     pub(super) shards: [(Mutex<Shard>,); 2],
     pub(super) remainders: [Remainder; 2],
-    pub(super) contended: AtomicU64,
+    pub(super) contended: (AtomicU64,),
     pub(super) stalled_threads: AtomicU64,
-    pub(super) extender: Mutex<()>,
+    pub(super) extender: (Mutex<()>,),
     pub(super) extending: AtomicBool,
     pub(super) extension: Mutex<()>,
     /// Notified when a narrowed lock ends.

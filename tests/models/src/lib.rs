@@ -44,6 +44,8 @@ pub mod keyspace {
     mod counters;
     mod locks;
 
+    use crate::stand_ins::contention;
+
     pub use counters::{Keyspace, Shard};
     pub use locks::{Locked, ShardSet};
 }

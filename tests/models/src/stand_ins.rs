@@ -34,6 +34,20 @@ pub mod client {
     }
 }
 
+/// The models have no time, so a thread neither spins nor steps aside.
+#[allow(missing_docs, reason = "see the storage's `contention`")]
+pub mod contention {
+    use std::time::Duration;
+
+    use crate::{Mutex, MutexGuard};
+
+    pub fn lock_for<T>(lock: &Mutex<T>, timeout: Duration) -> Option<MutexGuard<'_, T>> {
+        lock.try_lock_for(timeout)
+    }
+
+    pub fn step_aside_if_saturated<T>(_locks: T) {}
+}
+
 /// The models run no blocking jobs.
 pub mod jobs {
     /// Returns `false`.

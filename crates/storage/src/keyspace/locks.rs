@@ -11,9 +11,10 @@ pub(super) use narrow::Remainder;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
+use super::contention::{lock_for, step_aside_if_saturated};
 use super::{Keyspace, Shard};
 
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
@@ -163,8 +164,9 @@ impl Keyspace {
     /// Acquires the permit that allows locking additional shards later, waiting if necessary. The caller must not hold
     /// any shard lock. Returns `None` if `give_up` is set while waiting.
     pub fn extend_permit_unless(&self, give_up: &AtomicBool) -> Option<Extender<'_>> {
+        step_aside_if_saturated([&self.extender.0].into_iter());
         loop {
-            if let Some(right) = self.extender.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
+            if let Some(right) = lock_for(&self.extender.0, GIVE_UP_CHECK_INTERVAL) {
                 return Some(Extender(right));
             }
             if give_up.load(Ordering::Acquire) {
@@ -174,6 +176,10 @@ impl Keyspace {
     }
 
     fn lock_while(&self, set: &ShardSet, give_up: Option<&AtomicBool>) -> Option<Locked<'_>> {
+        match set {
+            ShardSet::All => step_aside_if_saturated(self.shards.iter().map(|shard| &shard.0)),
+            ShardSet::Some(shards) => step_aside_if_saturated(self.mutexes(shards)),
+        }
         let mut backoffs = 0;
         loop {
             let may_back_off = backoffs < MAX_BACKOFFS;
@@ -218,6 +224,10 @@ impl Keyspace {
         }
     }
 
+    fn mutexes(&self, shards: &[u16]) -> impl Iterator<Item = &Mutex<Shard>> {
+        shards.iter().map(|shard| &self.shards[usize::from(*shard)].0)
+    }
+
     #[inline]
     fn guard_unless(
         &self,
@@ -240,10 +250,10 @@ impl Keyspace {
         may_back_off: bool,
         give_up: Option<&AtomicBool>,
     ) -> Result<MutexGuard<'_, Shard>, GaveUp> {
-        self.contended.fetch_add(1, Ordering::Relaxed);
+        self.contended.0.fetch_add(1, Ordering::Relaxed);
         let (lock, mut stall) = (&self.shards[shard].0, None);
         loop {
-            if let Some(guard) = lock.try_lock_for(GIVE_UP_CHECK_INTERVAL) {
+            if let Some(guard) = lock_for(lock, GIVE_UP_CHECK_INTERVAL) {
                 return Ok(guard);
             }
             stall.get_or_insert_with(|| self.note_stall());
@@ -267,9 +277,9 @@ impl Keyspace {
 
     #[cold]
     fn wait_without_limit(&self, shard: usize) -> MutexGuard<'_, Shard> {
-        self.contended.fetch_add(1, Ordering::Relaxed);
+        self.contended.0.fetch_add(1, Ordering::Relaxed);
         let lock = &self.shards[shard].0;
-        lock.try_lock_for(GIVE_UP_CHECK_INTERVAL).unwrap_or_else(|| {
+        lock_for(lock, GIVE_UP_CHECK_INTERVAL).unwrap_or_else(|| {
             let _stall = self.note_stall();
             lock.lock()
         })

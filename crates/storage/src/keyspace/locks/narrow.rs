@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked};
+use super::{GIVE_UP_CHECK_INTERVAL, Guards, Locked, lock_for, step_aside_if_saturated};
 use crate::keyspace::{Keyspace, Shard};
 
 /// The part of a shard that stays available during a slow command. It holds all keys except those that the slow command
@@ -60,14 +60,11 @@ impl Keyspace {
     /// # Errors
     /// Returns the first shard that did not become available within about a millisecond.
     pub fn try_lock_keys(&self, shards: &[u16], keys: &[&[u8]]) -> Result<Locked<'_>, u16> {
-        self.contended.fetch_add(1, Relaxed);
+        self.contended.0.fetch_add(1, Relaxed);
+        step_aside_if_saturated(self.mutexes(shards));
         self.lock_each(shards, |shard| {
             self.lock_remainder(shard, keys)
-                .or_else(|| {
-                    self.shards[usize::from(shard)]
-                        .0
-                        .try_lock_for(GIVE_UP_CHECK_INTERVAL)
-                })
+                .or_else(|| lock_for(&self.shards[usize::from(shard)].0, GIVE_UP_CHECK_INTERVAL))
                 .or_else(|| self.lock_remainder(shard, keys))
         })
     }
