@@ -20,7 +20,7 @@ const MAX_SPIN: Duration = Duration::from_micros(10);
 const MIN_ATTEMPT_INTERVAL: Duration = Duration::from_nanos(100);
 const MAX_ATTEMPT_INTERVAL: Duration = Duration::from_micros(2);
 /// A thread's debt grows if it runs for less than this multiple of the time that it waits.
-const RUN_TIME_PER_WAIT_TIME: u32 = 3;
+const RUN_TIME_PER_WAIT_TIME: u32 = 5;
 /// The debt at which a lock counts as saturated.
 const SATURATION_DEBT: Duration = Duration::from_micros(20);
 /// Upper limit of the debt, so that one long wait is soon forgotten.
@@ -125,7 +125,7 @@ mod tests {
     fn only_frequent_waits_saturate_a_lock() {
         assert!(saturates(1, 1), "pipelined commands on one key");
         assert!(saturates(15, 20), "scripts on one key");
-        assert!(!saturates(2, 10), "most of the time goes to the sockets");
-        assert!(!saturates(900, 200), "a long wait now and then");
+        assert!(!saturates(2, 12), "most of the time goes to the sockets");
+        assert!(!saturates(900, 300), "a long wait now and then");
     }
 }
