@@ -50,13 +50,8 @@ fn is_undecided(cluster: &Cluster) -> bool {
 }
 
 async fn wait_until_decided(cluster: &Arc<Cluster>) {
-    loop {
-        let changed = cluster.view_changed.notified();
-        if !is_undecided(cluster) {
-            break;
-        }
-        changed.await;
-    }
+    let decided = || (!is_undecided(cluster)).then_some(());
+    cluster.view_changed.until(decided).await;
     tokio::time::sleep(ASSIGNMENT_GRACE_TIME).await;
     unclaimed(cluster).await;
 }

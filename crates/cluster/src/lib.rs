@@ -50,6 +50,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::state::View;
 use holdfast_cluster_state::{NodeId, SlotSet};
 use holdfast_config::Config;
@@ -59,7 +60,6 @@ use holdfast_engine::wait::WaitReason;
 use holdfast_persistence::Persistence;
 use holdfast_replication::Replication;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use failover::ManualFailover;
 use plane::ClusterControl;
@@ -86,7 +86,7 @@ pub struct Cluster {
     /// The handle for waiting until the current view is in effect.
     pub view_owner: ViewHandle,
     /// Notified after a new view has been applied.
-    view_changed: Notify,
+    view_changed: Notifier,
     /// True if keys may remain in slots that this node no longer owns.
     has_strays: AtomicBool,
     /// Slots that this node no longer owns, but for which it may still store keys.
@@ -170,7 +170,7 @@ impl Cluster {
             dead_owners: Mutex::default(),
             logged_state: Mutex::default(),
             view_owner,
-            view_changed: Notify::new(),
+            view_changed: Notifier::default(),
             has_strays: AtomicBool::new(false),
             lost: Mutex::default(),
             stray_keys: Mutex::default(),

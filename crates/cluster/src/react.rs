@@ -42,7 +42,7 @@ pub(crate) fn apply(cluster: &Arc<Cluster>, applied: &mut Option<Arc<View>>) {
     cluster_wide::on_view_change(cluster, before.as_ref(), &view);
     if before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &view)) {
         on_view_change(cluster, before.as_deref(), &view);
-        cluster.view_changed.notify_waiters();
+        cluster.view_changed.notify();
         cluster.persistence.snapshots.wake_waiting(); // a waiting migration may have ended
     } else if view.is_primary() && cluster.engine.role.is_replica() {
         update_role(cluster, None, &view); // retry a promotion that this node has left to others

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_engine::WritePause;
 use holdfast_storage::keyspace::ShardSet;
@@ -214,7 +215,7 @@ fn end(replication: &Arc<Replication>, why: &str) {
     failover.set(FailoverState::None);
     replication.engine.set_write_pause(WritePause::Failover, false);
     drop(attempt);
-    replication.primary.progress.notify_waiters();
+    replication.primary.progress.notify();
     tracing::warn!("Aborting failover: {why}");
 }
 
@@ -234,8 +235,8 @@ fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, nu
     let deadline = options.timeout.map(|timeout| Instant::now() + timeout);
     let mut asked = AckRequest { begin: 0, end: 0 };
     let shutdown = &replication.engine.shutdown;
+    let mut progress = Subscription::new(&replication.primary.progress);
     loop {
-        let progress = replication.primary.progress.notified();
         if *failover.attempt.lock() != number || shutdown.is_cancelled() {
             return;
         }
@@ -269,7 +270,7 @@ fn wait_for_target(replication: &Arc<Replication>, options: &FailoverOptions, nu
             }
             return;
         }
-        control::block_on_until(deadline, shutdown.run_until_cancelled(progress));
+        control::block_on_until(deadline, shutdown.run_until_cancelled(progress.changed()));
     }
 }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::NodeId;
 use holdfast_engine::UNREAD_LOG_BYTES;
 use holdfast_engine::acks::Acked;
@@ -21,7 +22,6 @@ use holdfast_engine::client::flag;
 use holdfast_engine::session::Session;
 use holdfast_replication_log::{FullSyncReason, LogReader, PsyncRequest, ReplconfOutcome, to_psync_offset};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
 
 use crate::Replication;
 
@@ -72,7 +72,7 @@ pub struct Primary {
     pub held: AtomicU64,
     /// Notified when a replica may have received or acknowledged data, or has disconnected. FAILOVER and SHUTDOWN wait
     /// for this, so aborting them notifies it too.
-    pub progress: Notify,
+    pub progress: Notifier,
 }
 
 /// The initial state of a replica's connection task.
@@ -261,7 +261,7 @@ impl Primary {
             }
         }
         replication.engine.acks.forget(replica.client.id);
-        self.progress.notify_waiters();
+        self.progress.notify();
         tracing::info!("Connection with replica {} lost.", replica.name());
         self.refresh_good(replication);
     }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_base_notify::Notifier;
 use holdfast_cluster_state::NodeId;
 use holdfast_config::Param;
 use holdfast_engine::blocking;
@@ -32,7 +33,6 @@ use holdfast_replication_log::UnappliedPause;
 use holdfast_resp::Reply;
 use holdfast_storage::keyspace::Locked;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::Notify;
 
 use super::ConfiguredRole;
 use crate::Replication;
@@ -86,7 +86,7 @@ pub struct PrimaryLink {
     stop: Arc<AtomicBool>,
     state: AtomicU8,
     /// Interrupts the connect and the handshake when the link stops.
-    stopping: Notify,
+    stopping: Notifier,
     /// The connection after the handshake. It is shut down when the link stops.
     socket: Mutex<Option<TcpStream>>,
     /// When data was last received, in monotonic ms, or 0 if never.
@@ -117,7 +117,7 @@ impl PrimaryLink {
             stop: Arc::default(),
             state: AtomicU8::new(LinkState::Connect as u8),
             socket: Mutex::new(None),
-            stopping: Notify::new(),
+            stopping: Notifier::default(),
             last_io_ms: AtomicI64::new(0),
             down_since_ms: AtomicI64::new(down_since_ms),
             sync_total: AtomicU64::new(0),
@@ -202,7 +202,7 @@ impl PrimaryLink {
     /// Stops the link, so that no more commands from this primary are applied. Every shard must be locked.
     fn stop(&self) {
         self.stop.store(true, Ordering::Release);
-        self.stopping.notify_one();
+        self.stopping.notify();
         if let Some(socket) = &*self.socket.lock() {
             // Wake the reading thread. The socket may already be closed.
             let _ = socket.shutdown(Shutdown::Both);

@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_cluster::failover;
 use holdfast_engine::WritePause;
@@ -97,7 +98,7 @@ impl Shutdown {
         server.engine.set_write_pause(WritePause::Shutdown, false);
         let asked = state.leave(server);
         drop(state);
-        server.replication.primary.progress.notify_waiters();
+        server.replication.primary.progress.notify();
         refuse(server, &asked);
         true
     }
@@ -216,8 +217,8 @@ fn wait_for_replicas(server: &Server) -> bool {
     drop(server.engine.keyspace.lock(&ShardSet::All));
     let end = server.engine.log.end_offset();
     server.replication.primary.request_acks(&server.replication, end);
+    let mut progress = Subscription::new(&server.replication.primary.progress);
     loop {
-        let progress = server.replication.primary.progress.notified();
         let mut state = shutdown.state.lock();
         // Stop if this shutdown was aborted. Compare the `waits` counter too, because a new shutdown may have started
         // since the abort.
@@ -237,7 +238,7 @@ fn wait_for_replicas(server: &Server) -> bool {
             return true;
         }
         drop(state);
-        control::block_on_until(Some(until), progress);
+        control::block_on_until(Some(until), progress.changed());
     }
 }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use holdfast_base_notify::Subscription;
 use holdfast_base_threads::control;
 use holdfast_cluster_state::MigrationId;
 use holdfast_cluster_state::state::{ClusterEntry, Migration, MigrationPhase, View};
@@ -104,8 +105,8 @@ type Due = BTreeMap<MigrationId, (Instant, u32)>;
 
 fn run(cluster: &Arc<Cluster>) {
     let mut due = Due::new();
+    let mut views = Subscription::new(&cluster.view_changed);
     while !cluster.engine.shutdown.is_cancelled() {
-        let changed = cluster.view_changed.notified();
         let view = cluster.view();
         due.retain(|id, _| view.state.migrations.contains_key(id));
         let now = Instant::now();
@@ -115,7 +116,7 @@ fn run(cluster: &Arc<Cluster>) {
             return; // a migration that starts later gets a new job
         };
         if at(&migration) > now {
-            control::block_on_until(Some(at(&migration)), changed);
+            control::block_on_until(Some(at(&migration)), views.changed());
             continue;
         }
         let (id, now_ms) = (migration.id, cluster.engine.now_ms());

@@ -451,7 +451,7 @@ impl Future for ReplicaLink<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let polled = self.poll_transfer(cx);
-        self.replication.primary.progress.notify_waiters();
+        self.replication.primary.progress.notify();
         polled
     }
 }

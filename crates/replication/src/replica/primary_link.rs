@@ -115,7 +115,7 @@ fn follow(
     let shaken = holdfast_base_threads::control::block_on(async {
         tokio::select! {
             biased;
-            () = link.stopping.notified() => Err(LinkError::Stopped),
+            () = link.stopping.until(|| link.is_stopped().then_some(())) => Err(LinkError::Stopped),
             () = replication.engine.shutdown.cancelled() => Err(LinkError::Stopped),
             shaken = perform_handshake(replication, link) => shaken,
         }
