@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use holdfast_acl::Login;
-use holdfast_replication_log::Introduction;
+use holdfast_replication_log::{Introduction, PsyncRequest};
 use holdfast_resp::{CommandDecoder, Frame, Proto};
 use holdfast_storage::keyspace::{HashedKey, WatchFlag};
 
@@ -45,7 +45,12 @@ pub enum Flow {
     /// or the timeout has passed.
     Wait(Wait),
     /// Turn this connection into a replication link, because the client is a replica.
-    Replica(Box<dyn std::any::Any + Send>),
+    Replica {
+        /// What the replica asks for.
+        request: PsyncRequest,
+        /// True if the replica sent SYNC instead of PSYNC.
+        is_old: bool,
+    },
 }
 
 /// A [`Flow`] that fits in a register. `None` stands for `Flow::Continue`.

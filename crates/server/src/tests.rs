@@ -641,7 +641,7 @@ fn no_arguments_panic_and_every_command_has_one_reply() {
             Flow::Blocked(wait) => {
                 blocking::cancel(&fixture.server.engine, &wait.waiter);
             }
-            Flow::Close | Flow::Wait(_) | Flow::Replica(_) => {}
+            Flow::Close | Flow::Wait(_) | Flow::Replica { .. } => {}
         }
         while fixture.garbage.try_recv().is_ok() {}
     }

@@ -128,7 +128,7 @@ impl Link {
             Flow::Continue => {}
             // Also close a connection that becomes a replica, because this test harness does not support replication
             // streams.
-            Flow::Close | Flow::Replica(_) => self.closing = true,
+            Flow::Close | Flow::Replica { .. } => self.closing = true,
             Flow::Blocked(wait) => {
                 let until = wait
                     .timeout_ms

@@ -56,7 +56,7 @@ impl Session {
         let ended_flags = match flow {
             Flow::Wait(_) => return flow,
             Flow::Blocked(_) => flag::WAITING,
-            Flow::Continue | Flow::Close | Flow::Replica(_) => flag::WAITING | flag::BLOCKED,
+            Flow::Continue | Flow::Close | Flow::Replica { .. } => flag::WAITING | flag::BLOCKED,
         };
         self.client.set_flag(ended_flags, false);
         self.delayed = None;

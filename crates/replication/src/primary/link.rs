@@ -187,7 +187,7 @@ impl<'a> ReplicaLink<'a> {
             match flow {
                 Flow::Continue => {}
                 Flow::Close => return false,
-                Flow::Blocked(_) | Flow::Wait(_) | Flow::Replica(_) => {
+                Flow::Blocked(_) | Flow::Wait(_) | Flow::Replica { .. } => {
                     self.why = "it sent a command that is not valid for a replica";
                     return false;
                 }

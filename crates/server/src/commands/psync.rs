@@ -161,7 +161,7 @@ fn check_node(server: &Server, who: Option<&Introduction>) -> Result<(), ServerE
 }
 
 fn attach(call: &mut Call<'_, '_>, ask: PsyncRequest, is_old: bool) -> ServerResult {
-    let session = &mut *call.session;
+    let session = &*call.session;
     let server = Arc::clone(call.server);
     check_node(&server, session.introduction.as_deref())?;
     // Replicas must wait until this node is confirmed as the primary. Clients that only download an RDB file do not
@@ -190,10 +190,7 @@ fn attach(call: &mut Call<'_, '_>, ask: PsyncRequest, is_old: bool) -> ServerRes
     {
         return Err(ServerError::new(refusal));
     }
-    let attachment = replication
-        .primary
-        .attach(&server.replication, session, ask, is_old);
-    Ok(Flow::Replica(Box::new(attachment)))
+    Ok(Flow::Replica { request: ask, is_old })
 }
 
 /// Handles REPLCONF. Sends no reply once the replica is attached.

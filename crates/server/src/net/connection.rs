@@ -334,7 +334,7 @@ impl Connection {
                     continue;
                 }
                 Flow::Continue => {}
-                flow @ (Flow::Close | Flow::Blocked(_) | Flow::Wait(_) | Flow::Replica(_)) => {
+                flow @ (Flow::Close | Flow::Blocked(_) | Flow::Wait(_) | Flow::Replica { .. }) => {
                     self.follow(flow)
                 }
             }

@@ -53,7 +53,11 @@ impl Connection {
                 let (reason, timer) = (wait.reason, start_timer(wait.timeout_ms));
                 self.waiting = Waiting::Retry { reason, timer };
             }
-            Flow::Replica(attachment) => self.attached = attachment.downcast().ok().map(|it| *it),
+            Flow::Replica { request, is_old } => {
+                let replication = &self.server.replication;
+                let primary = &replication.primary;
+                self.attached = Some(primary.attach(replication, &mut self.session, request, is_old));
+            }
         }
     }
 
