@@ -1,7 +1,8 @@
 //! The control runtime: one thread that runs the asynchronous background tasks of the whole process (ADR 0060).
 //!
 //! A task must never block on a shard lock, a data file or DNS, because that would stop all other tasks. It passes such
-//! work to [`crate::blocking`]. A panic in a task ends only that task.
+//! work to [`crate::blocking`]. A panic is fatal in a task of [`spawn`], because nothing else would do its work. The
+//! owner of a task of [`spawn_owned`] gets an error instead.
 //!
 //! Must not know: what the tasks do.
 
@@ -34,9 +35,19 @@ fn handle() -> &'static Handle {
     start().expect("startup has checked that the control runtime runs")
 }
 
+tokio::task_local! {
+    /// Set while a task of [`spawn`] runs.
+    static ESSENTIAL: ();
+}
+
+/// Returns `true` inside a task of [`spawn`].
+pub(crate) fn in_essential_task() -> bool {
+    ESSENTIAL.try_with(|()| ()).is_ok()
+}
+
 /// Starts a background task. Any thread may call this.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    handle().spawn(task)
+    handle().spawn(ESSENTIAL.scope((), task))
 }
 
 /// Starts a task, and returns a future for its result. Dropping that future aborts the task.
@@ -81,6 +92,13 @@ mod tests {
         assert_eq!(block_on(spawn(async { 1 })).unwrap(), 1);
         let deadline = Instant::now() + Duration::from_millis(1);
         assert_eq!(block_on_until(Some(deadline), pending::<()>()), None);
+    }
+
+    #[test]
+    fn only_an_owned_task_may_panic() {
+        let may_panic = || async { crate::event_loop::in_task() };
+        assert!(block_on(spawn_owned(may_panic())).unwrap());
+        assert!(!block_on(spawn(may_panic())).unwrap());
     }
 
     #[test]

@@ -75,9 +75,10 @@ pub fn wake_after_ready_tasks(waker: Waker) {
 }
 
 /// Returns `true` if this thread is running an async task, or a job that a task awaits. A panic then ends the task or
-/// the job, but not the thread.
+/// the job, but not the server. Returns `false` in a task of [`crate::control::spawn`], which has no owner.
 pub fn in_task() -> bool {
-    IN_TASK.get() || crate::jobs::is_awaited() || tokio::task::try_id().is_some()
+    let is_tokio_task = tokio::task::try_id().is_some() && !crate::control::in_essential_task();
+    IN_TASK.get() || crate::jobs::is_awaited() || is_tokio_task
 }
 
 /// A set of tasks with their sockets and timers. Any thread of a [`crate::pool::LoopPool`] can run the loop, but only
