@@ -273,6 +273,24 @@ pub fn hang_most_disks(seed: u64, is_buggy: bool) -> Result<(), String> {
     world.checks.violation.clone().map_or(Ok(()), Err)
 }
 
+/// Proposes one entry while every disk needs two seconds per write, so that the node sends the proposal many times.
+/// Returns the number of entries that the cluster commits.
+///
+/// # Errors
+/// Returns a description of the check that failed.
+pub fn propose_on_slow_disks(seed: u64) -> Result<u64, String> {
+    let mut world = two_node_groups(seed)?;
+    world.run(5 * SECOND);
+    let index = |world: &World| world.engine(4).map_or(0, |engine| engine.state().index);
+    let before = index(&world);
+    let fast = std::mem::replace(&mut world.disk_us, (2 * SECOND, 2 * SECOND));
+    world.propose(4, ClusterEntry::Barrier);
+    world.run(2 * SECOND);
+    world.disk_us = fast;
+    world.run(10 * SECOND);
+    Ok(index(&world) - before)
+}
+
 /// Builds a healthy cluster of three primaries with one replica each. No node knows its own address.
 fn three_node_groups(seed: u64) -> Result<World, String> {
     let mut world = World::new(seed);

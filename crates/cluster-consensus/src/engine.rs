@@ -150,7 +150,7 @@ pub struct ConsensusEngine {
     /// Queued membership changes. Only one change can be in progress at a time.
     waiting: VecDeque<(proto::Proposal, ClusterEntry)>,
     /// The proposals that this node has appended as leader, by origin and number. Each value is the term and the index.
-    appended: std::collections::BTreeMap<(RaftId, u64), (u64, u64)>,
+    appended: BTreeMap<(RaftId, u64), (u64, u64)>,
     persist_number: u64,
     persisted_number: u64,
     /// True if the commit index on disk is out of date.
@@ -260,7 +260,7 @@ impl ConsensusEngine {
             named: BTreeMap::new(),
             awaiting: VecDeque::new(),
             waiting: VecDeque::new(),
-            appended: Default::default(),
+            appended: BTreeMap::new(),
             persist_number: 0,
             persisted_number: 0,
             commit_unwritten: false,

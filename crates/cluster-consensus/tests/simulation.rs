@@ -88,6 +88,17 @@ fn primaries_keep_their_leases_while_most_disks_hang() {
 }
 
 #[test]
+fn a_resent_proposal_is_appended_once() {
+    for seed in 1..=3 {
+        assert_eq!(
+            simulation::scenes::propose_on_slow_disks(seed),
+            Ok(1),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn nodes_that_return_with_each_others_addresses_find_each_other() {
     for seed in 1..=20 {
         if let Err(what) = simulation::scenes::swap_addresses(seed) {
