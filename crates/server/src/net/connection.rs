@@ -226,6 +226,7 @@ impl Connection {
             }
             if self.taken < self.backlog.len() {
                 self.run_backlog(cx);
+                self.note_memory();
                 // Yield to this worker's other connections.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -340,7 +341,6 @@ impl Connection {
             }
             break;
         }
-        self.note_memory();
         w.end_batch();
     }
 

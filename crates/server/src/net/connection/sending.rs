@@ -188,6 +188,14 @@ impl Connection {
     }
 
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Most replies go to the socket directly, so the buffer is usually empty.
+        if self.out.pending() == 0 && !self.out.is_held() {
+            return self.stream.poll_flush(cx);
+        }
+        self.poll_send_buffer(cx)
+    }
+
+    fn poll_send_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let open = match self.out.is_held() {
                 true => self.session.engine.gate.open_for(&self.session.client, self.era),
