@@ -13,10 +13,12 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use holdfast_base_hnsw::{Graph, GraphQuery, MAX_LEVEL, NodeLinks};
+use holdfast_base_threads::budget::MemoryCharge;
 
 use super::saved::{GraphKey, SavedGraph, SavedGraphError, SavedNode, stable_hash, write_chunk};
 use super::table::VectorId;
 use super::{NodeQuery, VectorIndex};
+use crate::memory::vec_bytes;
 
 /// Mending this many lost links takes about as long as one insertion.
 const LOST_LINKS_PER_INSERTION: usize = 64;
@@ -27,6 +29,8 @@ pub(super) struct GraphRestore {
     saved: Arc<SavedGraph>,
     /// The work of step 3, sorted. `None` before step 2.
     lost_links: Option<Vec<LostLink>>,
+    /// Keeps the lost links from evicting keys or pausing the build that frees them.
+    charge: MemoryCharge,
 }
 
 /// A saved link to a vector that does not exist.
@@ -73,8 +77,11 @@ impl VectorIndex {
 
     /// Starts step 1. The index must be empty.
     pub(crate) fn await_graph(&mut self, saved: Arc<SavedGraph>) {
-        let lost_links = None;
-        self.restore = Some(Box::new(GraphRestore { saved, lost_links }));
+        self.restore = Some(Box::new(GraphRestore {
+            saved,
+            lost_links: None,
+            charge: MemoryCharge::default(),
+        }));
     }
 
     /// Returns `true` during step 1.
@@ -101,6 +108,7 @@ impl VectorIndex {
             *graph = matched.graph;
             matched.swaps.iter().for_each(|&(a, b)| self.table.swap(a, b));
             if !matched.lost_links.is_empty() {
+                restore.charge.set(vec_bytes(&matched.lost_links) as u64);
                 restore.lost_links = Some(matched.lost_links);
                 self.restore = Some(restore);
             }
@@ -148,6 +156,8 @@ impl VectorIndex {
             .filter_map(|(node, saved)| Some(((*saved)?.id, node)));
         let by_saved_id = HashMap::from_iter(ids);
         let (limits, mut lost_links, mut kept_links) = (Graph::new(m), Vec::new(), 0);
+        // Limits the memory that a forged graph can take with links on many layers.
+        let max_lost_links = saved.len() * limits.max_links(0);
         let mut nodes = Vec::with_capacity(saved.len());
         for (node, saved) in (0..).zip(saved) {
             let layers = (0..=MAX_LEVEL).zip(saved.iter().flat_map(|saved| saved.layers()));
@@ -169,6 +179,9 @@ impl VectorIndex {
             let base = layers.next().unwrap_or_default();
             let upper = layers.collect();
             nodes.push(NodeLinks { base, upper });
+            if lost_links.len() > max_lost_links {
+                return Err(SavedGraphError::Outdated);
+            }
         }
         if by_saved_id.is_empty() || lost_links.len() > kept_links {
             return Err(SavedGraphError::Outdated);
