@@ -54,8 +54,13 @@ const _: () = assert!(size_of::<Bucket>() == 64 && size_of::<Stashed>() == 8);
 struct BucketChunk {
     buckets: Vec<Bucket>,
     stash: Vec<Stashed>,
-    /// Lower bound on the expiry times in this chunk (Unix ms); `i64::MAX` if no entry has an expiry.
+    /// Lower bound on the expiry times in this chunk (Unix ms); `i64::MAX` only if no entry has an expiry.
     min_expire_ms: i64,
+}
+
+/// Adds an expiry time to [`BucketChunk::min_expire_ms`]. A client can set `i64::MAX`, which must not read as "none".
+fn lower_bound(min_expire_ms: i64, expire_at_ms: i64) -> i64 {
+    min_expire_ms.min(expire_at_ms).min(i64::MAX - 1)
 }
 
 /// An entry's position, valid until the next insertion or removal. It is one word, so that it is passed in a register.
@@ -296,7 +301,7 @@ impl KeyTable {
         let at = self.get(pos).expire_at_ms();
         let chunk = &mut self.chunks[pos.parts().0];
         if let Some(ms) = at {
-            chunk.min_expire_ms = chunk.min_expire_ms.min(ms);
+            chunk.min_expire_ms = lower_bound(chunk.min_expire_ms, ms);
         }
         self.volatile = self.volatile + usize::from(at.is_some()) - usize::from(had);
     }
@@ -402,6 +407,9 @@ impl KeyTable {
         enough: usize,
         out: &mut Vec<Pos>,
     ) -> usize {
+        if volatile && self.volatile == 0 {
+            return start;
+        }
         let mut index = start;
         for _ in 0..count.min(self.buckets) {
             if out.len() >= enough {
@@ -482,7 +490,7 @@ impl KeyTable {
         let mut room = max;
         for entry in chunk.iter().filter(|entry| entry.has_expiry()) {
             let Some(at) = entry.expire_at_ms() else { continue };
-            min = min.min(at);
+            min = lower_bound(min, at);
             if at <= now_ms {
                 if room == 0 {
                     return false; // `min_expire_ms` is unchanged, so the next call finds the rest
@@ -622,7 +630,7 @@ impl KeyTable {
         let bucket = &mut chunk.buckets[b];
         let expire = entry.expire_at_ms();
         if let Some(ms) = expire {
-            chunk.min_expire_ms = chunk.min_expire_ms.min(ms);
+            chunk.min_expire_ms = lower_bound(chunk.min_expire_ms, ms);
         }
         let slot = match bucket.tags.iter().position(|&t| t == 0) {
             Some(slot) => {

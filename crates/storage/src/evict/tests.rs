@@ -168,11 +168,11 @@ fn volatile_policies_find_the_few_keys_with_an_expiry_and_no_others() {
     ] {
         let mut cache = Cache::new(policy);
         (0..3000).for_each(|i| cache.set(0, &format!("{{tag}}{i}"), Expiry::Clear));
-        for (key, at) in [("{tag}late", 9000), ("{tag}soon", 5000), ("other", 7000)] {
+        for (key, at) in [("{tag}late", 9000), ("{tag}soon", 5000), ("other", i64::MAX)] {
             cache.set(0, key, Expiry::At(at));
         }
         let mut evicted = [(); 3].map(|()| cache.evict().unwrap());
-        assert!(policy != VolatileTtl || evicted == ["{tag}soon", "other", "{tag}late"]);
+        assert!(policy != VolatileTtl || evicted == ["{tag}soon", "{tag}late", "other"]);
         evicted.sort();
         assert_eq!(evicted, ["other", "{tag}late", "{tag}soon"]);
         assert_eq!(cache.evict(), Err(NoVictim::NoKeys));
