@@ -136,7 +136,7 @@ impl<'a> Tokens<'a> {
 
     fn string(&mut self) -> JsonToken {
         self.position += 1;
-        self.string = Cow::default();
+        self.string = Cow::Borrowed(&[]);
         loop {
             let plain = self
                 .rest()
