@@ -9,6 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -40,7 +41,7 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
 
 /// Runs `future` as a task that follows its wakers. If another event loop wakes the task while this loop sleeps, the task
 /// runs on that other loop, after the tasks that are queued there. This saves a thread wakeup, and lets the task handle
-/// the work of all those tasks at once.
+/// the work of all those tasks at once. If one of them is slow, the task returns to this loop.
 ///
 /// The task must not depend on the loop that runs it. Its sockets and timers stay with this loop.
 pub async fn roam(future: impl Future<Output = ()> + Send + 'static) {
@@ -50,12 +51,7 @@ pub async fn roam(future: impl Future<Output = ()> + Send + 'static) {
     let schedule = move |task: Runnable, info: ScheduleInfo| match CURRENT.with_borrow(Clone::clone) {
         // A task that has yielded goes home, because only there does it let the sockets be polled first.
         Some(host) if !info.woken_while_running && !Arc::ptr_eq(&host, &home) && home.is_asleep() => {
-            // Count the task as a connection, so that a slow command of the host's only client cannot block it.
-            let count = host.count_connection();
-            host.spawn(async move {
-                task.run();
-                drop(count);
-            });
+            host.add_guest(task, Arc::clone(&home));
         }
         Some(_) | None => home.schedule(task),
     };
@@ -103,6 +99,8 @@ struct RunQueue {
     sleeper: Option<Waker>,
     /// See [`wake_after_ready_tasks`]. If this is not empty, the task that wakes them has been started.
     deferred: Vec<Waker>,
+    /// The tasks of [`roam`] that wait here, each with its own loop. For each, a task that runs it has been started.
+    guests: Vec<(Runnable, Arc<EventLoop>)>,
 }
 
 /// Counts one connection of an event loop until it is dropped, even if a command panics.
@@ -174,10 +172,30 @@ impl EventLoop {
             drop(queue);
             let this = Arc::clone(self);
             self.spawn(async move {
-                let deferred = std::mem::take(&mut this.queue.lock().deferred);
+                let deferred = take(&mut this.queue.lock().deferred);
                 deferred.into_iter().for_each(Waker::wake);
             });
         }
+    }
+
+    fn add_guest(self: &Arc<Self>, task: Runnable, home: Arc<Self>) {
+        self.queue.lock().guests.push((task, home));
+        let this = Arc::clone(self);
+        self.spawn(async move {
+            let guest = this.queue.lock().guests.pop();
+            if let Some((task, _)) = guest {
+                task.run();
+            }
+        });
+    }
+
+    /// Sends the guests home and performs the deferred wakeups, so that a slow task here delays no other loop.
+    pub(crate) fn release_other_loops(&self) {
+        let mut queue = self.queue.lock();
+        let (guests, deferred) = (take(&mut queue.guests), take(&mut queue.deferred));
+        drop(queue);
+        guests.into_iter().for_each(|(task, home)| home.schedule(task));
+        deferred.into_iter().for_each(Waker::wake);
     }
 
     fn schedule(&self, task: Runnable) {

@@ -185,6 +185,9 @@ impl LoopPool {
             let running = event_loop.running_ticket();
             state.loops[index].1 = running;
             let slow = running.filter(|_| running == previous);
+            if slow.is_some() {
+                event_loop.release_other_loops();
+            }
             let has_thread = state.idle_threads > state.unattended.len();
             let may_grow = state.threads.len() < state.loops.len() + self.options.standby_threads;
             event_loop
@@ -267,8 +270,8 @@ mod tests {
     }
 
     #[test]
-    fn a_roaming_task_runs_on_the_loop_that_wakes_it_even_behind_a_slow_task() {
-        let (pool, home) = start(1);
+    fn a_roaming_task_returns_from_a_loop_that_no_thread_can_take_over() {
+        let (pool, home) = start(0);
         // Rule out a takeover of `home`, after which it could sleep while the task is still in its first poll.
         home.connections.store(1, Relaxed);
         let host = EventLoop::new(crate::runtime().build().unwrap(), || {});
@@ -276,11 +279,10 @@ mod tests {
         pool.add(&host).unwrap();
         let ((wake, woken), (report, reports)) = (tokio::sync::oneshot::channel(), channel());
         let (start, started) = channel();
-        let counted = Arc::clone(&host);
         home.spawn(crate::event_loop::roam(async move {
             start.send(()).unwrap();
             woken.await.unwrap();
-            report.send(counted.connections.load(Relaxed)).unwrap();
+            report.send(()).unwrap();
         }));
         started.recv_timeout(TIMEOUT).unwrap();
         let (release, released) = channel::<()>();
@@ -293,7 +295,7 @@ mod tests {
             wake.send(()).unwrap();
             released.recv().unwrap_err();
         });
-        assert_eq!(reports.recv_timeout(TIMEOUT), Ok(2), "the host counts its guest");
+        reports.recv_timeout(TIMEOUT).unwrap();
         drop(release);
         pool.join();
     }
