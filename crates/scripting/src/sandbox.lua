@@ -312,6 +312,11 @@ return {
     setreadonly(eval_env, true)
     return xpcall(f, handler)
   end,
+  forget_arguments = function()
+    setreadonly(eval_env, false)
+    eval_env.KEYS, eval_env.ARGV = false, false
+    setreadonly(eval_env, true)
+  end,
   -- Runs a function of a library.
   call = function(f, keys, argv)
     return xpcall(function() return f(keys, argv) end, handler)

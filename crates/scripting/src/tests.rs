@@ -70,6 +70,7 @@ fn eval_on(vm: &Vm, host: &mut Strings, source: &str) -> String {
         Ok(script) => script,
         Err(text) => return format!("compile: {text}"),
     };
+    vm.collect_large_garbage();
     let keys = [b"k1".as_slice(), b"k2"];
     let mut reply = Reply::new(Vec::new(), Proto::Resp2);
     let arguments = vm.arguments(keys.into_iter(), [b"a1".as_slice()].into_iter());
@@ -306,6 +307,23 @@ fn random_numbers_match_redis() {
         eval("math.random(5, 4)"),
         "-ERR user_script:1: bad argument #2 to 'random' (interval is empty) at @user_script:1"
     );
+}
+
+#[test]
+fn large_arguments_are_freed_whether_or_not_their_script_runs() {
+    let (vm, mut host, large) = (vm(), Strings::default(), vec![b'x'; 20 << 20]);
+    let script = vm.compile(b"return 1").unwrap();
+    for runs in [false, true] {
+        let arguments = vm
+            .arguments(std::iter::empty(), [&large[..]].into_iter())
+            .unwrap();
+        match runs {
+            true => drop(vm.run(&script, arguments, LIMIT, &mut host)),
+            false => drop(arguments),
+        }
+        vm.collect_large_garbage();
+        assert!(vm.used_memory() < 1 << 20, "{}", vm.used_memory());
+    }
 }
 
 #[test]

@@ -50,6 +50,7 @@ pub struct Vm {
     call: Function,
     load: Function,
     set_loading: Function,
+    forget_arguments: Function,
     compile: Function,
     functions: HashMap<Vec<u8>, (Function, ScriptFlags)>,
     /// Version of the server's function libraries that this Lua state has loaded.
@@ -137,6 +138,7 @@ impl Vm {
             call: made.get("call")?,
             load: made.get("load")?,
             set_loading: made.get("set_loading")?,
+            forget_arguments: made.get("forget_arguments")?,
             compile: made.get("compile")?,
             lua,
             state,
@@ -241,10 +243,6 @@ impl Vm {
         self.limit(memory_limit);
         let result = host::lend(host, || way.call::<(bool, Value)>((function, &keys, &argv)));
         self.limit(0);
-        drop((keys, argv));
-        if self.lua.used_memory() > GC_THRESHOLD_BYTES {
-            let _pending_error = self.lua.gc_collect();
-        }
         match result {
             Ok((true, value)) => Ok(ScriptReturn {
                 value,
@@ -252,6 +250,15 @@ impl Vm {
             }),
             Ok((false, error)) => Err(self.raised(error)),
             Err(e) => Err(self.failed(&e)),
+        }
+    }
+
+    /// Frees the garbage if the state is large, including the last script's arguments. They would otherwise count toward
+    /// the memory limit of the next script.
+    pub fn collect_large_garbage(&self) {
+        if self.lua.used_memory() > GC_THRESHOLD_BYTES {
+            let _cannot_fail = self.forget_arguments.call::<()>(());
+            let _pending_error = self.lua.gc_collect();
         }
     }
 

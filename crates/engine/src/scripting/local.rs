@@ -88,6 +88,7 @@ impl Local {
             drop(self.reply.take());
         }
         self.reply.clear();
+        self.vm.collect_large_garbage();
         LOCAL.with_borrow_mut(|l| *l = Some(self));
     }
 
