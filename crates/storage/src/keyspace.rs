@@ -23,6 +23,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+pub use contention::skip_stepping_aside;
 pub use db_list::DbList;
 pub use hashed::{HashCache, HashedKey};
 pub use hidden::Hidden;

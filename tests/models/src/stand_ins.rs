@@ -45,6 +45,8 @@ pub mod contention {
         lock.try_lock_for(timeout)
     }
 
+    pub fn forget_other_locks<T>(_held: &Mutex<T>) {}
+
     pub fn step_aside_if_saturated<T>(_locks: T) {}
 }
 

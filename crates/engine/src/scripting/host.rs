@@ -314,6 +314,7 @@ impl ScriptHost<'_, '_> {
         // A script that has deceived the source analysis has no permit. It cannot wait for one, because the holder of the
         // permit may be waiting for this script's shards.
         let keyspace = self.locked.keyspace();
+        holdfast_storage::keyspace::skip_stepping_aside();
         let late_permit = extender
             .is_none()
             .then(|| keyspace.extend_permit_unless(&AtomicBool::new(true)))

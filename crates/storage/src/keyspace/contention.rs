@@ -23,7 +23,7 @@ const MAX_ATTEMPT_INTERVAL: Duration = Duration::from_micros(2);
 const RUN_TIME_PER_WAIT_TIME: u32 = 5;
 /// The debt at which a lock counts as saturated.
 const SATURATION_DEBT: Duration = Duration::from_micros(20);
-/// Upper limit of the debt, so that one long wait is soon forgotten.
+/// Upper limit of the debt, so that a burst of waits is soon forgotten.
 const MAX_DEBT: Duration = Duration::from_micros(60);
 /// Time for which a thread leaves a saturated lock to the others.
 const STEP_ASIDE_TIME: Duration = Duration::from_micros(200);
@@ -86,13 +86,24 @@ pub(super) fn step_aside_if_saturated<'l, T: 'l>(mut locks: impl Iterator<Item =
     }
 }
 
+/// Keeps this thread from stepping aside at its next lock. Call this if other threads would have to wait for its sleep.
+pub fn skip_stepping_aside() {
+    WAITS.set(None);
+}
+
+/// Keeps this thread from stepping aside for other locks while it holds `held`.
+pub(super) fn forget_other_locks<T>(held: &Mutex<T>) {
+    WAITS.set(WAITS.get().filter(|waits| waits.lock == address(held)));
+}
+
 fn address<T>(lock: &Mutex<T>) -> usize {
     std::ptr::from_ref(lock).addr()
 }
 
 impl Waits {
     fn new(lock: usize, earlier_debt: Duration, began: Instant, ended: Instant) -> Self {
-        let debt = (earlier_debt + (ended - began)).min(MAX_DEBT);
+        // One long wait is no sign of saturation.
+        let debt = (earlier_debt + (ended - began).min(MAX_SPIN)).min(MAX_DEBT);
         Self { lock, ended, debt }
     }
 
@@ -126,6 +137,6 @@ mod tests {
         assert!(saturates(1, 1), "pipelined commands on one key");
         assert!(saturates(15, 20), "scripts on one key");
         assert!(!saturates(2, 12), "most of the time goes to the sockets");
-        assert!(!saturates(900, 300), "a long wait now and then");
+        assert!(!saturates(900, 100), "a long wait now and then");
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::contention::{lock_for, step_aside_if_saturated};
+use super::contention::{forget_other_locks, lock_for, step_aside_if_saturated};
 use super::{Keyspace, Shard};
 
 /// Interval at which a thread waiting for a lock rechecks whether it should give up.
@@ -167,6 +167,7 @@ impl Keyspace {
         step_aside_if_saturated([&self.extender.0].into_iter());
         loop {
             if let Some(right) = lock_for(&self.extender.0, GIVE_UP_CHECK_INTERVAL) {
+                forget_other_locks(&self.extender.0);
                 return Some(Extender(right));
             }
             if give_up.load(Ordering::Acquire) {
