@@ -258,6 +258,11 @@ impl Reply {
         &self.buf
     }
 
+    /// Returns the bytes from position `start` on. No string may have been shared after that position.
+    pub fn tail(&self, start: usize) -> &[u8] {
+        &self.buf[start - self.shared_bytes..]
+    }
+
     /// Returns the bytes in `range`, as slices that are not empty.
     pub fn slices(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let (mut from, mut position) = (0, 0);

@@ -232,6 +232,8 @@ pub fn run(
             if !seen.must_restart {
                 break result;
             }
+            drop(result);
+            vm.collect_large_garbage();
         },
     };
     let answered = answer(call, local, job, result, limit);
@@ -252,7 +254,7 @@ fn answer(
             let counted = local.vm.is_counted(&answer);
             let most = call.session.engine.reply_limit(&call.session.client).min(limit);
             local.vm.write(answer, &mut call.w.reply, most);
-            let reply = &call.w.reply.buffer()[begin..];
+            let reply = call.w.reply.tail(begin);
             if let Some(text) = reply.strip_prefix(b"-")
                 && !counted
             {
