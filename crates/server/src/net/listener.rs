@@ -76,7 +76,8 @@ impl TcpAcceptor {
             set_options(&self.listener, keepalive)?;
             (self.keepalive, self.has_old_connections) = (Some(keepalive), true);
         }
-        match self.has_old_connections {
+        // On macOS, a connection does not inherit the listener's idle time.
+        match self.has_old_connections || !cfg!(target_os = "linux") {
             true => set_options(stream, keepalive),
             false => Ok(()),
         }
