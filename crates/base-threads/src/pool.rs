@@ -308,24 +308,36 @@ mod tests {
                 self.0.send("woken").unwrap();
             }
         }
-        for standby_threads in [0, 1] {
-            let (pool, event_loop) = start(standby_threads);
+        // Defers a wakeup behind a task that ends when the returned sender is dropped.
+        let defer = |event_loop: &Arc<EventLoop>, stop: Arc<AtomicBool>| {
             let ((send, events), (release, released)) = (channel(), channel::<()>());
             event_loop.spawn(async move {
                 let waker = Arc::new(Signal(send.clone())).into();
-                // With a standby thread, this task blocks until the wakeup has happened.
                 crate::event_loop::spawn(async move {
                     send.send("ready task").unwrap();
-                    assert!(standby_threads == 0 || released.recv().is_err());
+                    released.recv().unwrap_err();
+                    stop.store(true, SeqCst);
                 });
                 crate::event_loop::wake_after_ready_tasks(waker);
             });
-            let order = [(); 2].map(|()| events.recv_timeout(TIMEOUT).unwrap());
-            // A takeover may let the tasks overlap, so the order is certain only without a standby thread.
-            assert!(standby_threads > 0 || order == ["ready task", "woken"]);
-            drop(release);
-            pool.join();
-        }
+            (events, release)
+        };
+
+        // The order is certain only without a monitor.
+        let event_loop = EventLoop::new(crate::runtime().build().unwrap(), || {});
+        event_loop.connections.store(2, Relaxed);
+        let stop = Arc::<AtomicBool>::default();
+        let (events, release) = defer(&event_loop, Arc::clone(&stop));
+        drop(release);
+        assert!(event_loop.run(&stop, || {}).is_ok());
+        assert_eq!(events.try_iter().collect::<Vec<_>>(), ["ready task", "woken"]);
+
+        let (pool, event_loop) = start(0);
+        let (events, release) = defer(&event_loop, stop);
+        let events = [(); 2].map(|()| events.recv_timeout(TIMEOUT).unwrap());
+        assert!(events.contains(&"woken"));
+        drop(release);
+        pool.join();
     }
 
     #[test]
