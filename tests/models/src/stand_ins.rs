@@ -58,6 +58,14 @@ pub mod jobs {
     }
 }
 
+/// The models have no control runtime.
+pub mod control {
+    /// Returns `false`.
+    pub fn in_essential_task() -> bool {
+        false
+    }
+}
+
 /// The models do not count memory.
 pub mod memory {
     /// Does nothing.
