@@ -23,6 +23,7 @@ fn run_slow_replica(role: Role) -> Result<()> {
     let options = Options::new()
         .directive("repl-diskless-sync-delay", "0")
         .directive("client-output-buffer-limit", "replica 0 0 0")
+        .directive("repl-timeout", "3600")
         .directive("maxmemory-policy", "allkeys-lru");
     let (primary, replica) = (
         Server::start(role, &options)?,
