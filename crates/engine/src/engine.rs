@@ -29,6 +29,7 @@ use holdfast_config::Config;
 use holdfast_replication_log::ReplicationLog;
 use holdfast_storage::effects::Garbage;
 use holdfast_storage::keyspace::Keyspace;
+use holdfast_storage::snapshot::SnapshotCut;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -106,6 +107,8 @@ pub struct Engine {
     pub definitions: SavedDefinitions,
     /// The queue of values to free in the background.
     pub reclaim: Reclaim,
+    /// The running snapshot. The old values that it keeps do not count toward `maxmemory`.
+    pub snapshot: Arc<Mutex<Option<Arc<SnapshotCut>>>>,
     /// The write throttle.
     pub throttle: Arc<Throttle>,
     /// Delays each reply until the relevant writes have reached the AOF and the in-sync replicas.
@@ -185,6 +188,7 @@ impl Engine {
             definitions: SavedDefinitions::default(),
             shutdown_since: Mutex::default(),
             reclaim,
+            snapshot: Arc::default(),
             throttle: Arc::new(Throttle::new(waits.notifier(WaitReason::Throttle))),
             waits,
             gate: Gate::new(rows.event_loops),

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Instant;
 
-use holdfast_engine::memory;
 use holdfast_engine::throttle::Throttle;
+use holdfast_engine::{Engine, memory};
 use holdfast_storage::snapshot::{Pressure, PressureWatcher, SnapshotCut};
 use parking_lot::Mutex;
 
@@ -33,7 +33,8 @@ const STALL_MS: i64 = 100;
 /// Tracks the memory used by old values that are kept for the running snapshot.
 #[derive(Debug, Default)]
 pub struct Images {
-    current: Mutex<Option<Arc<SnapshotCut>>>,
+    /// Shared with [`Engine::snapshot`].
+    current: Arc<Mutex<Option<Arc<SnapshotCut>>>>,
     full_since: Arc<Mutex<Option<Instant>>>,
     given_up: AtomicU64,
     /// The limit at the start of the running snapshot, in bytes.
@@ -59,6 +60,13 @@ impl PressureWatcher for SnapshotThrottle {
 }
 
 impl Images {
+    pub(crate) fn new(engine: &Engine) -> Self {
+        Self {
+            current: Arc::clone(&engine.snapshot),
+            ..Self::default()
+        }
+    }
+
     /// Starts monitoring how much memory the given snapshot uses for old values.
     pub(crate) fn begin(&self, persistence: &Persistence, cut: &Arc<SnapshotCut>) {
         let brake = SnapshotThrottle {

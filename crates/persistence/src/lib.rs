@@ -96,7 +96,7 @@ impl Persistence {
             commands,
             saving: Saving::new(Arc::clone(&disk.fs), engine.clock.started_ms()),
             disk,
-            snapshots: Arc::default(),
+            snapshots: Arc::new(Snapshots::new(images::Images::new(engine))),
             aof: Aof::default(),
             loading: Loading::default(),
             history: Mutex::default(),

@@ -106,6 +106,13 @@ impl Drop for Claim {
 }
 
 impl Snapshots {
+    pub(crate) fn new(images: Images) -> Self {
+        Self {
+            images,
+            ..Self::default()
+        }
+    }
+
     /// Claims the right to take a snapshot. Returns `None` if one is running or waiting.
     pub fn claim(self: &Arc<Self>, purpose: Purpose) -> Option<Claim> {
         let mut queue = self.queue.lock();

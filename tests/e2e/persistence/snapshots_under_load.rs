@@ -161,3 +161,23 @@ fn a_stalled_disk_without_free_memory_aborts_the_save_but_refuses_no_write() -> 
     assert_eq!(text(&mut client, "SET k v")?, "+OK");
     Ok(())
 }
+
+#[test]
+fn writes_during_a_save_do_not_empty_a_full_cache() -> Result<()> {
+    const KEYS: usize = 2000;
+    let options = Options::new().directive("rdb-key-save-delay", "1000000000");
+    let (_server, mut client) = with_long_values(options, KEYS)?;
+    let maxmemory = number(&mut client, "memory", "used_memory")?;
+    client.command(&format!(
+        "CONFIG SET maxmemory {maxmemory} maxmemory-policy allkeys-lru"
+    ))?;
+    client.command("BGSAVE")?;
+    let value = "v".repeat(4096);
+    for i in 0..KEYS {
+        assert_eq!(client.call(&["SET", &format!("new:{i}"), &value])?, Reply::ok());
+    }
+    assert_eq!(field(&mut client, "rdb_bgsave_in_progress")?, 1);
+    let evicted = number(&mut client, "stats", "evicted_keys")? as usize;
+    assert!((KEYS * 3 / 4..KEYS * 5 / 4).contains(&evicted), "{evicted}");
+    Ok(())
+}

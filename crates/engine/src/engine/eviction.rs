@@ -98,10 +98,11 @@ impl Engine {
         memory::GROWTH_STEP_BYTES * self.rows.io_threads as i64
     }
 
-    /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, and values queued for the
-    /// `reclaim` thread.
+    /// Returns the number of bytes that will soon be freed: log data kept for slow replicas, values queued for the
+    /// `reclaim` thread, and old values that a snapshot has yet to write.
     fn pending_free_bytes(&self) -> u64 {
-        self.log.held_bytes() + self.reclaim.pending_bytes()
+        let old_values = self.snapshot.lock().as_ref().map_or(0, |cut| cut.waiting_bytes());
+        self.log.held_bytes() + self.reclaim.pending_bytes() + old_values as u64
     }
 
     /// Returns the bytes that do not count toward `maxmemory`, because they will be freed without eviction ([ADR
@@ -110,6 +111,7 @@ impl Engine {
     /// - Log data beyond `repl-backlog-size` that replicas have yet to read. If this data counted, each eviction would
     ///   grow the log and cause another eviction, until no key was left.
     /// - Values waiting for the `reclaim` thread.
+    /// - The old values of a snapshot. An evicted key becomes one, so eviction would otherwise free nothing.
     /// - Memory that has its own budget, and is held under a [`memory::MemoryCharge`].
     /// - The buffers of clients, and the tracking table. Both have limits of their own.
     ///
