@@ -136,6 +136,17 @@ impl Output {
         next
     }
 
+    /// Frees the sent part of a large buffer, once it is at least half. The limits count only the unsent part.
+    pub fn free_sent(&mut self) {
+        if self.sent > MAX_KEPT_BUFFER_BYTES && self.sent >= self.pending() {
+            self.bytes = self.bytes[self.sent..].to_vec();
+            let sent = std::mem::take(&mut self.sent);
+            self.free -= sent;
+            self.marks.iter_mut().for_each(|mark| mark.end -= sent);
+            self.note_size();
+        }
+    }
+
     /// Records that the socket has accepted `n` bytes.
     pub fn advance(&mut self, n: usize) {
         self.sent += n;
@@ -178,6 +189,19 @@ mod tests {
             Some(offset) => out.mark(offset, true),
             None => out.settle(),
         }
+    }
+
+    #[test]
+    fn the_sent_part_of_a_large_buffer_is_freed() {
+        let mut out = Output::default();
+        push(&mut out, &vec![0; 1 << 20], None);
+        push(&mut out, b"rest", None);
+        push(&mut out, b"held", Some(10));
+        out.advance(1 << 20);
+        out.free_sent();
+        assert_eq!(out.bytes.capacity(), 8);
+        assert_eq!(out.sendable(to(9, false)), b"rest");
+        assert_eq!(out.sendable(to(10, false)), b"restheld");
     }
 
     #[test]

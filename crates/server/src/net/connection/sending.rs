@@ -192,7 +192,9 @@ impl Connection {
         if self.out.pending() == 0 && !self.out.is_held() {
             return self.stream.poll_flush(cx);
         }
-        self.poll_send_buffer(cx)
+        let sent = self.poll_send_buffer(cx);
+        self.out.free_sent();
+        sent
     }
 
     fn poll_send_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
