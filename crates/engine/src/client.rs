@@ -427,6 +427,10 @@ impl Client {
 
     /// Returns `true` if the mailbox was empty. Otherwise the sender of its first message wakes the connection.
     fn append_mail(&self, bytes: &[u8], tells_of_writes: bool) -> bool {
+        // A replica's link sends only the log, so nothing would ever take the message.
+        if self.has_flag(flag::REPLICA) {
+            return false;
+        }
         let mut mail = self.mail.lock();
         if mail.bytes.len() + bytes.len() + self.output.load(Ordering::Relaxed)
             > self.mail_limit.load(Ordering::Relaxed)
