@@ -166,6 +166,10 @@ impl ServerFixture {
         self.w.begin_batch();
         let flow = s.process(input, &mut self.w, usize::MAX);
         out.extend(self.w.reply.take());
+        if let Flow::Replica { request, is_old } = flow {
+            let replication = &self.server.replication;
+            replication.primary.attach(replication, s, request, is_old);
+        }
         self.w.end_batch();
         flow
     }
