@@ -429,6 +429,8 @@ impl Watcher for Progress<'_> {
         snapshots.keys_done.store(done, Ordering::Relaxed);
         snapshots.log_progress(done);
         snapshots.images.note_scan(self.0);
+        // The scan frees old values, which would count toward `maxmemory` until they are published.
+        memory::publish();
         !snapshots.cancelled.load(Ordering::Relaxed)
     }
 
