@@ -167,12 +167,8 @@ impl PreparedTls {
 }
 
 /// Returns the cryptography that every TLS connection uses.
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but it builds with only a C compiler"
-)]
 pub fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 fn make(config: &Config, outgoing: bool) -> Result<TlsConfigs, TlsError> {

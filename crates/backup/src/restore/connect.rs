@@ -104,7 +104,7 @@ impl RestoreConnection {
         };
         let key = PrivateKeyDer::from_pem_file(key).map_err(|error| failed(error).about(key.display()))?;
         // `with_client_auth_cert` would reject the version 1 certificates that openssl makes by default.
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(failed)?;
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(failed)?;
         let identity = SingleCertAndKey::from(CertifiedKey::new(trust::certificates(Some(cert))?, key));
         Ok(builder.with_client_cert_resolver(Arc::new(identity)))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_base_net::tls::crypto_provider;
 use holdfast_cluster_consensus::runtime::UnverifiedServer;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -25,7 +25,7 @@ pub fn config(options: &Healthcheck) -> Result<Arc<ClientConfig>, Box<dyn std::e
     let config = match options.cert.as_ref().zip(options.key.as_ref()) {
         Some((cert, key)) => {
             let chain = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
-            let key = ring::sign::any_supported_type(&PrivateKeyDer::from_pem_file(key)?)?;
+            let key = aws_lc_rs::sign::any_supported_type(&PrivateKeyDer::from_pem_file(key)?)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key))))
         }
         None => builder.with_no_client_auth(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::TLS13;
@@ -32,10 +32,9 @@ impl AnonymousTls {
     /// # Errors
     /// Returns an error if the TLS library lacks TLS 1.3 or Ed25519.
     pub fn new() -> Result<Self, Error> {
-        #[expect(deprecated, reason = "the client port uses ring too")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(aws_lc_rs::default_provider());
         let key = [ED25519_PKCS8_PREFIX, &rand::random::<[u8; 32]>()].concat();
-        let key = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key))?;
+        let key = aws_lc_rs::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(key))?;
         let public = key.public_key().map(|public| public.to_vec().into());
         let identity = SingleCertAndKey::from(CertifiedKey::new(public.into_iter().collect(), key));
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))

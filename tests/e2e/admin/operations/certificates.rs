@@ -88,8 +88,7 @@ impl OpensslFiles {
         version: &'static SupportedProtocolVersion,
     ) -> Result<()> {
         let certificate = |name| CertificateDer::from_pem_file(self.path(name, "crt"));
-        #[expect(deprecated, reason = "the server uses ring too")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let key = provider
             .key_provider
             .load_private_key(PrivateKeyDer::from_pem_file(self.path(key, "key"))?)?;

@@ -12,7 +12,7 @@ use mio::{Interest, Registry, Token};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
 
@@ -99,8 +99,7 @@ fn ready<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Returns the TLS configuration of one client, which has its own session cache.
 pub(super) fn tls_config(tls: Tls) -> Result<Arc<ClientConfig>> {
-    #[expect(deprecated, reason = "the server uses ring too")]
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     // The order of OpenSSL, on which most clients are built.
     provider.kx_groups = match tls.has_only_x25519 {
         true => vec![X25519],
