@@ -270,7 +270,7 @@ fn identity(
     let key = provider.key_provider.load_private_key(key).map_err(|_| {
         wrong(
             &key_path,
-            "unsupported key. Use RSA with 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
+            "unsupported key. Use RSA with 2048 to 8192 bits, ECDSA with P-256, P-384 or P-521, or Ed25519",
         )
     })?;
     let public_key = match V1Certificate::parse(&chain[0]) {
