@@ -108,6 +108,8 @@ pub fn run_locked(
         // This command locked and released the shards one at a time, so we do not know which writes it saw. Delay its
         // reply until every write logged so far is durable.
         KeyPlan::ShardByShard => w.record_read_dependency(w.engine.log.last_change_offset()),
+        // Reading the offsets of all shards would take longer than most commands of a transaction.
+        _ if locked.holds_all() => w.record_read_dependency(w.engine.log.last_change_offset()),
         KeyPlan::None | KeyPlan::One(_) | KeyPlan::Specs | KeyPlan::All => {
             w.record_read_dependency(locked.logged_to())
         }
