@@ -208,13 +208,15 @@ impl Busy {
         );
     }
 
-    /// Asks the oldest running script of this kind to stop.
+    /// Asks the oldest running script of this kind to stop. Skips a script that has written or has already been asked,
+    /// because it may be waiting for the shards of a younger one.
     ///
     /// # Errors
     /// See [`Unkillable`].
     pub fn kill(&self, kind: ScriptKind) -> Result<(), Unkillable> {
         let running = self.running.lock();
-        let Some(run) = running.iter().find(|r| r.kind == kind) else {
+        let of_kind = running.iter().filter(|r| r.kind == kind);
+        let Some(run) = of_kind.min_by_key(|r| (r.wrote.load(Ordering::Acquire), r.is_killed())) else {
             return Err(match running.first() {
                 Some(other) => Unkillable::Other(other.kind),
                 None if self.silent.load(Ordering::Relaxed) > 0 => {
