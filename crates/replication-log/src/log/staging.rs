@@ -179,6 +179,8 @@ impl Records {
     fn cleared(mut self) -> Self {
         self.bytes.clear();
         self.runs.clear();
+        // A buffer grows beyond this size only while the log is busy. Keeping that memory would evict keys.
+        self.bytes.shrink_to(MERGE_THRESHOLD_BYTES + MIN_UNSTAGED_BYTES);
         (self.merged_bytes, self.merged_runs) = (0, 0);
         self
     }
