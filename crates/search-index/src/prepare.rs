@@ -2,12 +2,12 @@
 //!
 //! Must not know: the content of partitions.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use foldhash::HashMapExt;
 use holdfast_base_algorithms::geo::Point;
 use holdfast_base_algorithms::numeric::parse_f64;
-use holdfast_search_query::analysis::{Language, lowercase, split_tags, tokenize};
+use holdfast_search_query::analysis::{Language, TokenPlacement, lowercase, split_tags, tokenize};
 use holdfast_search_query::schema::{IndexDefinition, SchemaField, SchemaFieldKind, TagOptions};
 use smallvec::SmallVec;
 
@@ -51,6 +51,8 @@ pub(crate) enum PreparedTerm {
     Word(ShortBytes),
     /// Separates two values of a TEXT field.
     ValueBoundary,
+    /// Precedes a word that does not simply take the next position.
+    Placement(TokenPlacement),
 }
 
 /// The analyzed value of one field. Applying the `Default` value clears the field for that document.
@@ -174,8 +176,15 @@ impl PreparedDocument {
             if text.is_empty() && field.index_empty {
                 self.add_term(text);
             }
-            tokenize(text, self.language, &definition.stop_words, |token| {
+            tokenize(text, definition, |token| {
+                if self.terms.len() > MAX_DOCUMENT_TERMS {
+                    return ControlFlow::Break(());
+                }
+                if token.placement != TokenPlacement::NEXT {
+                    self.terms.push(PreparedTerm::Placement(token.placement));
+                }
                 self.add_term(&token.term);
+                ControlFlow::Continue(())
             });
         }
         self.terms_from(start)
@@ -238,7 +247,7 @@ impl PreparedTerm {
     pub(crate) fn word(&self) -> Option<&ShortBytes> {
         match self {
             Self::Word(text) => Some(text),
-            Self::ValueBoundary => None,
+            Self::ValueBoundary | Self::Placement(_) => None,
         }
     }
 }

@@ -16,4 +16,4 @@ pub(crate) use documents::DocumentTable;
 pub(crate) use numbers::{NumberField, order_key};
 pub(crate) use partition::{IndexChange, PartitionContent};
 pub(crate) use postings::{DocumentId, IdCollector, Postings};
-pub(crate) use terms::{TermField, VALUE_BOUNDARY};
+pub(crate) use terms::{TermField, VALUE_BOUNDARY, placement_of};

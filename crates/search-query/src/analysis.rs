@@ -2,55 +2,27 @@
 //!
 //! Must not know: indexes, the query syntax.
 
+mod characters;
 mod language;
 mod phonetic;
+mod separators;
 mod stop_words;
+mod unspaced;
+mod words;
 
 use std::borrow::Cow;
-use std::ops::Range;
 
+pub(crate) use characters::CharacterClass;
+pub use characters::{fold_case, fold_word};
 pub use language::{Language, LanguageError, stem};
 pub use phonetic::phonetic_code;
+pub(crate) use separators::DEFAULT_SEPARATORS;
+pub use separators::WordSeparators;
 pub use stop_words::StopWords;
+pub(crate) use words::{QueryWord, has_unicode_boundary, is_unspaced, query_words};
+pub use words::{TextToken, TokenPlacement, tokenize};
 
-/// One word of a text.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TextToken<'a> {
-    /// The word in lowercase, without escape characters.
-    pub term: Cow<'a, [u8]>,
-    /// The word's byte range in the original text.
-    pub range: Range<usize>,
-}
-
-/// Calls `emit` for each word of `text` that is not a stop word. The text need not be valid UTF-8.
-///
-/// ASCII spaces, control characters and punctuation other than `_` separate words, unless a backslash precedes them.
-/// In Chinese, each Han character is a word. A word of lowercase ASCII is borrowed from the text.
-pub fn tokenize<'a>(
-    text: &'a [u8],
-    language: Language,
-    stop_words: &StopWords,
-    mut emit: impl FnMut(TextToken<'a>),
-) {
-    let mut emit_word = |range: Range<usize>, classes: u8| {
-        let term = normalize(&text[range.clone()], classes);
-        if !term.is_empty() && !stop_words.contains(&term) {
-            emit(TextToken { term, range });
-        }
-    };
-    let mut start = 0;
-    while start < text.len() {
-        let (end, classes) = scan_word(text, start);
-        if language == Language::Chinese && classes & NON_ASCII != 0 {
-            split_chinese(text, start..end, |range| emit_word(range, classes));
-        } else if end > start {
-            emit_word(start..end, classes);
-        }
-        start = end + 1;
-    }
-}
-
-/// Calls `emit` for each tag of `text`, in lowercase unless the field is case-sensitive.
+/// Calls `emit` for each tag of `text`, case-folded unless the field is case-sensitive.
 ///
 /// If the field has a separator, `text` is split at it and each tag is trimmed. Empty tags are emitted too, and an
 /// empty `text` yields one empty tag. The caller must drop empty tags unless the field has INDEXEMPTY.
@@ -63,7 +35,7 @@ pub fn split_tags<'a>(
         emit(if options.case_sensitive {
             Cow::Borrowed(tag)
         } else {
-            lowercase(tag)
+            fold_case(tag)
         });
     };
     match options.separator {
@@ -95,11 +67,6 @@ pub fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(lower)
 }
 
-/// Returns `true` if `byte` can appear in a word without being escaped.
-pub(crate) fn is_word_byte(byte: u8) -> bool {
-    BYTE_CLASSES[usize::from(byte)] & (SEPARATOR | BACKSLASH) == 0
-}
-
 /// Removes each backslash and keeps the byte after it.
 pub(crate) fn unescape(text: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(text.len());
@@ -110,133 +77,52 @@ pub(crate) fn unescape(text: &[u8]) -> Vec<u8> {
     plain
 }
 
-const SEPARATOR: u8 = 1;
-const BACKSLASH: u8 = 2;
-const UPPERCASE: u8 = 4;
-const NON_ASCII: u8 = 8;
-
-/// Maps each byte to its class, one of the flags above. Word bytes that need no normalization have class 0.
-static BYTE_CLASSES: [u8; 256] = {
-    let mut classes = [0; 256];
-    let mut byte = 0;
-    while byte < classes.len() {
-        classes[byte] = match byte as u8 {
-            b'a'..=b'z' | b'0'..=b'9' | b'_' => 0,
-            b'A'..=b'Z' => UPPERCASE,
-            b'\\' => BACKSLASH,
-            0x80.. => NON_ASCII,
-            _ => SEPARATOR,
-        };
-        byte += 1;
-    }
-    classes
-};
-
-/// Returns the end offset of the word that begins at `start`, and the bitwise OR of the classes of its bytes.
-#[inline]
-pub(crate) fn scan_word(text: &[u8], start: usize) -> (usize, u8) {
-    let (mut end, mut classes) = (start, 0);
-    while let Some(&byte) = text.get(end) {
-        let class = BYTE_CLASSES[usize::from(byte)];
-        if class == SEPARATOR {
-            break;
-        }
-        classes |= class;
-        let escapes = class == BACKSLASH && text.get(end + 1).is_some_and(|&next| !is_word_byte(next));
-        end += 1 + usize::from(escapes);
-    }
-    (end, classes)
-}
-
-#[inline]
-fn normalize(word: &[u8], classes: u8) -> Cow<'_, [u8]> {
-    if classes == 0 {
-        Cow::Borrowed(word)
-    } else if classes & BACKSLASH == 0 {
-        lowercase(word)
-    } else {
-        Cow::Owned(lowercase(&unescape(word)).into_owned())
-    }
-}
-
-/// Splits `word` into single Han characters and runs of other characters, and calls `emit` with the range of each.
-/// Non-ASCII punctuation is dropped.
-fn split_chinese(text: &[u8], word: Range<usize>, mut emit: impl FnMut(Range<usize>)) {
-    let (mut run_start, mut at) = (word.start, word.start);
-    for chunk in text[word.clone()].utf8_chunks() {
-        for character in chunk.valid().chars() {
-            let end = at + character.len_utf8();
-            let is_punctuation = is_wide_punctuation(character);
-            if is_punctuation || is_han(character) {
-                if run_start < at {
-                    emit(run_start..at);
-                }
-                if !is_punctuation {
-                    emit(at..end);
-                }
-                run_start = end;
-            }
-            at = end;
-        }
-        at += chunk.invalid().len();
-    }
-    if run_start < word.end {
-        emit(run_start..word.end);
-    }
-}
-
-/// Returns `true` if `word` contains a Han character or non-ASCII punctuation, at which Chinese text is split.
-pub(crate) fn is_split_in_chinese(word: &[u8]) -> bool {
-    let mut characters = word.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
-    characters.any(|character| is_han(character) || is_wide_punctuation(character))
-}
-
-fn is_wide_punctuation(character: char) -> bool {
-    !character.is_ascii() && !character.is_alphanumeric()
-}
-
-fn is_han(character: char) -> bool {
-    matches!(character, '\u{3400}'..='\u{9fff}' | '\u{f900}'..='\u{faff}' | '\u{20000}'..='\u{3ffff}')
-}
-
 #[cfg(test)]
 mod tests {
+    use std::ops::ControlFlow;
+
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schema::TagOptions;
+    use crate::schema::{IndexDefinition, TagOptions};
 
-    fn terms(text: &str, language: Language) -> Vec<String> {
-        let mut terms = Vec::new();
-        tokenize(text.as_bytes(), language, &StopWords::default(), |token| {
-            terms.push(String::from_utf8(token.term.into_owned()).unwrap());
+    fn tokens(text: &[u8]) -> Vec<TextToken<'_>> {
+        let definition = IndexDefinition::parse(&["i", "SCHEMA", "t", "TEXT"].map(str::as_bytes)).unwrap();
+        let mut tokens = Vec::new();
+        tokenize(text, &definition, |token| {
+            tokens.push(token);
+            ControlFlow::Continue(())
         });
-        terms
+        tokens
+    }
+
+    fn terms(text: &str) -> Vec<String> {
+        let tokens = tokens(text.as_bytes()).into_iter();
+        tokens
+            .map(|token| String::from_utf8(token.term.into_owned()).unwrap())
+            .collect()
     }
 
     #[test]
     fn punctuation_separates_words_unless_it_is_escaped() {
-        let english = |text| terms(text, Language::English);
-        assert_eq!(english("The foo-bar.Baz_1\nÉTÉ"), ["foo", "bar", "baz_1", "été"]);
-        assert_eq!(english(r"a\-B c\\ d\ e f\g \"), ["a-b", r"c\", "d e", "fg"]);
+        assert_eq!(terms("The foo-bar.Baz_1\nÉTÉ"), ["foo", "bar", "baz_1", "été"]);
+        assert_eq!(terms(r"a\-B c\\ d\ e f\g \"), ["a-b", r"c\", "d e", "fg"]);
+        assert_eq!(terms("“l’eau”\u{202f}x\\’y"), ["l", "eau", "x’y"]);
     }
 
     #[test]
-    fn each_han_character_is_a_word_in_chinese_only() {
-        assert_eq!(
-            terms("用Rust编程，好", Language::Chinese),
-            ["用", "rust", "编", "程", "好"]
-        );
-        assert_eq!(terms("用Rust编程", Language::English), ["用rust编程"]);
+    fn a_chinese_text_has_its_words_and_its_characters() {
+        assert_eq!(terms("用Rust编程，好"), ["用", "rust", "编程", "编", "程", "好"]);
     }
 
     #[test]
     fn lowercase_ascii_is_borrowed() {
-        let mut borrowed = Vec::new();
-        tokenize(b"one Two", Language::English, &StopWords::default(), |token| {
-            borrowed.push(matches!(token.term, Cow::Borrowed(_)));
-        });
-        assert_eq!(borrowed, [true, false]);
+        let tokens = tokens(b"one Two").into_iter();
+        assert!(
+            tokens
+                .map(|token| matches!(token.term, Cow::Borrowed(_)))
+                .eq([true, false])
+        );
     }
 
     #[test]
@@ -264,14 +150,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranges_ascend_and_hold_their_terms(text in r"[aB\\ ,编É，]{0,20}", chinese: bool) {
-            let language = if chinese { Language::Chinese } else { Language::English };
-            let mut end = 0;
-            tokenize(text.as_bytes(), language, &StopWords::default(), |token| {
-                assert!(end <= token.range.start);
-                end = token.range.end;
-                assert_eq!(token.term, lowercase(&unescape(text[token.range].as_bytes())));
-            });
+        fn ranges_ascend_and_hold_their_terms(text in r"[aB\\ ,编程É，ｶﾞกี서😀\u{301}\u{ad}]{0,20}") {
+            let mut start = 0;
+            for token in tokens(text.as_bytes()) {
+                assert!(start <= token.range.start);
+                start = token.range.start;
+                assert_eq!(token.term, fold_word(&unescape(text[token.range].as_bytes())));
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ mod fields;
 #[cfg(test)]
 mod tests;
 
-use crate::analysis::{Language, LanguageError, StopWords};
+use crate::analysis::{Language, LanguageError, StopWords, WordSeparators};
 use crate::options::{OptionError, OptionReader};
 use crate::quoting::printable;
 use crate::schema::{IndexDefinition, IndexFlags, IndexedType};
@@ -132,6 +132,8 @@ impl IndexDefinition {
             score_field: None,
             payload_field: None,
             stop_words: StopWords::default(),
+            separators: WordSeparators::default(),
+            min_stem_characters: 0,
             idle_limit_s: None,
             flags: IndexFlags::default(),
             fields: Vec::new(),
@@ -158,6 +160,12 @@ impl IndexDefinition {
             b"SCORE_FIELD" => self.score_field = Some(reader.text()?),
             b"PAYLOAD_FIELD" => self.payload_field = Some(reader.text()?),
             b"STOPWORDS" => self.stop_words = read_stop_words(reader)?,
+            b"NOSTOPWORDS" => self.stop_words = StopWords::new([]),
+            b"PUNCTUATION" => self.separators = WordSeparators::new(&reader.text()?),
+            b"MINSTEMSIZE" => {
+                self.min_stem_characters = reader.count_in(1..=MAX_DEFINITION_ARGUMENT_BYTES)?
+            }
+            b"WITHOFFSETS" => self.flags.no_offsets = false,
             b"TEMPORARY" => self.idle_limit_s = Some(reader.count_in(1..=MAX_IDLE_LIMIT_S)? as u64),
             b"MAXTEXTFIELDS" => self.flags.max_text_fields = true,
             b"NOOFFSETS" => self.flags.no_offsets = true,

@@ -69,12 +69,12 @@ impl ExplainWriter<'_> {
             QueryNode::Nothing => self.line("<empty>"),
             QueryNode::Text { fields, matcher } => self.term(fields, matcher),
             QueryNode::Intersection {
-                proximity: Some(Proximity::PHRASE),
+                proximity: Some(Proximity::PHRASE | Proximity::WORD),
                 ..
             } => self.block("EXACT {", children),
             QueryNode::Intersection { proximity, .. } => {
                 self.block("INTERSECT {", children);
-                if let Some(Proximity { slop, in_order }) = proximity {
+                if let Some(Proximity { slop, in_order, .. }) = proximity {
                     let slop = slop.map(|slop| format!("$slop: {slop}; ")).unwrap_or_default();
                     self.annotate(&format!("{{ {slop}$inorder: {in_order}; }}"));
                 }

@@ -7,10 +7,10 @@ mod fragments;
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::HashMap;
-use std::ops::Range;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::{ControlFlow, Range};
 
-use crate::analysis::{Language, phonetic_code, stem, tokenize};
+use crate::analysis::{Language, TextToken, TokenPlacement, phonetic_code, stem, tokenize};
 use crate::schema::{FieldId, IndexDefinition, SchemaFieldKind, TextOptions};
 use crate::tree::{ParsedQuery, QueryNode, TermMatcher};
 use fragments::MatchedWord;
@@ -74,11 +74,13 @@ pub struct Highlighter<'a> {
     /// Maps each word, stem or phonetic code in the query to the lists of fields in which it is searched.
     forms: HashMap<SearchedForm<'a>, Vec<&'a [FieldId]>>,
     patterns: Vec<(&'a TermMatcher, &'a [FieldId])>,
+    /// The lengths in bytes of the words in `forms` that documents have only in parts.
+    joined_lengths: BTreeSet<usize>,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum SearchedForm<'a> {
-    Word(&'a [u8]),
+    Word(Cow<'a, [u8]>),
     Stem(Cow<'a, [u8]>),
     Sound(Vec<u8>),
 }
@@ -91,6 +93,7 @@ impl<'a> Highlighter<'a> {
             language: query.language,
             forms: HashMap::new(),
             patterns: Vec::new(),
+            joined_lengths: BTreeSet::new(),
         };
         highlighter.collect(&query.root);
         highlighter
@@ -110,7 +113,7 @@ impl<'a> Highlighter<'a> {
         let matches = field
             .map(|field| self.find_matches(field, text))
             .unwrap_or_default();
-        let mut output = Vec::new();
+        let (mut output, separators) = (Vec::new(), &self.definition.separators);
         match summary {
             None => write_marked(
                 &mut output,
@@ -121,10 +124,10 @@ impl<'a> Highlighter<'a> {
                 Vec::extend_from_slice,
             ),
             Some(summary) if matches.is_empty() => {
-                output.extend_from_slice(fragments::beginning(text, summary))
+                output.extend_from_slice(fragments::beginning(text, summary, separators))
             }
             Some(summary) => {
-                for (range, matches) in fragments::select(text, &matches, summary) {
+                for (range, matches) in fragments::select(text, &matches, summary, separators) {
                     write_marked(&mut output, text, range, matches, tags, write_single_spaced);
                     output.extend_from_slice(&summary.separator);
                 }
@@ -136,6 +139,12 @@ impl<'a> Highlighter<'a> {
     fn collect(&mut self, node: &'a QueryNode) {
         if let QueryNode::Text { fields, matcher } = node {
             self.add(matcher, fields);
+        } else if let Some((word, fields)) = node.joined_word() {
+            self.joined_lengths.insert(word.len());
+            self.forms
+                .entry(SearchedForm::Word(word.into()))
+                .or_default()
+                .push(fields);
         } else if !matches!(node, QueryNode::Not(_)) {
             node.children().iter().for_each(|child| self.collect(child));
         }
@@ -144,7 +153,7 @@ impl<'a> Highlighter<'a> {
     fn add(&mut self, matcher: &'a TermMatcher, fields: &'a [FieldId]) {
         let mut add_form = |form| self.forms.entry(form).or_default().push(fields);
         match matcher {
-            TermMatcher::Exact(term) => add_form(SearchedForm::Word(term)),
+            TermMatcher::Exact(term) => add_form(SearchedForm::Word(Cow::Borrowed(term))),
             TermMatcher::Expanded {
                 term,
                 synonyms,
@@ -153,7 +162,7 @@ impl<'a> Highlighter<'a> {
                 synonyms
                     .iter()
                     .chain([term])
-                    .for_each(|word| add_form(SearchedForm::Word(word)));
+                    .for_each(|word| add_form(SearchedForm::Word(Cow::Borrowed(word))));
                 add_form(SearchedForm::Stem(stem(term, self.language)));
                 if let Some(code) = phonetic_code(term).filter(|_| *phonetic) {
                     add_form(SearchedForm::Sound(code));
@@ -179,27 +188,53 @@ impl<'a> Highlighter<'a> {
         let mut known = HashMap::new();
         let mut work_left = MAX_PATTERN_WORK;
         let (mut matches, mut position) = (Vec::new(), 0);
-        tokenize(text, self.language, &self.definition.stop_words, |token| {
+        let mut run = CharacterRun::default();
+        tokenize(text, self.definition, |token| {
+            let end = position + usize::from(token.placement.width);
+            if !self.joined_lengths.is_empty() && !token.placement.overlaps {
+                run.push(&token, position);
+                for &bytes in self.joined_lengths.range(..=run.folded.len().min(work_left)) {
+                    work_left = work_left.saturating_sub(bytes);
+                    if let Some((word, start, position)) = run.ending(bytes)
+                        && self.matches_term(word, field, options)
+                    {
+                        // The term only ranks fragments, so its last character is enough.
+                        let (term, range) = (token.term.clone(), start..token.range.end);
+                        let token = TextToken {
+                            term,
+                            range,
+                            placement: TokenPlacement::NEXT,
+                        };
+                        matches.push((MatchedWord { token, position }, end));
+                    }
+                }
+            }
+            let next = if token.placement.overlaps { position } else { end };
             if *known.entry(token.term.clone()).or_insert_with(|| {
                 self.matches_term(&token.term, field, options)
                     || self.matches_pattern(&token.term, field, &mut work_left)
             }) {
-                matches.push(MatchedWord { token, position });
+                matches.push((MatchedWord { token, position }, end));
             }
-            position += 1;
+            position = next;
+            ControlFlow::Continue(())
         });
-        matches
+        merge_overlaps(matches)
     }
 
     fn matches_term(&self, word: &[u8], field: FieldId, options: &TextOptions) -> bool {
+        let stemmed = || match self.definition.is_stemmed(word) {
+            true => stem(word, self.language),
+            false => word.into(),
+        };
         let covers = |fields: &[FieldId]| fields.binary_search(&field).is_ok();
         let is_searched = |form| {
             self.forms
                 .get(&form)
                 .is_some_and(|lists| lists.iter().any(|fields| covers(fields)))
         };
-        is_searched(SearchedForm::Word(word))
-            || (!options.no_stem && is_searched(SearchedForm::Stem(stem(word, self.language))))
+        is_searched(SearchedForm::Word(word.into()))
+            || (!options.no_stem && is_searched(SearchedForm::Stem(stemmed())))
             || (options.phonetic.is_some()
                 && phonetic_code(word)
                     .map(SearchedForm::Sound)
@@ -214,6 +249,53 @@ impl<'a> Highlighter<'a> {
             }
         })
     }
+}
+
+/// The characters of the current run in a script without spaces.
+#[derive(Default)]
+struct CharacterRun {
+    folded: Vec<u8>,
+    /// For each character: its offset in `folded`, its offset in the text, and its position.
+    starts: Vec<(usize, usize, usize)>,
+}
+
+impl CharacterRun {
+    /// Appends a character. Any other token ends the run.
+    fn push(&mut self, token: &TextToken<'_>, position: usize) {
+        if token.placement.starts_run || !crate::analysis::is_unspaced(&token.term) {
+            self.folded.clear();
+            self.starts.clear();
+        }
+        self.starts.push((self.folded.len(), token.range.start, position));
+        self.folded.extend_from_slice(&token.term);
+    }
+
+    /// Returns the last `bytes` of the run, with their offset in the text and their position.
+    fn ending(&self, bytes: usize) -> Option<(&[u8], usize, usize)> {
+        let start = self.folded.len().checked_sub(bytes)?;
+        let (_, offset, position) = self.starts[self.starts.binary_search_by_key(&start, |it| it.0).ok()?];
+        Some((&self.folded[start..], offset, position))
+    }
+}
+
+/// Merges matches that overlap, and renumbers the positions so that each match takes one.
+fn merge_overlaps(mut matches: Vec<(MatchedWord<'_>, usize)>) -> Vec<MatchedWord<'_>> {
+    matches.sort_by_key(|(word, _)| word.token.range.start);
+    let (mut merged, mut previous_end) = (Vec::<MatchedWord<'_>>::new(), 0);
+    for (mut word, end) in matches {
+        match merged.last_mut() {
+            Some(last) if word.token.range.start < last.token.range.end => {
+                last.token.range.end = last.token.range.end.max(word.token.range.end);
+            }
+            last => {
+                word.position =
+                    last.map_or(0, |last| last.position + 1) + word.position.saturating_sub(previous_end);
+                merged.push(word);
+            }
+        }
+        previous_end = end.max(previous_end);
+    }
+    merged
 }
 
 /// Appends `text[range]` to `output`, with `tags` around each match. `write` appends the text outside the tags.

@@ -12,6 +12,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod vectors;
+mod words;
 
 use crate::analysis::Language;
 use crate::schema::IndexDefinition;

@@ -2,7 +2,7 @@
 //!
 //! Must not know: documents, queries.
 
-use crate::analysis::{Language, StopWords};
+use crate::analysis::{Language, StopWords, WordSeparators};
 
 /// The position of a field in [`IndexDefinition::fields`]. FT.ALTER only appends, so a position never changes.
 pub type FieldId = u16;
@@ -30,6 +30,10 @@ pub struct IndexDefinition {
     pub payload_field: Option<String>,
     /// The words that are neither indexed nor searched.
     pub stop_words: StopWords,
+    /// The characters between words.
+    pub separators: WordSeparators,
+    /// MINSTEMSIZE: words with fewer characters are not stemmed.
+    pub min_stem_characters: usize,
     /// TEMPORARY: the idle time after which the index and its keys are deleted, in seconds.
     pub idle_limit_s: Option<u64>,
     /// The options without a value.
@@ -164,10 +168,21 @@ pub struct HnswOptions {
 }
 
 impl IndexDefinition {
+    /// Returns `false` if MINSTEMSIZE excludes `term` from stemming.
+    pub fn is_stemmed(&self, term: &[u8]) -> bool {
+        has_characters(term, self.min_stem_characters)
+    }
+
     /// Finds a field by the name that queries use.
     pub fn field(&self, name: &str) -> Option<(FieldId, &SchemaField)> {
         (0..).zip(&self.fields).find(|(_, field)| field.name == name)
     }
+}
+
+/// Returns `true` if `term` has at least `count` characters.
+#[inline]
+pub fn has_characters(term: &[u8], count: usize) -> bool {
+    count == 0 || term.iter().filter(|&&byte| byte & 0xc0 != 0x80).count() >= count
 }
 
 impl ComponentType {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::analysis::lowercase;
+use crate::analysis::fold_word;
 
 /// Groups of terms that match each other, as made by FT.SYNUPDATE.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,10 +14,10 @@ pub struct Synonyms {
 }
 
 impl Synonyms {
-    /// Adds terms to a group, and creates the group if needed. The terms are converted to lowercase.
+    /// Adds terms to a group, and creates the group if needed. The terms are folded.
     pub fn update(&mut self, group: &[u8], terms: &[&[u8]]) {
         for term in terms {
-            let term: Box<[u8]> = lowercase(term).into();
+            let term: Box<[u8]> = fold_word(term).into();
             self.terms_by_group
                 .entry(group.into())
                 .or_default()
@@ -45,7 +45,7 @@ impl Synonyms {
             .map(|(group, terms)| (&**group, slices(terms).collect()))
     }
 
-    /// Returns the members of every group that contains the lowercase `term`, including `term` itself. A member may
+    /// Returns the members of every group that contains the folded `term`, including `term` itself. A member may
     /// appear more than once.
     pub(crate) fn members(&self, term: &[u8]) -> impl Iterator<Item = &[u8]> {
         let groups = self.groups_by_term.get(term).into_iter().flatten();

@@ -108,6 +108,8 @@ pub struct Proximity {
     pub slop: Option<u32>,
     /// Whether the words must appear in the order of the query.
     pub in_order: bool,
+    /// Whether the terms are the parts of one word in a script without spaces, so that no separator may lie between them.
+    pub is_one_word: bool,
 }
 
 /// `=>[KNN count @field $vector]`
@@ -156,6 +158,29 @@ impl QueryNode {
         }
     }
 
+    /// Returns the word and its fields if this node searches for the parts of one word.
+    pub fn joined_word(&self) -> Option<(Vec<u8>, &TextFields)> {
+        let Self::Intersection {
+            children,
+            proximity: Some(Proximity::WORD),
+        } = self
+        else {
+            return None;
+        };
+        let (mut word, mut searched) = (Vec::new(), None);
+        for child in children {
+            if let Self::Text {
+                fields,
+                matcher: TermMatcher::Exact(part),
+            } = child
+            {
+                word.extend_from_slice(part);
+                searched = Some(fields);
+            }
+        }
+        Some((word, searched?))
+    }
+
     /// Returns the nodes directly below this one.
     pub fn children(&self) -> &[Self] {
         match self {
@@ -180,5 +205,12 @@ impl Proximity {
     pub const PHRASE: Self = Self {
         slop: Some(0),
         in_order: true,
+        is_one_word: false,
+    };
+
+    /// The proximity of the parts of a word that is not in a dictionary.
+    pub const WORD: Self = Self {
+        is_one_word: true,
+        ..Self::PHRASE
     };
 }

@@ -3,6 +3,7 @@
 mod aggregate;
 mod consistency;
 mod hybrid;
+mod languages;
 mod limits;
 mod options;
 

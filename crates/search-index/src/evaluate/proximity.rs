@@ -2,13 +2,14 @@
 //!
 //! Positions are numbered continuously across all text fields, in schema order. Stop words are not counted.
 
+use holdfast_search_query::analysis::TokenPlacement;
 use holdfast_search_query::tree::Proximity;
 use smallvec::SmallVec;
 
 use super::condition::BoundCondition;
 use super::select::ConditionEvaluator;
 use super::term_set::TermSet;
-use crate::store::{DocumentId, TermId, VALUE_BOUNDARY};
+use crate::store::{DocumentId, VALUE_BOUNDARY, placement_of};
 use crate::{QueryDeadline, QueryTimeout};
 
 /// Number of positions skipped after each field, so that a phrase cannot span two fields.
@@ -18,7 +19,21 @@ const FIELD_GAP: u32 = 1;
 const VALUE_GAP: u32 = 100;
 
 /// The positions at which one query word occurs in a document, in ascending order. Never empty.
-type WordPositions = SmallVec<[u32; 4]>;
+type WordPositions = SmallVec<[Occurrence; 4]>;
+
+/// The positions that one occurrence of a word takes. Only words in scripts without spaces take more than one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Occurrence {
+    start: u32,
+    width: u8,
+    starts_run: bool,
+}
+
+impl Occurrence {
+    fn end(self) -> u32 {
+        self.start + u32::from(self.width)
+    }
+}
 
 /// The positions of each word of a condition, in query order. A union counts as one word.
 type LocatedWords = SmallVec<[WordPositions; 4]>;
@@ -100,6 +115,10 @@ impl ConditionEvaluator<'_> {
             found = found && self.locate(condition, document, words)?;
         }
         if let Some(proximity) = proximity {
+            for part in words.iter_mut().skip(start + 1).filter(|_| proximity.is_one_word) {
+                part.retain(|occurrence| !occurrence.starts_run);
+                found = found && !part.is_empty();
+            }
             found = found && fits(&words[start..], proximity, self.deadline)?;
         }
         if !found {
@@ -130,7 +149,6 @@ impl ConditionEvaluator<'_> {
     }
 
     fn positions(self, terms: &TermSet<'_>, document: DocumentId) -> Result<WordPositions, QueryTimeout> {
-        let width = |term: TermId| if term == VALUE_BOUNDARY { VALUE_GAP } else { 1 };
         let mut positions = WordPositions::new();
         let mut next = 0;
         let mut searched = terms.fields.as_slice();
@@ -143,16 +161,31 @@ impl ConditionEvaluator<'_> {
                 .terms(id)
                 .map_or(&[][..], |field| field.terms(document));
             self.deadline.spend(1 + sequence.len() / 8)?;
-            if wanted.id == id {
+            let is_searched = wanted.id == id;
+            if is_searched {
                 searched = later;
-                for &term in sequence {
-                    if wanted.has(term) {
-                        positions.push(next);
+            }
+            let mut placement = TokenPlacement::NEXT;
+            for &term in sequence {
+                if term == VALUE_BOUNDARY {
+                    next += VALUE_GAP;
+                } else if let Some(announced) = placement_of(term) {
+                    placement = announced;
+                } else {
+                    let TokenPlacement {
+                        width,
+                        overlaps,
+                        starts_run,
+                    } = std::mem::replace(&mut placement, TokenPlacement::NEXT);
+                    if is_searched && wanted.has(term) {
+                        positions.push(Occurrence {
+                            start: next,
+                            width,
+                            starts_run,
+                        });
                     }
-                    next += width(term);
+                    next += if overlaps { 0 } else { u32::from(width) };
                 }
-            } else {
-                next += sequence.iter().map(|&term| width(term)).sum::<u32>();
             }
             if !sequence.is_empty() {
                 next += FIELD_GAP;
@@ -180,8 +213,7 @@ fn fits(
     if words.len() < 2 {
         return Ok(true);
     }
-    let max_span = (proximity.slop.unwrap_or(u32::MAX)).saturating_add(words.len() as u32 - 1);
-    let mut remaining: SmallVec<[&[u32]; 4]> = words.iter().map(|word| &**word).collect();
+    let mut remaining: SmallVec<[&[Occurrence]; 4]> = words.iter().map(|word| &**word).collect();
     // Each iteration tries the first remaining position of every word. If that span is too wide, the lowest of those
     // positions cannot be part of any match, so it is dropped.
     loop {
@@ -189,9 +221,15 @@ fn fits(
         if proximity.in_order && !skip_to_ascending(&mut remaining) {
             return Ok(false);
         }
-        let highest = remaining.iter().map(|word| word[0]).max().unwrap_or_default();
+        let widths = remaining.iter().map(|word| u32::from(word[0].width)).sum();
+        let max_span = proximity.slop.unwrap_or(u32::MAX).saturating_add(widths);
+        let highest = remaining
+            .iter()
+            .map(|word| word[0].end())
+            .max()
+            .unwrap_or_default();
         let lowest = (remaining.iter_mut().min_by_key(|word| word[0])).expect("there are words");
-        if highest - lowest[0] <= max_span {
+        if highest - lowest[0].start <= max_span {
             return Ok(true);
         }
         *lowest = &lowest[1..];
@@ -201,13 +239,13 @@ fn fits(
     }
 }
 
-/// Drops leading positions until each word's first position is greater than the previous word's. Returns `false` if a
+/// Drops leading positions until each word's first position lies after the previous word. Returns `false` if a
 /// word runs out of positions.
-fn skip_to_ascending(words: &mut [&[u32]]) -> bool {
+fn skip_to_ascending(words: &mut [&[Occurrence]]) -> bool {
     for next in 1..words.len() {
         let previous = words[next - 1][0];
         let word = words[next];
-        words[next] = &word[word.partition_point(|&position| position <= previous)..];
+        words[next] = &word[word.partition_point(|occurrence| occurrence.start < previous.end())..];
         if words[next].is_empty() {
             return false;
         }
@@ -215,10 +253,10 @@ fn skip_to_ascending(words: &mut [&[u32]]) -> bool {
     true
 }
 
-fn smallest_distance(mut left: &[u32], mut right: &[u32]) -> u32 {
+fn smallest_distance(mut left: &[Occurrence], mut right: &[Occurrence]) -> u32 {
     let mut smallest = u32::MAX;
     while let (Some(&first), Some(&second)) = (left.first(), right.first()) {
-        smallest = smallest.min(first.abs_diff(second));
+        smallest = smallest.min((first.max(second).start + 1).saturating_sub(first.min(second).end()));
         match first < second {
             true => left = &left[1..],
             false => right = &right[1..],

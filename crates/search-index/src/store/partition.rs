@@ -283,7 +283,8 @@ impl PartitionContent {
 
     fn extend(&mut self, definition: Arc<IndexDefinition>) {
         for (id, field) in (0..=FieldId::MAX).zip(&definition.fields).skip(self.fields.len()) {
-            self.fields.push(FieldContent::new(field));
+            self.fields
+                .push(FieldContent::new(field, definition.min_stem_characters));
             if matches!(field.kind, SchemaFieldKind::Text(_)) && !field.no_index {
                 self.text_fields.push(id);
             }
@@ -303,8 +304,10 @@ impl FieldContext<'_> {
 }
 
 impl FieldContent {
-    fn new(field: &SchemaField) -> Self {
-        let terms = |dictionary, stemmed| FieldValues::Terms(TermField::new(dictionary, stemmed));
+    fn new(field: &SchemaField, min_stem_characters: usize) -> Self {
+        let terms = |dictionary, stemmed| {
+            FieldValues::Terms(TermField::new(dictionary, stemmed, min_stem_characters))
+        };
         let values = match &field.kind {
             SchemaFieldKind::Text(text) => terms(
                 TermDictionary::new(text.phonetic.is_some(), text.suffix_trie),

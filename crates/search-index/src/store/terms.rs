@@ -3,7 +3,8 @@
 //! The sequence provides term frequencies and positions, and lists the postings to update when a document is removed.
 //! Postings therefore store only document IDs.
 
-use holdfast_search_query::analysis::Language;
+use holdfast_search_query::analysis::{Language, TokenPlacement};
+use holdfast_search_query::schema::has_characters;
 use smallvec::SmallVec;
 
 use super::dictionary::{TermDictionary, TermId};
@@ -14,6 +15,9 @@ use crate::prepare::PreparedTerm;
 /// A sentinel term ID that separates two values of a multi-value field.
 pub(crate) const VALUE_BOUNDARY: TermId = TermId::MAX - 1;
 
+/// The lowest sentinel term ID. The 1,024 IDs from here on encode the [`TokenPlacement`] of the term after them.
+const FIRST_SENTINEL: TermId = VALUE_BOUNDARY - 1024;
+
 const UNUSED: TermId = TermId::MAX;
 
 /// Maximum length of a sequence that is diffed with linear scans. For longer sequences, sorting first is faster.
@@ -23,6 +27,8 @@ const MAX_SCANNED_TERMS: usize = 48;
 pub(crate) struct TermField {
     dictionary: TermDictionary,
     stemmed: bool,
+    /// Words with fewer characters are not stemmed.
+    min_stem_characters: usize,
     sequences: Vec<TermSequence>,
     sequence_bytes: usize,
 }
@@ -36,10 +42,11 @@ enum TermSequence {
 }
 
 impl TermField {
-    pub(super) fn new(dictionary: TermDictionary, stemmed: bool) -> Self {
+    pub(super) fn new(dictionary: TermDictionary, stemmed: bool, min_stem_characters: usize) -> Self {
         Self {
             dictionary,
             stemmed,
+            min_stem_characters,
             sequences: Vec::new(),
             sequence_bytes: 0,
         }
@@ -53,7 +60,11 @@ impl TermField {
         }
         self.dictionary.preload(self.terms(document).iter().copied());
         let intern = |term: &PreparedTerm| match term {
-            PreparedTerm::Word(text) => self.dictionary.intern(text, language),
+            PreparedTerm::Word(text) => self.dictionary.intern(
+                text,
+                language.filter(|_| has_characters(text, self.min_stem_characters)),
+            ),
+            PreparedTerm::Placement(placement) => placement_id(*placement),
             PreparedTerm::ValueBoundary => VALUE_BOUNDARY,
         };
         let ids: SmallVec<[TermId; MAX_SCANNED_TERMS]> = terms.iter().map(intern).collect();
@@ -66,7 +77,7 @@ impl TermField {
         });
     }
 
-    /// Returns a document's terms in order of occurrence. They may include [`VALUE_BOUNDARY`].
+    /// Returns a document's terms in order of occurrence. They may include sentinels.
     #[inline]
     pub(crate) fn terms(&self, document: DocumentId) -> &[TermId] {
         let sequence = self.sequences.get(document as usize);
@@ -89,7 +100,12 @@ impl TermField {
         let ids = self.terms(document);
         ids.len() == terms.len()
             && ids.iter().zip(terms).all(|(&id, term)| match term {
-                PreparedTerm::Word(text) => self.dictionary.is_term(id, text, language),
+                PreparedTerm::Word(text) => self.dictionary.is_term(
+                    id,
+                    text,
+                    language.filter(|_| has_characters(text, self.min_stem_characters)),
+                ),
+                PreparedTerm::Placement(placement) => id == placement_id(*placement),
                 PreparedTerm::ValueBoundary => id == VALUE_BOUNDARY,
             })
     }
@@ -131,12 +147,28 @@ impl TermSequence {
     }
 }
 
+fn placement_id(placement: TokenPlacement) -> TermId {
+    let flags = TermId::from(placement.overlaps) << 1 | TermId::from(placement.starts_run);
+    FIRST_SENTINEL + (TermId::from(placement.width) << 2 | flags)
+}
+
+/// Returns the placement of the term after `id`, if `id` is such a sentinel.
+#[inline]
+pub(crate) fn placement_of(id: TermId) -> Option<TokenPlacement> {
+    let bits = id.checked_sub(FIRST_SENTINEL).filter(|_| id < VALUE_BOUNDARY)?;
+    Some(TokenPlacement {
+        width: (bits >> 2) as u8,
+        overlaps: bits & 2 != 0,
+        starts_run: bits & 1 != 0,
+    })
+}
+
 /// Calls `visit` once for each distinct term of `terms` that is not in `others`.
 #[inline]
 fn for_each_difference(terms: &[TermId], others: &[TermId], mut visit: impl FnMut(TermId)) {
     if terms.len() <= MAX_SCANNED_TERMS {
         for (position, &id) in terms.iter().enumerate() {
-            if id != VALUE_BOUNDARY && !terms[..position].contains(&id) && !others.contains(&id) {
+            if id < FIRST_SENTINEL && !terms[..position].contains(&id) && !others.contains(&id) {
                 visit(id);
             }
         }
@@ -146,7 +178,7 @@ fn for_each_difference(terms: &[TermId], others: &[TermId], mut visit: impl FnMu
     terms.sort_unstable();
     terms.dedup();
     others.sort_unstable();
-    let is_different = |id: &TermId| *id != VALUE_BOUNDARY && others.binary_search(id).is_err();
+    let is_different = |id: &TermId| *id < FIRST_SENTINEL && others.binary_search(id).is_err();
     terms.into_iter().filter(is_different).for_each(visit);
 }
 

@@ -52,6 +52,7 @@ fn deeply_nested_slop_is_evaluated() {
         plan.query.root = QueryNode::Intersection {
             children: vec![QueryNode::Union(vec![plan.query.root, red.clone()]), car.clone()],
             proximity: Some(Proximity {
+                is_one_word: false,
                 slop: Some(1),
                 in_order: false,
             }),

@@ -227,7 +227,11 @@ fn phrase() -> impl Strategy<Value = QueryNode> {
     let slop = option::of(select(&[0, 1, 2, 99, 100, 101, u32::MAX][..]));
     (words, slop, any::<bool>()).prop_map(|(children, slop, in_order)| QueryNode::Intersection {
         children,
-        proximity: Some(Proximity { slop, in_order }),
+        proximity: Some(Proximity {
+            slop,
+            in_order,
+            is_one_word: false,
+        }),
     })
 }
 

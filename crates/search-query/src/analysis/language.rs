@@ -35,6 +35,8 @@ pub enum Language {
     Indonesian,
     Irish,
     Italian,
+    Japanese,
+    Korean,
     Lithuanian,
     Nepali,
     Norwegian,
@@ -45,6 +47,7 @@ pub enum Language {
     Spanish,
     Swedish,
     Tamil,
+    Thai,
     Turkish,
     Yiddish,
 }
@@ -61,7 +64,7 @@ pub enum LanguageError {
 }
 
 /// The name of each language. The entries must be in variant order, because `Language::name` indexes by discriminant.
-const LANGUAGES: [(Language, &str); 29] = [
+const LANGUAGES: [(Language, &str); 32] = [
     (Language::Arabic, "arabic"),
     (Language::Armenian, "armenian"),
     (Language::Basque, "basque"),
@@ -79,6 +82,8 @@ const LANGUAGES: [(Language, &str); 29] = [
     (Language::Indonesian, "indonesian"),
     (Language::Irish, "irish"),
     (Language::Italian, "italian"),
+    (Language::Japanese, "japanese"),
+    (Language::Korean, "korean"),
     (Language::Lithuanian, "lithuanian"),
     (Language::Nepali, "nepali"),
     (Language::Norwegian, "norwegian"),
@@ -89,6 +94,7 @@ const LANGUAGES: [(Language, &str); 29] = [
     (Language::Spanish, "spanish"),
     (Language::Swedish, "swedish"),
     (Language::Tamil, "tamil"),
+    (Language::Thai, "thai"),
     (Language::Turkish, "turkish"),
     (Language::Yiddish, "yiddish"),
 ];
@@ -115,7 +121,7 @@ impl Language {
             Self::Armenian => Algorithm::Armenian,
             Self::Basque => Algorithm::Basque,
             Self::Catalan => Algorithm::Catalan,
-            Self::Chinese => return None,
+            Self::Chinese | Self::Japanese | Self::Korean | Self::Thai => return None,
             Self::Danish => Algorithm::Danish,
             // Snowball 2's Dutch algorithm is called `Dutch_porter` in Snowball 3.
             Self::Dutch => Algorithm::Dutch_porter,
@@ -153,6 +159,8 @@ pub fn stem(term: &[u8], language: Language) -> Cow<'_, [u8]> {
     };
     match Stemmer::create(algorithm).stem(word) {
         stem if stem.is_empty() => Cow::Borrowed(term),
+        // Case folding turns `I` into `i`, although it is the capital of `ı` in Turkish.
+        stem if language == Language::Turkish => Cow::Owned(stem.replace('ı', "i").into_bytes()),
         Cow::Borrowed(stem) => Cow::Borrowed(stem.as_bytes()),
         Cow::Owned(stem) => Cow::Owned(stem.into_bytes()),
     }

@@ -8,8 +8,10 @@ const DEFAULT: &str = "a an and are as at be but by for if in into is it no not 
 /// The words that an index ignores. The default is Redis's English list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopWords {
-    /// Sorted, without duplicates.
+    /// The words in lowercase. Sorted, without duplicates.
     words: Vec<Box<[u8]>>,
+    /// The folded words. Sorted.
+    terms: Vec<Box<[u8]>>,
     /// A bitmap prefilter that rejects most terms without a binary search. Each stop word sets bit `first_byte % 32` of
     /// entry `length % 16`.
     first_bytes_by_length: [u32; 16],
@@ -25,24 +27,27 @@ impl StopWords {
             .collect();
         words.sort_unstable();
         words.dedup();
+        let mut terms: Vec<Box<[u8]>> = words.iter().map(|word| super::fold_word(word).into()).collect();
+        terms.sort_unstable();
         let mut first_bytes_by_length = [0; 16];
-        for word in &words {
+        for word in &terms {
             let (slot, bit) = filter_position(word);
             first_bytes_by_length[slot] |= bit;
         }
         Self {
             words,
+            terms,
             first_bytes_by_length,
             is_default: false,
         }
     }
 
-    /// Returns `true` if the lowercase `term` is a stop word.
+    /// Returns `true` if the folded `term` is a stop word.
     #[inline]
     pub fn contains(&self, term: &[u8]) -> bool {
         let (slot, bit) = filter_position(term);
         self.first_bytes_by_length[slot] & bit != 0
-            && self.words.binary_search_by(|word| (**word).cmp(term)).is_ok()
+            && self.terms.binary_search_by(|word| (**word).cmp(term)).is_ok()
     }
 
     /// Returns the words in ascending order if the index has its own list, and `None` for the default list.

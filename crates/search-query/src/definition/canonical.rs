@@ -28,6 +28,11 @@ pub(super) fn arguments(definition: &IndexDefinition) -> Vec<Vec<u8>> {
     if let Some(words) = definition.stop_words.custom() {
         out.list("STOPWORDS", words);
     }
+    out.optional("PUNCTUATION", definition.separators.custom());
+    out.optional(
+        "MINSTEMSIZE",
+        Some(definition.min_stem_characters).filter(|&count| count > 0),
+    );
     out.word("SCHEMA");
     definition.fields.iter().for_each(|field| out.field(field));
     out.0

@@ -175,6 +175,7 @@ fn read_valued_option(
                     .to_owned(),
             );
         }
+        SchemaFieldKind::Text(text) if reader.accept("NOSUFFIXTRIE") => text.suffix_trie = false,
         SchemaFieldKind::Tag(tag) if reader.accept("SEPARATOR") => match reader.named("SEPARATOR").word()? {
             &[separator] => tag.separator = Some(separator),
             other => return Err(DefinitionError::InvalidSeparator(printable(other))),

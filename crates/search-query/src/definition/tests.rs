@@ -164,7 +164,7 @@ proptest! {
         options in some_of(
             "ON JSON;PREFIX 2 a SCHEMA;FILTER 1;LANGUAGE tamil;LANGUAGE_FIELD l;SCORE 0.1;SCORE_FIELD s;\
              PAYLOAD_FIELD p;STOPWORDS 0;STOPWORDS 2 İ x;TEMPORARY 5;MAXTEXTFIELDS;NOOFFSETS;NOHL;NOFIELDS;NOFREQS;\
-             SKIPINITIALSCAN"
+             SKIPINITIALSCAN;NOSTOPWORDS;PUNCTUATION .—,.;MINSTEMSIZE 5;WITHOFFSETS"
         ),
         fields in prop::collection::vec(any_field(), 0..6),
     ) {

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 
 use super::SummaryOptions;
-use crate::analysis::{TextToken, is_word_byte};
+use crate::analysis::{CharacterClass, TextToken, WordSeparators};
 
 /// Assumed length of a word, in bytes. It converts LEN, which counts words, into a context size in bytes.
 const BYTES_PER_WORD: usize = 6;
@@ -24,6 +24,7 @@ pub(super) fn select<'m, 'a>(
     text: &[u8],
     matches: &'m [MatchedWord<'a>],
     options: &SummaryOptions,
+    separators: &WordSeparators,
 ) -> Vec<(Range<usize>, &'m [MatchedWord<'a>])> {
     let mut groups = group(matches, options.context_words);
     groups.sort_by_cached_key(|group| Reverse((distinct_terms(&matches[group.clone()]), group.len())));
@@ -41,7 +42,13 @@ pub(super) fn select<'m, 'a>(
             .get(group.end)
             .map_or(text.len(), |word| word.token.range.start);
         let words = &matches[group];
-        let range = with_context(text, words, previous_end.max(previous_match)..next_match, options);
+        let range = with_context(
+            text,
+            words,
+            previous_end.max(previous_match)..next_match,
+            options,
+            separators,
+        );
         previous_end = range.end;
         fragments.push((range, words));
     }
@@ -49,7 +56,11 @@ pub(super) fn select<'m, 'a>(
 }
 
 /// Returns the beginning of `text`, cut to roughly the combined length of the fragments that `options` asks for.
-pub(super) fn beginning<'t>(text: &'t [u8], options: &SummaryOptions) -> &'t [u8] {
+pub(super) fn beginning<'t>(
+    text: &'t [u8],
+    options: &SummaryOptions,
+    separators: &WordSeparators,
+) -> &'t [u8] {
     let limit = options
         .context_words
         .saturating_mul(options.fragments)
@@ -57,9 +68,18 @@ pub(super) fn beginning<'t>(text: &'t [u8], options: &SummaryOptions) -> &'t [u8
     if text.len() <= limit {
         return text;
     }
-    let word_end = text[..=limit].iter().rposition(|&byte| !is_word_byte(byte));
-    let character_end = || text[..=limit].iter().rposition(|byte| byte & 0xc0 != 0x80);
-    text[..word_end.or_else(character_end).unwrap_or(0)].trim_ascii_end()
+    let (mut at, mut word_end, mut character_end) = (0, None, 0);
+    for (bytes, class) in separators.characters(text) {
+        if at > limit {
+            break;
+        }
+        character_end = at;
+        if !is_in_spaced_word(class) {
+            word_end = Some(at);
+        }
+        at += bytes;
+    }
+    text[..word_end.unwrap_or(character_end)].trim_ascii_end()
 }
 
 /// Splits `matches` into groups of nearby matches, and returns each group's index range. A group spans at most
@@ -97,6 +117,7 @@ fn with_context(
     group: &[MatchedWord<'_>],
     limits: Range<usize>,
     options: &SummaryOptions,
+    separators: &WordSeparators,
 ) -> Range<usize> {
     let (first, last) = (group[0].token.range.start, group[group.len() - 1].token.range.end);
     let context_bytes = ((options.context_words - other_words(group)) / 2).saturating_mul(BYTES_PER_WORD);
@@ -105,18 +126,25 @@ fn with_context(
         .saturating_add(context_bytes)
         .saturating_add(1)
         .min(limits.end)];
-    let start = first - whole_words(before.iter());
-    match whole_words(after.iter().rev()) {
+    let start = first - whole_words(separators.characters(before));
+    let after_characters: Vec<_> = separators.characters(after).collect();
+    match whole_words(after_characters.into_iter().rev()) {
         0 if after.first().is_some_and(u8::is_ascii_whitespace) => start..last + 1,
         bytes => start..last + bytes,
     }
 }
 
 /// Returns the length of a context in bytes, after dropping its outermost word and the adjacent separators.
-/// `from_outside` yields the context's bytes from the outer edge toward the match.
-fn whole_words<'a>(from_outside: impl Iterator<Item = &'a u8>) -> usize {
+/// `from_outside` yields the length and class of each character, from the outer edge toward the match. The bytes of a
+/// truncated character count as letters.
+fn whole_words(from_outside: impl Iterator<Item = (usize, CharacterClass)>) -> usize {
     from_outside
-        .skip_while(|&&byte| is_word_byte(byte))
-        .skip_while(|&&byte| !is_word_byte(byte))
-        .count()
+        .skip_while(|&(_, class)| is_in_spaced_word(class))
+        .skip_while(|(_, class)| matches!(class, CharacterClass::Space | CharacterClass::Punctuation))
+        .map(|(bytes, _)| bytes)
+        .sum()
+}
+
+fn is_in_spaced_word(class: CharacterClass) -> bool {
+    matches!(class, CharacterClass::Letter | CharacterClass::Extension)
 }

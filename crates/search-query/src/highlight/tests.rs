@@ -91,7 +91,7 @@ fn a_text_without_matches_is_shortened() {
 proptest! {
     #[test]
     fn fragments_are_disjoint_parts_of_the_text(
-        text in "(foo|x|é|the| |,){0,40}",
+        text in "(foo|x|é|北京|，|the| |,){0,40}",
         fragments in prop_oneof![0..4usize, Just(usize::MAX)],
         context_words in prop_oneof![0..6usize, Just(usize::MAX)],
     ) {
@@ -123,6 +123,6 @@ fn a_chinese_index_splits_only_the_query_words_that_it_splits_in_documents() {
     let output = Highlighter::new(&query, &definition).render(Some(0), text.as_bytes(), Some(&tags), None);
     assert_eq!(
         String::from_utf8(output).unwrap(),
-        r"<b>cafés</b> <b>crème\-brûlée</b> <b>咖</b><b>啡</b>"
+        r"<b>cafés</b> <b>crème\-brûlée</b> <b>咖啡</b>"
     );
 }

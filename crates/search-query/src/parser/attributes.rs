@@ -141,6 +141,7 @@ impl ClauseAttribute<'_> {
 /// unchanged, because only an intersection compares word positions.
 fn change_proximity(clause: &mut Option<QueryNode>, change: impl FnOnce(&mut Proximity)) {
     const UNLIMITED: Proximity = Proximity {
+        is_one_word: false,
         slop: None,
         in_order: false,
     };

@@ -20,7 +20,7 @@
 
 use super::state::{FieldMention, ParsedClause, QueryParser};
 use super::{MAX_QUERY_NESTING, QueryParseError};
-use crate::tree::{ParsedQuery, Proximity, QueryNode, TextFields};
+use crate::tree::{ParsedQuery, QueryNode, TextFields};
 
 impl<'a> QueryParser<'a> {
     pub(super) fn query(&mut self) -> Result<ParsedQuery, QueryParseError> {
@@ -87,8 +87,7 @@ impl<'a> QueryParser<'a> {
         part: fn(&mut Self) -> ParsedClause,
         has_next: fn(&mut Self) -> bool,
     ) -> ParsedClause {
-        let (slop, in_order) = (self.options.slop, self.options.in_order);
-        let proximity = (slop.is_some() || in_order).then_some(Proximity { slop, in_order });
+        let proximity = self.default_proximity();
         let mut children = Vec::new();
         loop {
             match part(self)? {
@@ -111,7 +110,7 @@ impl<'a> QueryParser<'a> {
     }
 
     fn is_at_clause(&mut self) -> bool {
-        !matches!(self.peek(), None | Some(b'|' | b')' | b'='))
+        !matches!(self.peek(), None | Some(b'|' | b')')) && !self.scanner.rest().starts_with(b"=>")
     }
 
     /// Parses the `unary` rule. It enforces the nesting limit, because all recursion in the grammar passes through it.

@@ -4,7 +4,7 @@
 //! Must not know: the grammar, the schema.
 
 use super::QueryParseError;
-use crate::analysis::{is_word_byte, scan_word};
+use crate::analysis::{CharacterClass, DEFAULT_SEPARATORS, WordSeparators};
 use crate::quoting::printable;
 
 /// The punctuation that is part of the query syntax. All other punctuation only separates words.
@@ -15,11 +15,16 @@ const OPERATORS: &[u8] = b"\"$%()*-:;@[\\]{|}~";
 pub(super) struct QueryScanner<'a> {
     text: &'a [u8],
     at: usize,
+    separators: &'a WordSeparators,
 }
 
 impl<'a> QueryScanner<'a> {
-    pub(super) fn new(text: &'a [u8]) -> Self {
-        Self { text, at: 0 }
+    pub(super) fn new(text: &'a [u8], separators: &'a WordSeparators) -> Self {
+        Self {
+            text,
+            at: 0,
+            separators,
+        }
     }
 
     pub(super) fn offset(&self) -> usize {
@@ -52,14 +57,15 @@ impl<'a> QueryScanner<'a> {
     /// `single_quotes` is set and the quote has a matching closing quote.
     pub(super) fn skip_separators(&mut self, single_quotes: bool) {
         while let Some(byte) = self.peek() {
-            let has_meaning = is_word_byte(byte)
+            let (bytes, class) = self.separators.classify(self.rest());
+            let has_meaning = !matches!(class, CharacterClass::Space | CharacterClass::Punctuation)
                 || OPERATORS.contains(&byte)
                 || self.rest().starts_with(b"=>")
                 || (byte == b'\'' && single_quotes && self.clone().quoted().is_some());
             if has_meaning {
                 return;
             }
-            self.at += 1;
+            self.at += bytes;
         }
     }
 
@@ -109,7 +115,30 @@ impl<'a> QueryScanner<'a> {
 
     /// Reads a word without unescaping it. Returns an empty slice if no word starts at this position.
     pub(super) fn word(&mut self) -> &'a [u8] {
-        self.take(scan_word(self.rest(), 0).0)
+        self.take(DEFAULT_SEPARATORS.scan(self.rest(), 0).0)
+    }
+
+    /// Reads the text of a term without unescaping it. It ends at whitespace, at an ASCII separator of the index, or at
+    /// an operator other than `-`, `~` and `:`.
+    pub(super) fn term_text(&mut self) -> &'a [u8] {
+        let (rest, mut end) = (self.rest(), 0);
+        while let Some(&byte) = rest.get(end) {
+            let is_operator = (OPERATORS.contains(&byte) && (end == 0 || !b"-~:".contains(&byte)))
+                || rest[end..].starts_with(b"=>");
+            end += match self.separators.classify(&rest[end..]) {
+                _ if byte == b'\\' => {
+                    1 + self
+                        .separators
+                        .characters(&rest[end + 1..])
+                        .next()
+                        .map_or(0, |(bytes, _)| bytes)
+                }
+                (_, CharacterClass::Space) | (1, CharacterClass::Punctuation) => break,
+                _ if is_operator => break,
+                (bytes, _) => bytes,
+            };
+        }
+        self.take(end)
     }
 
     /// Reads a word like [`Self::word`], and fails if there is none.
@@ -129,7 +158,10 @@ impl<'a> QueryScanner<'a> {
             return None;
         }
         ahead.attempt(|ahead| ahead.eat_adjacent(".") && digits(ahead));
-        ahead.word().is_empty().then(|| self.take(ahead.at - self.at))
+        ahead
+            .term_text()
+            .is_empty()
+            .then(|| self.take(ahead.at - self.at))
     }
 
     /// Reads a string in single or double quotes, and returns its content without unescaping it.
@@ -167,7 +199,7 @@ impl<'a> QueryScanner<'a> {
     /// Returns a syntax error at the current position. The error quotes the word that starts there, or the previous
     /// word if none does.
     pub(super) fn syntax_error(&self) -> QueryParseError {
-        let is_separator = |byte: &u8| !is_word_byte(*byte);
+        let is_separator = |byte: &u8| !DEFAULT_SEPARATORS.is_word_byte(*byte);
         let is_word = |word: &&[u8]| !word.is_empty();
         let next = self.rest().split(is_separator).next().filter(is_word);
         let near = next.or_else(|| self.text[..self.at].rsplit(is_separator).find(is_word));

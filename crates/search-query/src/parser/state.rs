@@ -59,7 +59,7 @@ impl<'a> QueryParser<'a> {
             .map(|(id, _)| id)
             .collect();
         Self {
-            scanner: QueryScanner::new(text),
+            scanner: QueryScanner::new(text, &definition.separators),
             definition,
             options,
             language: options.language.unwrap_or(definition.language),

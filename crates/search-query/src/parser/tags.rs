@@ -6,7 +6,7 @@
 use super::QueryParseError;
 use super::state::{FieldMention, QueryParser};
 use super::terms::TermStars;
-use crate::analysis::lowercase;
+use crate::analysis::fold_case;
 use crate::schema::SchemaFieldKind;
 use crate::tree::{QueryNode, TermMatcher};
 
@@ -48,7 +48,7 @@ impl<'a> QueryParser<'a> {
             if case_sensitive {
                 tag.into()
             } else {
-                lowercase(&tag).into()
+                fold_case(&tag).into()
             },
             stars,
         )

@@ -2,13 +2,14 @@
 //!
 //! Must not know: the operators between terms.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
 
 use super::state::{ParsedClause, QueryParser};
-use super::{MAX_QUERY_ELEMENTS, MAX_WILDCARD_BYTES, QueryParseError};
-use crate::analysis::{Language, StopWords, is_split_in_chinese, lowercase, tokenize, unescape};
+use super::words::union;
+use super::{MAX_WILDCARD_BYTES, QueryParseError};
+use crate::analysis::{fold_case, fold_word, unescape};
 use crate::schema::{SchemaField, SchemaFieldKind};
-use crate::tree::{Proximity, QueryNode, TermMatcher, TextFields};
+use crate::tree::{QueryNode, TermMatcher, TextFields};
 
 /// Maximum edit distance of a fuzzy term, which is written as the number of `%` signs on each side.
 const MAX_FUZZY_DISTANCE: u8 = 3;
@@ -27,43 +28,55 @@ impl TermStars {
     };
 }
 
-impl QueryParser<'_> {
+impl<'a> QueryParser<'a> {
     /// Returns `true` if a word without pattern characters follows.
     pub(super) fn is_at_plain_word(&mut self) -> bool {
         self.peek();
         let mut ahead = self.scanner;
-        ahead.wildcard().is_none() && !ahead.word().is_empty() && !matches!(ahead.peek(), Some(b'*' | b'('))
+        ahead.wildcard().is_none()
+            && !ahead.term_text().is_empty()
+            && !matches!(ahead.peek(), Some(b'*' | b'('))
     }
 
     pub(super) fn term(&mut self) -> ParsedClause {
         if self.scanner.peek() == Some(b'%') {
-            return self.fuzzy().map(Some);
+            return self.fuzzy();
         }
         if let Some(pattern) = self.scanner.wildcard() {
-            let matcher = self.wildcard_matcher(pattern, false)?;
+            let matcher = match self.wildcard_matcher(pattern, false)? {
+                TermMatcher::Wildcard(pattern) => TermMatcher::Wildcard(fold_word(&pattern).into()),
+                other => other,
+            };
             return Ok(Some(self.text_node(matcher)));
         }
         let before = self.scanner.eat_adjacent("*");
         let quoted = self.scanner.quoted();
-        let term = match quoted {
-            Some(text) => lowercase(&unescape(text)).into(),
-            None => self.normalized_word()?,
+        let text = match quoted {
+            Some(text) => self.unescape_single_word(text),
+            None => self.word_text()?,
         };
         let stars = TermStars {
             before,
             after: self.scanner.eat_adjacent("*"),
         };
         match quoted {
-            _ if term.is_empty() && stars == TermStars::NONE => self.empty_text().map(Some),
-            Some(text) if stars == TermStars::NONE => self.phrase(text),
-            // Search for a Chinese word as a phrase, because each of its characters is indexed as a separate term.
-            _ if self.language == Language::Chinese && is_split_in_chinese(&term) => self.phrase(&term),
-            _ if stars == TermStars::NONE => self.word_node(term),
-            _ => Ok(Some(
-                self.literal_matcher(term, stars)?
-                    .map_or(QueryNode::Nothing, |it| self.text_node(it)),
-            )),
+            _ if text.is_empty() && stars == TermStars::NONE => self.empty_text().map(Some),
+            Some(text) if stars == TermStars::NONE => self.quoted_phrase(text),
+            None if stars == TermStars::NONE => self.all_words(&text),
+            _ => {
+                let pattern = self.pattern(fold_word(&text).into(), stars)?;
+                self.or_phrase(pattern, &text, stars)
+            }
         }
+    }
+
+    /// Lets `pattern` also match the words of `text` in a row, because a pattern matches only single terms.
+    fn or_phrase(&mut self, pattern: QueryNode, text: &[u8], stars: TermStars) -> ParsedClause {
+        let mut alternatives = vec![pattern];
+        if self.needs_split(text) {
+            alternatives.extend(self.phrase(text, stars)?);
+        }
+        Ok(union(alternatives))
     }
 
     /// Returns an exact, prefix, suffix or infix matcher for the normalized `text`, depending on `stars`. Returns
@@ -100,7 +113,7 @@ impl QueryParser<'_> {
         Ok(TermMatcher::Wildcard(if case_sensitive {
             pattern.into()
         } else {
-            lowercase(pattern).into()
+            fold_case(pattern).into()
         }))
     }
 
@@ -112,30 +125,35 @@ impl QueryParser<'_> {
     }
 
     /// Reads a word, a number or a parameter.
-    fn normalized_word(&mut self) -> Result<Box<[u8]>, QueryParseError> {
+    fn word_text(&mut self) -> Result<Cow<'a, [u8]>, QueryParseError> {
         if let Some(value) = self.parameter()? {
-            return Ok(lowercase(value).into());
+            return Ok(Cow::Borrowed(value));
         }
-        let word = match self.scanner.decimal() {
-            Some(number) => number,
-            None => self.scanner.required_word()?,
-        };
-        if word == b"\\" {
-            return Err(self.scanner.syntax_error());
+        match self.scanner.decimal().unwrap_or_else(|| self.scanner.term_text()) {
+            b"" | b"\\" => Err(self.scanner.syntax_error()),
+            word => Ok(self.unescape_single_word(word)),
         }
-        Ok(lowercase(&unescape(word)).into())
     }
 
-    fn fuzzy(&mut self) -> Result<QueryNode, QueryParseError> {
+    /// Unescapes `text`, unless it is split into words later, which must see the escapes.
+    fn unescape_single_word(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
+        match self.needs_split(text) {
+            true => Cow::Borrowed(text),
+            false => Cow::Owned(unescape(text)),
+        }
+    }
+
+    fn fuzzy(&mut self) -> ParsedClause {
         let mut distance = 0;
         while distance < MAX_FUZZY_DISTANCE && self.scanner.eat("%") {
             distance += 1;
         }
         self.scanner.skip_spaces();
-        let term = self.normalized_word()?;
-        self.count(term.len())?;
+        let text = self.word_text()?;
+        self.count(text.len())?;
         (0..distance).try_for_each(|_| self.scanner.expect("%"))?;
-        Ok(self.text_node(TermMatcher::Fuzzy(term, distance)))
+        let pattern = self.text_node(TermMatcher::Fuzzy(fold_word(&text).into(), distance));
+        self.or_phrase(pattern, &text, TermStars::NONE)
     }
 
     fn empty_text(&mut self) -> Result<QueryNode, QueryParseError> {
@@ -148,67 +166,11 @@ impl QueryParser<'_> {
         }
     }
 
-    fn phrase(&mut self, text: &[u8]) -> ParsedClause {
-        self.count(text.len())?;
-        let no_stop_words = StopWords::new([]);
-        let stop_words = if self.options.keep_stop_words {
-            &no_stop_words
-        } else {
-            &self.definition.stop_words
-        };
-        let mut children = Vec::new();
-        tokenize(text, self.language, stop_words, |token| {
-            if children.len() <= MAX_QUERY_ELEMENTS {
-                children.push(self.text_node(TermMatcher::Exact(token.term.into())));
-            }
-        });
-        children.iter().try_for_each(|_| self.count(0))?;
-        if children.len() < 2 {
-            return Ok(children.pop());
-        }
-        Ok(Some(QueryNode::Intersection {
-            children,
-            proximity: Some(Proximity::PHRASE),
-        }))
-    }
-
-    fn word_node(&mut self, term: Box<[u8]>) -> ParsedClause {
-        self.count(term.len())?;
-        if !self.options.keep_stop_words && self.definition.stop_words.contains(&term) {
-            return Ok(None);
-        }
-        if self.verbatim {
-            return Ok(Some(self.text_node(TermMatcher::Exact(term))));
-        }
-        let synonyms = self.synonyms_of(&term)?;
-        let phonetic = self.any_field(self.text_fields(), is_phonetic);
-        Ok(Some(self.text_node(TermMatcher::Expanded {
-            term,
-            synonyms,
-            phonetic,
-        })))
-    }
-
-    fn synonyms_of(&mut self, term: &[u8]) -> Result<Vec<Box<[u8]>>, QueryParseError> {
-        let mut others = BTreeSet::new();
-        for member in self
-            .options
-            .synonyms
-            .into_iter()
-            .flat_map(|synonyms| synonyms.members(term))
-        {
-            self.count(member.len())?;
-            others.insert(member);
-        }
-        others.remove(term);
-        Ok(others.into_iter().map(Box::from).collect())
-    }
-
-    fn text_fields(&self) -> &TextFields {
+    pub(super) fn text_fields(&self) -> &TextFields {
         self.selected_fields.as_ref().unwrap_or(&self.default_fields)
     }
 
-    fn text_node(&self, matcher: TermMatcher) -> QueryNode {
+    pub(super) fn text_node(&self, matcher: TermMatcher) -> QueryNode {
         match self.text_fields() {
             fields if fields.is_empty() => QueryNode::Nothing,
             fields => QueryNode::Text {

@@ -173,7 +173,7 @@ fn options_change_the_meaning() {
             language: Some(Language::Chinese),
             ..verbatim()
         },
-        "编程 ==> EXACT { 编 程 }",
+        "北京天气 ==> INTERSECT { 北京 天气 }",
     );
 }
 

@@ -59,6 +59,12 @@ pub(super) fn describe(definition: &IndexDefinition, proto: Proto) -> InfoPairs<
         ("index_definition", InfoNode::Map(covered_keys(definition))),
         ("attributes", InfoNode::Array(fields.collect())),
     ];
+    if definition.min_stem_characters > 0 {
+        pairs.push((
+            "min_stem_size",
+            InfoNode::Int(definition.min_stem_characters as u64),
+        ));
+    }
     if let Some(words) = definition.stop_words.custom() {
         pairs.push((
             "stopwords_list",

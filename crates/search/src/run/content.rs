@@ -2,6 +2,8 @@
 //!
 //! Must not know: locks, any single command.
 
+use std::ops::ControlFlow;
+
 use holdfast_search_aggregate::RowValue;
 use holdfast_search_index::{FieldInput, SearchHit, SourceDocument, StoredValue};
 use holdfast_search_query::analysis::tokenize;
@@ -190,12 +192,13 @@ impl RowBuilder<'_> {
                 };
                 for text in texts(&document.fields[field]) {
                     self.allowance.check_time()?;
-                    tokenize(text, document.language, &self.definition.stop_words, |token| {
+                    tokenize(text, self.definition, |token| {
                         let matches = matcher.matches_in_field(&token.term, options, self.query.language);
                         if matches && found.len() < MAX_MATCHED_TERMS {
                             let term = RowValue::Bytes(token.term.into_owned());
                             found.extend((!found.contains(&term)).then_some(term));
                         }
+                        ControlFlow::Continue(())
                     });
                 }
             }

@@ -77,15 +77,24 @@ impl SpellingCheck {
         shared.options.verbatim = true;
         let query = shared.plan(query)?.query;
         let mut seen = HashSet::new();
+        let mut parts_left = 0;
         let terms = nodes(&query).filter_map(|(_, node)| {
-            let QueryNode::Text {
+            let term = if parts_left > 0 {
+                parts_left -= 1;
+                return None;
+            } else if let Some((word, _)) = node.joined_word() {
+                parts_left = node.children().len();
+                word.into()
+            } else if let QueryNode::Text {
                 matcher: TermMatcher::Exact(term),
                 ..
             } = node
-            else {
+            {
+                term.clone()
+            } else {
                 return None;
             };
-            (!term.is_empty() && seen.insert(term)).then(|| term.clone())
+            (!term.is_empty() && seen.insert(term.clone())).then_some(term)
         });
         Ok(Self {
             terms: terms.collect(),
