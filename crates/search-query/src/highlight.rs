@@ -7,11 +7,11 @@ mod fragments;
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::{ControlFlow, Range};
 
-use crate::analysis::{Language, TextToken, TokenPlacement, phonetic_code, stem, tokenize};
-use crate::schema::{FieldId, IndexDefinition, SchemaFieldKind, TextOptions};
+use crate::analysis::{Language, TextToken, TokenPlacement, is_unspaced, phonetic_code, stem, tokenize};
+use crate::schema::{FieldId, IndexDefinition, SchemaFieldKind, TextOptions, has_characters};
 use crate::tree::{ParsedQuery, QueryNode, TermMatcher};
 use fragments::MatchedWord;
 
@@ -219,7 +219,9 @@ impl<'a> Highlighter<'a> {
             position = next;
             ControlFlow::Continue(())
         });
-        merge_overlaps(matches)
+        let mut matches = merge_overlaps(matches);
+        drop_stray_characters(&mut matches, text);
+        matches
     }
 
     fn matches_term(&self, word: &[u8], field: FieldId, options: &TextOptions) -> bool {
@@ -262,7 +264,7 @@ struct CharacterRun {
 impl CharacterRun {
     /// Appends a character. Any other token ends the run.
     fn push(&mut self, token: &TextToken<'_>, position: usize) {
-        if token.placement.starts_run || !crate::analysis::is_unspaced(&token.term) {
+        if token.placement.starts_run || !is_unspaced(&token.term) {
             self.folded.clear();
             self.starts.clear();
         }
@@ -296,6 +298,20 @@ fn merge_overlaps(mut matches: Vec<(MatchedWord<'_>, usize)>) -> Vec<MatchedWord
         previous_end = end.max(previous_end);
     }
     merged
+}
+
+/// Drops the matches of a single character that stand alone, if that character also occurs directly beside another
+/// match. The query `计算机` is split into `计算` and `机`, but it does not mean the `机` of `手机`.
+fn drop_stray_characters(matches: &mut Vec<MatchedWord<'_>>, text: &[u8]) {
+    let neighbors = (matches.windows(2)).filter(|pair| pair[0].token.range.end == pair[1].token.range.start);
+    let attached: HashSet<_> = neighbors.flatten().map(|word| word.token.range.clone()).collect();
+    let is_character = |word: &&[u8]| is_unspaced(word) && !has_characters(word, 2);
+    let characters: HashSet<_> = (attached.iter().map(|range| &text[range.clone()]))
+        .filter(is_character)
+        .collect();
+    matches.retain(|word| {
+        attached.contains(&word.token.range) || !characters.contains(&text[word.token.range.clone()])
+    });
 }
 
 /// Appends `text[range]` to `output`, with `tags` around each match. `write` appends the text outside the tags.

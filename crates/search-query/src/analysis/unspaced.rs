@@ -9,6 +9,7 @@
 //! Must not know: the text around the run.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::ops::{ControlFlow, Range};
 use std::sync::LazyLock;
 
@@ -100,7 +101,12 @@ impl UnspacedRun {
     ) -> ControlFlow<()> {
         let mut lengths = self.word_lengths();
         let stop_lengths = self.stop_word_lengths(stop_words);
-        for word in self.split(&lengths, &stop_lengths) {
+        let words = self.split(&lengths, &stop_lengths);
+        // The dictionary lacks many compounds of a word and a character, such as 计算机. Patterns need them as terms.
+        let compounds = (words.windows(2))
+            .filter(|pair| pair[1].len() == 1)
+            .map(|pair| pair[0].start..pair[1].end);
+        for word in words.iter().cloned().chain(compounds) {
             if word.len() <= MAX_WORD_CHARACTERS {
                 lengths[word.start] |= 1 << word.len();
             }
@@ -218,7 +224,9 @@ impl UnspacedRun {
         for start in (0..self.len()).rev() {
             let candidates = members(lengths[start] | stop_lengths[start] | 2)
                 .map(|length| (best[start + length].0 + 2 + usize::from(length == 1), length));
-            best[start] = candidates.min().expect("a single character is a candidate");
+            best[start] = candidates
+                .min_by_key(|&(cost, length)| (cost, Reverse(length)))
+                .expect("a single character is a candidate");
         }
         let (mut words, mut start, mut follows_single) = (Vec::<Range<usize>>::new(), 0, false);
         while start < self.len() {

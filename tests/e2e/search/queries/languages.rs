@@ -53,7 +53,7 @@ fn scripts_without_spaces_are_split_in_documents_and_queries() -> Result<()> {
         北。京剧 ; 京剧 ; 北京
         淼。犇 ; 淼 犇 ; 淼犇
         我叫淼犇 ; 淼犇 ; 犇淼
-        用Rust写计算机程序 ; rust / 用Ru* / 计算* / *算机 / %计算几% / 计算机 ; %天气预报%
+        用Rust写计算机程序 ; rust / 用Ru* / 计算* / *算机 / w'计?机' / %计算几% / 计算机 ; %天气预报%
         東京都でパッケージを管理する ; 東京 / パッケージ管理 / ﾊﾟｯｹｰｼﾞ / パッケ* ; 大阪
         서울에서 대한민국의 ; 서울 / 대한민국 / 민국 / "서울에서 대한" ; 서대 / 에서대한
         ภาษาไทยง่ายมาก ; ไทย / ภาษาง่าย ; ญี่ปุ่น"#;
@@ -78,6 +78,9 @@ fn markup_spelling_and_parameters_use_whole_words() -> Result<()> {
         FT.SEARCH i 北京 RETURN 1 t SUMMARIZE LEN 2 SEPARATOR | -> [1 a [t 犇说北京天气|]]
         FT.SEARCH i '$q' NOCONTENT PARAMS 2 q '南京 天气' -> [1 a]
         FT.SEARCH i kind|南京 NOCONTENT LANGUAGE german -> [2 ...
+        HSET c t 手机不是计算机 -> 1
+        FT.SEARCH i 计算机 RETURN 1 t HIGHLIGHT TAGS ( ) -> [1 c [t 手机不是(计算)(机)]]
+        DEL c -> 1
         FT.SPELLCHECK i 北京天气 -> []
         FT.SPELLCHECK i 鑫气 -> [[TERM 鑫气 [[0.5 天气]...";
     check(&mut client, script)
