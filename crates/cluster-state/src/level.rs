@@ -12,13 +12,15 @@ pub enum Feature {
     Arrays,
     /// [`crate::state::ClusterEntry::PatchDefinition`].
     DefinitionPatches,
+    /// Index definitions with PUNCTUATION, MINSTEMSIZE, or the language Japanese, Korean or Thai.
+    TextOptions,
 }
 
 impl Feature {
     /// Returns the lowest feature level that has this feature.
     pub const fn level(self) -> u32 {
         match self {
-            Self::Arrays | Self::DefinitionPatches => 2,
+            Self::Arrays | Self::DefinitionPatches | Self::TextOptions => 2,
         }
     }
 }

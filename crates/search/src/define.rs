@@ -4,13 +4,15 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster_state::Feature;
 use holdfast_commands::args::Args;
 use holdfast_commands::spec::KeyFlags;
-use holdfast_engine::admission::{Moment, Requester, admit};
+use holdfast_engine::admission::{Moment, Requester, admit, slots};
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::worker::Source;
 use holdfast_engine::{blocking, execute};
 use holdfast_resp::Reply;
+use holdfast_search_query::analysis::Language;
 use holdfast_storage::keyspace::ShardSet;
 
 use crate::backfill;
@@ -42,6 +44,7 @@ pub(crate) fn execute(
         permit_change(request, args, &before, &change.operation)?;
         match service.keeper.cluster() {
             Some(cluster) if request.w.source == Source::Clients => {
+                check_feature_level(request, &change.operation)?;
                 return changes::define(cluster, request, &before, change);
             }
             // The cluster's definitions override those in a replayed log.
@@ -54,6 +57,25 @@ pub(crate) fn execute(
             return finish(service, request, (&change.operation, dropped), outcome.count);
         }
     }
+}
+
+/// Fails if some cluster nodes could not read the definition of a new index.
+fn check_feature_level(
+    request: &mut ServerRequest<'_, '_>,
+    operation: &CatalogOperation,
+) -> Result<(), ServerError> {
+    if let CatalogOperation::Create { definition, .. } = operation
+        && (definition.separators.custom().is_some()
+            || definition.min_stem_characters > 0
+            || matches!(
+                definition.language,
+                Language::Japanese | Language::Korean | Language::Thai
+            ))
+        && let Some(error) = slots::missing_feature(request.w, Feature::TextOptions)
+    {
+        return Err(ServerError(error));
+    }
+    Ok(())
 }
 
 /// Checks that the user may read the keys of each index that the command refers to. DD and TEMPORARY delete keys, so

@@ -790,6 +790,13 @@ fn a_rolling_upgrade_raises_the_feature_level_and_clients_lose_nothing() -> Resu
             for (node, primary, replica) in [(2, 0, 1), (1, 0, 1), (0, 1, 0)] {
                 let refusal = format!("{:?}", nodes.connect(0)?.text(&array_write));
                 ensure!(refusal.contains("needs feature level 2"), "{refusal}");
+                let refusal = format!(
+                    "{:?}",
+                    nodes
+                        .connect(0)?
+                        .command("FT.CREATE new MINSTEMSIZE 4 SCHEMA t TEXT")?
+                );
+                ensure!(refusal.contains("needs feature level 2"), "{refusal}");
                 nodes.restart_with(node, &[("cluster-feature-level", "2")])?;
                 nodes.wait_for_replica(primary, replica)?;
                 nodes.wait_for_field(node, "cluster_state", "ok")?;
