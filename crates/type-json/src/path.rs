@@ -1,4 +1,4 @@
-//! Paths: JSONPath (RFC 9535) with Redis's extensions, and the legacy syntax without `$`.
+//! Paths: JSONPath (RFC 9535) with the extensions of Redis and valkey-json, and the legacy syntax without `$`.
 //!
 //! Must not know: commands, replies, RDB.
 
@@ -20,7 +20,7 @@ pub use parse::PathSyntaxError;
 use crate::document::{JsonDocument, NodeAddress};
 use crate::value::JsonNode;
 use select::PathWalk;
-use syntax::{PathSegment, PathSelector};
+use syntax::PathSegment;
 
 /// Memory charged for each node that a read selects, in bytes. It includes the spare capacity of the list.
 const BYTES_PER_READ_NODE: usize = 2 * size_of::<JsonNode<'_>>();
@@ -176,12 +176,7 @@ impl JsonPath {
     /// Returns the member name at the end of the path, such as `b` for `$.a.b`. Returns `None` if the last segment is
     /// not a single name, or if it uses `..`.
     pub(crate) fn last_name(&self) -> Option<&str> {
-        let last = self.segments.last().filter(|last| last.is_singular())?;
-        if let [PathSelector::Name(name)] = &last.selectors[..] {
-            Some(name)
-        } else {
-            None
-        }
+        self.segments.last()?.name()
     }
 
     /// Evaluates the path without its last segment, and returns the selected nodes with their addresses.

@@ -1,14 +1,19 @@
-//! Parses untrusted paths. The grammar is that of RFC 9535, with these additions from Redis:
+//! Parses untrusted paths. The grammar is that of RFC 9535, with these additions from Redis and valkey-json:
 //!
 //! - A legacy path has no `$`, and may omit its first dot. `.` is the root.
 //! - An unquoted name may start with a digit and may contain some punctuation: `$.2024-01`.
 //! - A dot may precede a bracket: `$.[0]`.
-//! - `text =~ pattern` means `search(text, pattern)`.
+//! - `text =~ pattern` means `search(text, pattern)`, but an invalid literal pattern is an error.
+//! - A filter may calculate with `+`, `-`, `*`, `/` and `%`.
+//! - A *classic* filter starts with a parenthesis, `?(...)`. It may compare a path that selects several nodes.
 
 use smallvec::{SmallVec, smallvec};
 
+use super::budget::WorkBudget;
+use super::pattern;
 use super::syntax::{
-    NestedPath, PathComparison, PathOperand, PathSegment, PathSelector, PathSlice, PathTest, PatternMode,
+    ArithmeticOperator, FilterSubject, NestedPath, PathComparison, PathFilter, PathOperand, PathSegment,
+    PathSelector, PathSlice, PathTest, PatternMode,
 };
 use crate::text::TextScanner;
 use crate::value::{JsonString, JsonValue};
@@ -16,6 +21,8 @@ use crate::value::{JsonString, JsonValue};
 const MAX_PATH_BYTES: usize = 1 << 20;
 /// Maximum nesting depth of filters, parentheses and function calls.
 const MAX_NESTING: usize = 32;
+/// Maximum length of an expression that is read twice, in bytes.
+const MAX_AMBIGUOUS_BYTES: usize = 4096;
 /// The largest index that RFC 9535 allows.
 const MAX_INDEX: u64 = (1 << 53) - 1;
 
@@ -28,6 +35,18 @@ const COMPARISONS: [(&str, PathComparison); 6] = [
     ("<", PathComparison::Less),
     (">", PathComparison::Greater),
 ];
+
+const SUM_OPERATORS: &[(&str, ArithmeticOperator)] = &[
+    ("+", ArithmeticOperator::Add),
+    ("-", ArithmeticOperator::Subtract),
+];
+const PRODUCT_OPERATORS: &[(&str, ArithmeticOperator)] = &[
+    ("*", ArithmeticOperator::Multiply),
+    ("/", ArithmeticOperator::Divide),
+    ("%", ArithmeticOperator::Remainder),
+];
+/// The operators that an unquoted name may also contain.
+const OPERATORS_IN_NAMES: [char; 4] = ['+', '-', '/', '%'];
 
 /// The text is not a valid path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,10 +66,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<(Vec<PathSegment>, bool), PathSyntax
     }
     let text = str::from_utf8(bytes).map_err(|invalid| error("invalid UTF-8", invalid.valid_up_to()))?;
     let is_legacy = !text.starts_with('$') || bytes.get(1).copied().is_some_and(is_name_byte);
-    let mut parser = PathParser {
-        input: TextScanner { text, offset: 0 },
-        nesting: 0,
-    };
+    let mut parser = PathParser::new(text);
     let segments = parser
         .path(is_legacy)
         .map_err(|problem| error(problem, parser.input.offset))?;
@@ -64,6 +80,14 @@ fn is_name_byte(byte: u8) -> bool {
 struct PathParser<'a> {
     input: TextScanner<'a>,
     nesting: usize,
+    /// The subjects of the innermost filter so far, or `None` if that filter is not classic.
+    subjects: Option<Vec<FilterSubject>>,
+    /// True if an operator ends an unquoted name, unless a letter follows it.
+    prefers_arithmetic: bool,
+    /// True if an unquoted name of the current expression contains an operator.
+    has_operator_in_name: bool,
+    /// Limits the work of checking regular expressions.
+    pattern_budget: WorkBudget,
 }
 
 /// A parsed term of a filter. Whether it is used as a test or as an operand depends on the surrounding operators.
@@ -71,9 +95,22 @@ enum PathTerm {
     Path(NestedPath),
     Operand(PathOperand),
     Test(PathTest),
+    /// A term, and the arithmetic that its text can also mean.
+    Ambiguous(Box<PathTerm>, PathOperand),
 }
 
-impl PathParser<'_> {
+impl<'a> PathParser<'a> {
+    fn new(text: &'a str) -> Self {
+        Self {
+            input: TextScanner { text, offset: 0 },
+            nesting: 0,
+            subjects: None,
+            prefers_arithmetic: false,
+            has_operator_in_name: false,
+            pattern_budget: WorkBudget::BASE,
+        }
+    }
+
     fn path(&mut self, is_legacy: bool) -> PathResult<Vec<PathSegment>> {
         let mut segments = Vec::new();
         if !is_legacy || self.input.text == "." {
@@ -106,7 +143,7 @@ impl PathParser<'_> {
         } else if self.input.accept("*") {
             smallvec![PathSelector::Wildcard]
         } else {
-            match self.input.take_while(is_name_byte) {
+            match self.unquoted_name() {
                 "" => return Err("expected a name, `*` or `[`"),
                 name => smallvec![PathSelector::Name(name.to_owned())],
             }
@@ -115,6 +152,25 @@ impl PathParser<'_> {
             is_descendant,
             selectors,
         })
+    }
+
+    fn unquoted_name(&mut self) -> &'a str {
+        let (text, start) = (self.input.text, self.input.offset);
+        let continues_name = |at: usize| {
+            let is_operator = self.prefers_arithmetic && text[at..].starts_with(OPERATORS_IN_NAMES);
+            !is_operator || text[at + 1..].starts_with(|next: char| next.is_alphabetic() || next == '_')
+        };
+        let mut end = start;
+        while text
+            .as_bytes()
+            .get(end)
+            .is_some_and(|&byte| is_name_byte(byte) && (!byte.is_ascii() || continues_name(end)))
+        {
+            end += 1;
+        }
+        self.input.offset = end;
+        self.has_operator_in_name |= text[start..end].contains(OPERATORS_IN_NAMES);
+        &text[start..end]
     }
 
     fn selectors(&mut self) -> PathResult<SmallVec<[PathSelector; 1]>> {
@@ -131,7 +187,7 @@ impl PathParser<'_> {
             return Ok(PathSelector::Wildcard);
         }
         if self.accept("?") {
-            return Ok(PathSelector::Filter(Box::new(self.nested(Self::disjunction)?)));
+            return Ok(PathSelector::Filter(Box::new(self.nested(Self::filter)?)));
         }
         if let Some(name) = self.quoted()? {
             return Ok(PathSelector::Name(name));
@@ -172,64 +228,140 @@ impl PathParser<'_> {
         Ok(Some(self.input.string(quote)?.into_owned()))
     }
 
-    fn disjunction(&mut self) -> PathResult<PathTest> {
+    fn filter(&mut self) -> PathResult<PathFilter> {
+        self.input.skip_whitespace();
+        let is_classic = self.input.peek() == Some(b'(');
+        let outer = std::mem::replace(&mut self.subjects, is_classic.then(Vec::new));
+        let test = self.disjunction()?.into_test()?;
+        let mut subjects = std::mem::replace(&mut self.subjects, outer).unwrap_or_default();
+        subjects.dedup();
+        Ok(PathFilter { test, subjects })
+    }
+
+    fn disjunction(&mut self) -> PathResult<PathTerm> {
         self.chain("||", Self::conjunction, PathTest::Or)
     }
 
-    fn conjunction(&mut self) -> PathResult<PathTest> {
+    fn conjunction(&mut self) -> PathResult<PathTerm> {
         self.chain("&&", Self::basic_test, PathTest::And)
     }
 
-    /// Reads one or more tests that are separated by `operator`.
+    /// Reads one term, or several tests that are separated by `operator`.
     fn chain(
         &mut self,
         operator: &str,
-        read: fn(&mut Self) -> PathResult<PathTest>,
+        read: fn(&mut Self) -> PathResult<PathTerm>,
         combine: fn(Vec<PathTest>) -> PathTest,
-    ) -> PathResult<PathTest> {
-        let mut tests = vec![read(self)?];
-        while self.accept(operator) {
-            tests.push(read(self)?);
+    ) -> PathResult<PathTerm> {
+        let first = read(self)?;
+        if !self.accept(operator) {
+            return Ok(first);
         }
-        Ok(if tests.len() == 1 {
-            tests.remove(0)
-        } else {
-            combine(tests)
+        let mut tests = vec![first.into_test()?, read(self)?.into_test()?];
+        while self.accept(operator) {
+            tests.push(read(self)?.into_test()?);
+        }
+        Ok(PathTerm::Test(combine(tests)))
+    }
+
+    fn basic_test(&mut self) -> PathResult<PathTerm> {
+        if self.accept("!") {
+            return Ok(PathTerm::Test(PathTest::Not(Box::new(self.term()?.into_test()?))));
+        }
+        let (left, is_classic) = (self.expression()?, self.subjects.is_some());
+        if self.accept("=~") {
+            return Ok(PathTerm::Test(PathTest::Matches {
+                text: left.into_operand(is_classic)?,
+                pattern: self.checked_pattern()?,
+                mode: PatternMode::Search,
+            }));
+        }
+        let Some(&(_, comparison)) = COMPARISONS.iter().find(|(operator, _)| self.accept(operator)) else {
+            return Ok(left);
+        };
+        Ok(PathTerm::Test(PathTest::Compare {
+            left: left.into_operand(is_classic)?,
+            comparison,
+            right: self.expression()?.into_operand(is_classic)?,
+            orders_booleans: is_classic,
+        }))
+    }
+
+    /// Reads the right side of `=~`.
+    fn checked_pattern(&mut self) -> PathResult<PathOperand> {
+        let operand = self.single_operand()?;
+        // The second reading of an expression has the same patterns as the first.
+        if let (PathOperand::Literal(literal), false) = (&operand, self.prefers_arithmetic) {
+            let source = literal
+                .node()
+                .as_str()
+                .ok_or("expected a regular expression in quotes")?;
+            pattern::check(source, &mut self.pattern_budget)?;
+        }
+        Ok(operand)
+    }
+
+    fn single_operand(&mut self) -> PathResult<PathOperand> {
+        self.expression()?.into_operand(false)
+    }
+
+    /// Reads a term or arithmetic. If an unquoted name contains an operator, also tries to read that as arithmetic.
+    fn expression(&mut self) -> PathResult<PathTerm> {
+        let start = self.input.offset;
+        let earlier = std::mem::take(&mut self.has_operator_in_name);
+        let term = self.sum()?;
+        // Enclosing expressions do not see these names again, so parentheses do not multiply the readings.
+        if !std::mem::replace(&mut self.has_operator_in_name, earlier) || self.prefers_arithmetic {
+            return Ok(term);
+        }
+        let text = &self.input.text[start..self.input.offset];
+        if text.len() > MAX_AMBIGUOUS_BYTES {
+            return Err("quote the names in a long expression if they contain `+`, `-`, `/` or `%`");
+        }
+        let mut parser = PathParser {
+            nesting: self.nesting,
+            subjects: self.subjects.as_ref().map(|_| Vec::new()),
+            prefers_arithmetic: true,
+            ..PathParser::new(text)
+        };
+        let (Ok(PathTerm::Operand(arithmetic)), None) = (parser.sum(), parser.input.peek()) else {
+            return Ok(term);
+        };
+        if let Some(subjects) = &mut self.subjects {
+            subjects.extend(parser.subjects.into_iter().flatten());
+        }
+        Ok(PathTerm::Ambiguous(Box::new(term), arithmetic))
+    }
+
+    fn sum(&mut self) -> PathResult<PathTerm> {
+        self.arithmetic(SUM_OPERATORS, |parser| {
+            parser.arithmetic(PRODUCT_OPERATORS, Self::term)
         })
     }
 
-    fn basic_test(&mut self) -> PathResult<PathTest> {
-        if self.accept("!") {
-            return Ok(PathTest::Not(Box::new(self.term()?.into_test()?)));
+    /// Reads one term, or several operands that are separated by `operators`.
+    fn arithmetic(
+        &mut self,
+        operators: &[(&str, ArithmeticOperator)],
+        read: fn(&mut Self) -> PathResult<PathTerm>,
+    ) -> PathResult<PathTerm> {
+        let (first, mut rest, is_classic) = (read(self)?, Vec::new(), self.subjects.is_some());
+        while let Some(&(_, operator)) = operators.iter().find(|(symbol, _)| self.accept(symbol)) {
+            rest.push((operator, read(self)?.into_number(is_classic)?));
         }
-        let left = self.term()?;
-        if self.accept("=~") {
-            return Ok(PathTest::Matches {
-                text: left.into_operand()?,
-                pattern: self.operand()?,
-                mode: PatternMode::Search,
-            });
+        if rest.is_empty() {
+            return Ok(first);
         }
-        match COMPARISONS.iter().find(|(operator, _)| self.accept(operator)) {
-            Some(&(_, comparison)) => Ok(PathTest::Compare(
-                left.into_operand()?,
-                comparison,
-                self.operand()?,
-            )),
-            None => left.into_test(),
-        }
-    }
-
-    fn operand(&mut self) -> PathResult<PathOperand> {
-        self.term()?.into_operand()
+        let first = Box::new(first.into_number(is_classic)?);
+        Ok(PathTerm::Operand(PathOperand::Arithmetic(first, rest)))
     }
 
     fn term(&mut self) -> PathResult<PathTerm> {
         let literal = |value| Ok(PathTerm::Operand(PathOperand::Literal(value)));
         if self.accept("(") {
-            let test = self.nested(Self::disjunction)?;
+            let term = self.nested(Self::disjunction)?;
             self.expect(")", "expected `)`")?;
-            return Ok(PathTerm::Test(test));
+            return Ok(term);
         }
         if let Some(text) = self.quoted()? {
             return literal(JsonValue::String(JsonString::new(&text)));
@@ -250,7 +382,7 @@ impl PathParser<'_> {
     /// Reads the arguments of a function and the closing parenthesis.
     fn call(&mut self, name: &str) -> PathResult<PathTerm> {
         let term = match name {
-            "length" => PathTerm::Operand(PathOperand::Length(Box::new(self.operand()?))),
+            "length" => PathTerm::Operand(PathOperand::Length(Box::new(self.single_operand()?))),
             "count" => PathTerm::Operand(PathOperand::Count(self.nested_path()?)),
             "value" => PathTerm::Operand(PathOperand::Value(self.nested_path()?)),
             "match" => self.pattern_arguments(PatternMode::Match)?,
@@ -262,11 +394,11 @@ impl PathParser<'_> {
     }
 
     fn pattern_arguments(&mut self, mode: PatternMode) -> PathResult<PathTerm> {
-        let text = self.operand()?;
+        let text = self.single_operand()?;
         self.expect(",", "expected `,`")?;
         Ok(PathTerm::Test(PathTest::Matches {
             text,
-            pattern: self.operand()?,
+            pattern: self.single_operand()?,
             mode,
         }))
     }
@@ -278,6 +410,14 @@ impl PathParser<'_> {
         }
         let mut segments = Vec::new();
         self.segments(&mut segments)?;
+        if let Some(subjects) = self.subjects.as_mut().filter(|_| is_relative) {
+            match segments.first() {
+                Some(first) => {
+                    subjects.extend(first.name().map(|name| FilterSubject::Member(name.to_owned())))
+                }
+                None => subjects.push(FilterSubject::Current),
+            }
+        }
         Ok(NestedPath {
             is_relative,
             segments,
@@ -310,17 +450,36 @@ impl PathTerm {
         match self {
             Self::Path(path) => Ok(PathTest::Exists(path)),
             Self::Test(test) => Ok(test),
+            Self::Ambiguous(term, _) => term.into_test(),
             Self::Operand(_) => Err("expected a comparison"),
         }
     }
 
-    fn into_operand(self) -> PathResult<PathOperand> {
+    fn into_operand(self, allows_several: bool) -> PathResult<PathOperand> {
         match self {
             Self::Path(path) if path.segments.iter().all(PathSegment::is_singular) => {
                 Ok(PathOperand::Value(path))
             }
+            Self::Path(path) if allows_several => Ok(PathOperand::Nodes(path)),
+            Self::Path(_) => Err("expected a single value; only a comparison in `?(...)` can have several"),
             Self::Operand(operand) => Ok(operand),
-            Self::Path(_) | Self::Test(_) => Err("expected a single value"),
+            Self::Ambiguous(term, arithmetic) => {
+                let readings = [term.into_operand(allows_several)?, arithmetic];
+                Ok(PathOperand::Ambiguous(Box::new(readings)))
+            }
+            Self::Test(_) => Err("expected a single value"),
+        }
+    }
+
+    /// Converts the term to an operand of arithmetic.
+    fn into_number(self, allows_several: bool) -> PathResult<PathOperand> {
+        match &self {
+            Self::Operand(PathOperand::Literal(literal)) if literal.node().as_number().is_none() => {
+                Err("expected a number")
+            }
+            Self::Path(_) | Self::Operand(_) | Self::Test(_) | Self::Ambiguous(..) => {
+                self.into_operand(allows_several)
+            }
         }
     }
 }

@@ -61,6 +61,15 @@ impl PatternCache {
     }
 }
 
+/// Fails with the reason if `source` is not a pattern that can be matched.
+pub(super) fn check(source: &str, budget: &mut WorkBudget) -> Result<(), &'static str> {
+    let translated = translate(source, budget).map_err(|_| "the regular expression is too complex")?;
+    match is_valid(&translated) {
+        true => Ok(()),
+        false => Err("the regular expression is invalid or not supported"),
+    }
+}
+
 impl CachedPattern {
     fn compile(source: &str, mode: PatternMode, budget: &mut WorkBudget) -> Result<Self, PathTooComplex> {
         let pattern = |regex, steps_per_byte| Self {
@@ -74,11 +83,7 @@ impl CachedPattern {
         }
         let translated = translate(source, budget)?;
         // Validate the pattern before anchoring it, because wrapping it in a group would make `a)(b` valid.
-        if RegexBuilder::new(&translated)
-            .size_limit(0)
-            .build()
-            .is_err_and(|error| !is_too_large(&error))
-        {
+        if !is_valid(&translated) {
             return Ok(pattern(None, 0));
         }
         let anchored = match mode {
@@ -95,9 +100,11 @@ impl CachedPattern {
     }
 }
 
-/// Returns `true` if the size limit was exceeded. Checks the message, because `regex-lite` has no error kinds.
-fn is_too_large(error: &regex_lite::Error) -> bool {
-    error.to_string().contains("size limit")
+/// Parses a translated pattern without compiling it.
+fn is_valid(translated: &str) -> bool {
+    // Check the message, because `regex-lite` has no error kinds.
+    let error = RegexBuilder::new(translated).size_limit(0).build().err();
+    error.is_none_or(|error| error.to_string().contains("size limit"))
 }
 
 fn translate(source: &str, budget: &mut WorkBudget) -> Result<String, PathTooComplex> {

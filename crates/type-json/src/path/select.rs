@@ -9,8 +9,8 @@ use super::pattern::PatternCache;
 use super::syntax::{PathSegment, PathSelector};
 use crate::value::{JsonNode, MAX_DEPTH};
 
-/// Maximum number of levels that a walk descends. A filter with `$` restarts at the root, so the depth of the document
-/// alone does not limit the recursion.
+/// Maximum number of segments that a walk applies within each other. A filter with `$` restarts at the root, and a
+/// filter can select its own node, so the depth of the document alone does not limit the recursion.
 const MAX_WALK_DEPTH: usize = 2 * MAX_DEPTH;
 /// Work steps charged for each selected node. This charge bounds the memory that the results use.
 const STEPS_PER_RESULT: usize = 16;
@@ -24,6 +24,8 @@ pub(super) struct PathWalk<'a, 'b> {
     pub(super) patterns: PatternCache,
     /// The child index that the walk took at each level to reach the current node.
     positions: SmallVec<[u32; 16]>,
+    /// The number of segments that the walk is applying, including those of filters.
+    depth: usize,
 }
 
 /// The reason why a walk ends early.
@@ -46,6 +48,7 @@ impl<'a, 'b> PathWalk<'a, 'b> {
             budget,
             patterns: PatternCache::default(),
             positions: SmallVec::new(),
+            depth: 0,
         }
     }
 
@@ -83,22 +86,30 @@ impl<'a, 'b> PathWalk<'a, 'b> {
                 .continue_value()
                 .ok_or(WalkEnd::Satisfied);
         };
-        if node.child_count() == 0 {
+        if node.child_count() == 0 && segment.is_descendant {
             return Ok(());
         }
-        for selector in &segment.selectors {
-            self.apply_selector(node, selector, rest, visit)?;
+        if self.depth == MAX_WALK_DEPTH {
+            return Err(WalkEnd::TooComplex);
         }
-        if segment.is_descendant {
-            (0..node.child_count()).try_for_each(|position| self.enter(node, position, segments, visit))?;
+        self.depth += 1;
+        let mut result = segment
+            .selectors
+            .iter()
+            .try_for_each(|selector| self.apply_selector(node, selector, segment.is_descendant, rest, visit));
+        if segment.is_descendant && result.is_ok() {
+            result =
+                (0..node.child_count()).try_for_each(|position| self.enter(node, position, segments, visit));
         }
-        Ok(())
+        self.depth -= 1;
+        result
     }
 
     fn apply_selector(
         &mut self,
         node: JsonNode<'a>,
         selector: &PathSelector,
+        is_descendant: bool,
         rest: &[PathSegment],
         visit: &mut NodeVisitor<'_, 'a>,
     ) -> Result<(), WalkEnd> {
@@ -125,13 +136,22 @@ impl<'a, 'b> PathWalk<'a, 'b> {
             PathSelector::Slice(slice) => &mut slice.indexes(array_len),
             PathSelector::Wildcard | PathSelector::Filter(_) => &mut (0..node.child_count()),
         };
+        let mut has_selected = false;
         for position in positions {
-            if let PathSelector::Filter(test) = selector
-                && !self.passes(test, node.child(position))?
+            if let PathSelector::Filter(filter) = selector
+                && !self.passes(&filter.test, node.child(position))?
             {
                 continue;
             }
+            has_selected = true;
             self.enter(node, position, rest, visit)?;
+        }
+        // After `..`, the node has already been tested as a child of its parent.
+        if let PathSelector::Filter(filter) = selector
+            && !(has_selected || is_descendant)
+            && self.passes_itself(filter, node)?
+        {
+            return self.apply_segments(node, rest, visit);
         }
         Ok(())
     }
@@ -145,9 +165,6 @@ impl<'a, 'b> PathWalk<'a, 'b> {
         visit: &mut NodeVisitor<'_, 'a>,
     ) -> Result<(), WalkEnd> {
         self.budget.spend(1)?;
-        if self.positions.len() == MAX_WALK_DEPTH {
-            return Err(WalkEnd::TooComplex);
-        }
         self.positions.push(position as u32);
         let result = self.apply_segments(parent.child(position), segments, visit);
         self.positions.pop();

@@ -18,7 +18,7 @@ pub(super) enum PathSelector {
     /// A negative index counts from the end.
     Index(i64),
     Slice(PathSlice),
-    Filter(Box<PathTest>),
+    Filter(Box<PathFilter>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +28,23 @@ pub(super) struct PathSlice {
     pub(super) step: i64,
 }
 
+#[derive(Clone, Debug)]
+pub(super) struct PathFilter {
+    pub(super) test: PathTest,
+    /// What the paths that start with `@` refer to. It decides whether the filter may also select the node to which it
+    /// is applied. It is empty unless the filter has the classic form, `?(...)`.
+    pub(super) subjects: Vec<FilterSubject>,
+}
+
+/// The start of a relative path in a filter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FilterSubject {
+    /// `@` alone.
+    Current,
+    /// `@.name`, possibly followed by more segments.
+    Member(String),
+}
+
 /// A logical expression in a filter.
 #[derive(Clone, Debug)]
 pub(super) enum PathTest {
@@ -35,7 +52,13 @@ pub(super) enum PathTest {
     And(Vec<PathTest>),
     Not(Box<PathTest>),
     Exists(NestedPath),
-    Compare(PathOperand, PathComparison, PathOperand),
+    Compare {
+        left: PathOperand,
+        comparison: PathComparison,
+        right: PathOperand,
+        /// True in a classic filter, where `false` is less than `true`.
+        orders_booleans: bool,
+    },
     Matches {
         text: PathOperand,
         pattern: PathOperand,
@@ -43,14 +66,30 @@ pub(super) enum PathTest {
     },
 }
 
-/// An expression in a filter that yields one value or nothing.
+/// An expression in a filter that yields values. Only `Nodes`, and an expression that contains it, can yield several.
 #[derive(Clone, Debug)]
 pub(super) enum PathOperand {
     Literal(JsonValue),
     /// `value()` or a singular path. Yields nothing unless the path selects exactly one node.
     Value(NestedPath),
+    /// A path that is not singular. It yields each node that it selects.
+    Nodes(NestedPath),
     Length(Box<PathOperand>),
     Count(NestedPath),
+    /// A first operand, and operations that are applied from left to right.
+    Arithmetic(Box<PathOperand>, Vec<(ArithmeticOperator, PathOperand)>),
+    /// Two readings of a text such as `@.a-1`: with the operator as a part of a name, and as arithmetic. The second
+    /// applies if the first yields nothing.
+    Ambiguous(Box<[PathOperand; 2]>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ArithmeticOperator {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
 }
 
 /// A path in a filter.
@@ -81,6 +120,14 @@ pub(super) enum PatternMode {
 }
 
 impl PathSegment {
+    /// Returns the member name if the segment is a single name without `..`.
+    pub(super) fn name(&self) -> Option<&str> {
+        match &self.selectors[..] {
+            [PathSelector::Name(name)] if !self.is_descendant => Some(name),
+            _ => None,
+        }
+    }
+
     pub(super) fn is_singular(&self) -> bool {
         !self.is_descendant
             && matches!(

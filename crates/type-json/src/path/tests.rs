@@ -40,6 +40,104 @@ fn the_extensions_of_redis_are_accepted() {
     }
 }
 
+/// Checks lines of the form `path -> nodes`.
+fn check(document: &str, cases: &str) {
+    for case in cases.lines().map(str::trim).filter(|case| !case.is_empty()) {
+        let (path, expected) = case.rsplit_once(" ->").unwrap();
+        assert_eq!(select(path, document), expected.trim(), "{path}");
+    }
+}
+
+#[test]
+fn a_classic_filter_tests_a_scalar_itself() {
+    check(
+        "[1,2,3,[2,5],true,false]",
+        "$.*[?(@>1 && @<3)] -> 2 2
+        $[*].[?(2<@)] -> 3 5
+        $[1][?(@>1)][?(@<3)] -> 2
+        $..[?(@==2)] -> 2 2
+        $[?(@>false)] -> true
+        $[0][?(@.a!=1)] ->
+        $.*[?@>1 && @<3] -> 2
+        $[?@>false] ->",
+    );
+}
+
+#[test]
+fn a_classic_filter_tests_an_object_that_alone_has_the_member() {
+    check(
+        r#"{"o":{"weight":300,"unit":"g"},"users":{"ann":{"age":3},"age":{"age":3}}}"#,
+        r#"$.o[?(@.weight>200)] -> {"weight":300,"unit":"g"}
+        $.o[?(@.weight>200)][?(@.unit=="g")].unit -> "g"
+        $.o[?(@.weight>400)] ->
+        $.o[?(@.weight)].unit -> "g"
+        $.o[?@.weight>200] ->
+        $..[?(@.weight>200)].unit -> "g"
+        $.users[?(@.age==3)].age -> 3 3
+        $.users[?(@.age!=3)] ->
+        $.users[?(!@.age)] ->"#,
+    );
+}
+
+#[test]
+fn a_classic_filter_compares_each_node_of_a_path() {
+    check(
+        r#"{"want":["x","c"],"p":[{"id":1,"tags":["a","b"]},{"id":2,"tags":["b","c"]},{"id":3,"tags":[]}]}"#,
+        r#"$.p[?(@.tags[*]=="c")].id -> 2
+        $.p[?("b"==@.tags.*)].id -> 1 2
+        $.p[?(@.tags[*]==$.want[*])].id -> 2
+        $.p[?(@.tags[*] =~ "^A|a")].id -> 1
+        $.p[?(!(@.tags[*]=="b"))].id -> 3
+        $.p[?($..p[1].id>@.id)].id -> 1
+        $[?(@..id*2==6)][0].id -> 1"#,
+    );
+}
+
+#[test]
+fn a_filter_calculates_unless_a_member_has_the_name() {
+    check(
+        r#"[{"id":2,"n":1,"a-b":4},{"id":9007199254740993,"n":2},{"id":7,"id-1":1,"n":3}]"#,
+        "$[?(@.id+1==3)].n -> 1
+        $[?@.id + 1 == 3].n -> 1
+        $[?(@.id-1==1)].n -> 1 3
+        $[?(@.id - 1==1)].n -> 1
+        $[?(@.id-1)].n -> 3
+        $[?(@.id-0.5==1.5)].n -> 1
+        $[?(@.id+1*2==4)].n -> 1
+        $[?((@.id+1)*2==6)].n -> 1
+        $[?(@.id-@.n-1==3)].n -> 3
+        $[?(@.a-b/2==@.id)].n -> 1
+        $[?(@.id/2==3.5)].n -> 3
+        $[?(@.id%2==1)].n -> 2 3
+        $[?(@.id+1==9007199254740994)].n -> 2
+        $[?(@.id/0>0 || @.id%0==0)].n ->",
+    );
+}
+
+#[test]
+fn an_expression_that_is_not_understood_is_an_error() {
+    for test in [
+        "@.a =~ '('",
+        "@.a =~ '(?=x)'",
+        "@.a =~ 1",
+        "@.a =~ /x/",
+        "@.a + 'x' == 'y'",
+        "@.a + 1",
+        "@.a + == 1",
+        "@.a = 1",
+        "@.a === 1",
+        "@.a in [1]",
+        "@.a.length() > 1",
+        "@.a == x",
+        "@.a > 1 and @.b",
+        "(@.a > 1) == true",
+        "length(@.*) > 1",
+    ] {
+        let error = select(&format!("$[?({test})]"), "[]");
+        assert!(error.starts_with("JSON Path error"), "{test}: {error}");
+    }
+}
+
 #[test]
 fn expensive_paths_are_stopped() {
     let deep = "[".repeat(128) + &"]".repeat(128);
@@ -51,6 +149,11 @@ fn expensive_paths_are_stopped() {
         (
             format!("${}{}", ("[0]".repeat(126) + "[?$").repeat(30), "]".repeat(30)),
             &deep,
+        ),
+        (format!("${}", "[?(@>0)]".repeat(10_000)), &"1".to_owned()),
+        (
+            format!("$[?({}@>0)]", "$..* * ".repeat(3)),
+            &format!("[{}1]", "1,".repeat(100)),
         ),
         ("$[?match(@, '((a{100}){100}){100}')]".to_owned(), &long_text),
         ("$[?search(@, '(a?){500}b')]".to_owned(), &long_text),

@@ -75,6 +75,11 @@ impl<'a> JsonNode<'a> {
         }
     }
 
+    /// Returns `true` for an array or an object.
+    pub(crate) fn is_container(self) -> bool {
+        matches!(self, Self::Array(_) | Self::Object(_))
+    }
+
     /// Returns the number of elements or members. A scalar has none.
     pub(crate) fn child_count(self) -> usize {
         match self {
