@@ -124,6 +124,20 @@ impl SearchCluster for SearchNode {
         self.plane.is_behind() || self.installed.version() != self.routing.view().state.definitions_index
     }
 
+    fn foreign_slots(&self) -> holdfast_search::ExcludedSlots {
+        let view = self.routing.view();
+        let own_group = view.my_node_group().map(|group| group.id);
+        let imports = |slot| {
+            view.state
+                .open_slots
+                .get(&slot)
+                .is_some_and(|marks| marks.importing == own_group)
+        };
+        (0..SLOTS)
+            .filter(|&slot| !view.group_owns(slot) && !imports(slot))
+            .collect()
+    }
+
     fn serves_all_keys(&self) -> bool {
         let view = self.routing.view();
         view.state.open_slots.is_empty()

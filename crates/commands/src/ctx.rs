@@ -5,7 +5,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-use holdfast_resp::{Proto, Reply, encode_command};
+use holdfast_resp::{ModuleStyle, Proto, Reply, encode_command};
 use holdfast_storage::data::{Data, OnExpired};
 
 use crate::args::Args;
@@ -104,6 +104,11 @@ impl Ctx<'_, '_> {
     /// Returns `true` if the client uses RESP3.
     pub fn resp3(&self) -> bool {
         self.reply.proto() == Proto::Resp3
+    }
+
+    /// Returns `true` if the client expects the replies of Valkey's modules instead of Redis Stack's.
+    pub fn expects_valkey_modules(&self) -> bool {
+        self.limits.module_style(self.reply) == ModuleStyle::Valkey
     }
 
     /// Returns `true` if the command is replayed from the AOF or a primary's stream. Such a command has already

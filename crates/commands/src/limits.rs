@@ -2,6 +2,7 @@
 //! on the `config` crate.
 
 use holdfast_rdb::Dialect;
+use holdfast_resp::{ModuleStyle, Reply};
 use holdfast_storage::types::hash::HashLimits;
 use holdfast_storage::types::list::ListLimits;
 use holdfast_storage::types::set::SetLimits;
@@ -41,9 +42,16 @@ pub struct Limits {
     pub skip_checksum: bool,
     /// `cluster-enabled`. If true, handlers reject operations that would need keys in other slots or databases.
     pub cluster: bool,
+    /// `module-compatibility`, or `None` for `auto`.
+    pub forced_style: Option<ModuleStyle>,
 }
 
 impl Limits {
+    /// Returns the style in which to answer the client that receives `reply`.
+    pub fn module_style(&self, reply: &Reply) -> ModuleStyle {
+        self.forced_style.unwrap_or(reply.library_style)
+    }
+
     /// Returns the size limits that the RDB decoder uses to choose each value's in-memory encoding.
     pub fn rdb(&self) -> holdfast_rdb::EncodingLimits {
         holdfast_rdb::EncodingLimits {
@@ -73,6 +81,7 @@ impl Default for Limits {
             rdb_dialect: Dialect::Redis,
             skip_checksum: false,
             cluster: false,
+            forced_style: None,
         }
     }
 }

@@ -64,6 +64,8 @@ choices! {
         AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
         VolatileLrfu = "volatile-lrfu", AllkeysLrfu = "allkeys-lrfu", Noeviction = "noeviction",
     }
+    /// The modules whose replies the search, JSON and Bloom filter commands give.
+    ModuleCompatibility { Auto = "auto", Redis = "redis", Valkey = "valkey" }
     /// How `oom-score-adj-values` changes the score for the kernel's OOM killer.
     OomScoreAdj { No = "no", Relative = "relative", Absolute = "absolute" }
     /// The action to take when a command from the primary or the AOF fails.

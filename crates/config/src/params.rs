@@ -552,6 +552,10 @@ table! {
         "Minimum bytes for a zero-copy reply.").hidden().ignored(FIXED_REPLY_COPY);
     MinStringSizeAvoidCopyReplyThreaded => Directive::new("min-string-size-avoid-copy-reply-threaded", int(0, INT_MAX), "65536",
         "Minimum bytes for a zero-copy reply with I/O threads.").hidden().ignored(FIXED_REPLY_COPY);
+    ModuleCompatibility, module_compatibility: ModuleCompatibility =>
+        Directive::new("module-compatibility", choice(), "auto",
+        "Whether the search, JSON and Bloom filter commands reply like the modules of `redis` or of `valkey`. `auto` \
+         decides for each connection by the name of its client library.");
     Mptcp => Directive::new("mptcp", BOOL, "no",
         "Accept Multipath TCP connections.").fixed().ignored(NO_MPTCP);
     NoAppendfsyncOnRewrite, no_appendfsync_on_rewrite: bool => Directive::new("no-appendfsync-on-rewrite", BOOL, "no",

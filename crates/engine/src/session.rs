@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use holdfast_acl::Login;
 use holdfast_replication_log::{Introduction, PsyncRequest};
-use holdfast_resp::{CommandDecoder, Frame, Proto};
+use holdfast_resp::{CommandDecoder, Frame, ModuleStyle, Proto};
 use holdfast_storage::keyspace::{HashedKey, WatchFlag};
 
 use crate::Engine;
@@ -127,6 +127,8 @@ pub struct Session {
     pub db: u32,
     /// Protocol version.
     pub proto: Proto,
+    /// The style that the client's library expects, judging by CLIENT SETINFO LIB-NAME.
+    pub library_style: ModuleStyle,
     /// True if the client has authenticated or no password was required.
     pub authenticated: bool,
     /// The ACL user that this client is logged in as.
@@ -190,6 +192,7 @@ impl Session {
             decoder: CommandDecoder::new(),
             db: 0,
             proto: Proto::Resp2,
+            library_style: ModuleStyle::Redis,
             multi: None,
             watching: Watching::default(),
             replies: Replies::On,

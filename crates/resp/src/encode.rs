@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use crate::number::format_double;
+use crate::style::ModuleStyle;
 
 /// [`Reply::bulk_shared`] copies a string that has fewer bytes than this.
 const MIN_SHARED_BYTES: usize = 16 << 10;
@@ -107,6 +108,8 @@ pub struct Reply {
     shared_bytes: usize,
     may_share: bool,
     proto: Proto,
+    /// The style that the client's library expects. The directive `module-compatibility` can override it.
+    pub library_style: ModuleStyle,
     /// Buffer size limit, in bytes. See [`Reply::set_limit`].
     limit: usize,
     /// The buffer size up to which neither `limit` nor the pool needs a check.
@@ -131,6 +134,7 @@ impl Reply {
             shared_bytes: 0,
             may_share: false,
             proto,
+            library_style: ModuleStyle::Redis,
             limit: usize::MAX,
             unchecked: RESERVATION_BYTES,
             reservation: None,

@@ -20,6 +20,7 @@ mod decode;
 mod encode;
 mod escape;
 mod number;
+mod style;
 mod value;
 
 pub use decode::{
@@ -28,4 +29,5 @@ pub use decode::{
 pub use encode::{Deferred, Proto, Reply, ReplyMark, ReplyPool, encode_command};
 pub use escape::escape;
 pub use number::{format_double, parse_i64};
+pub use style::ModuleStyle;
 pub use value::{MAX_DEPTH, RespValue, RespValueError, decode_value};

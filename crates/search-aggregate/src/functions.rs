@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 
 pub(crate) use self::call::StringAllowance;
 use self::call::{CallResult, FunctionCall};
+use crate::error::AggregateError;
 use crate::value::RowValue;
 
 /// A function of the expression language.
@@ -36,7 +37,9 @@ static FUNCTIONS: &[ApplyFunction] = &[
     function("log2", 1..=1, |call| numbers::map(call, f64::log2)),
     function("sqrt", 1..=1, |call| numbers::map(call, f64::sqrt)),
     function("geodistance", 2..=4, numbers::geodistance),
-    function("to_number", 1..=1, |call| call.number(0).map(RowValue::Number)),
+    function("to_number", 1..=1, |call| {
+        call.arguments[0].numeric().ok_or(AggregateError::NotANumber)
+    }),
     function("to_str", 1..=1, strings::to_str),
     function("lower", 1..=1, |call| {
         strings::map(call, <[u8]>::to_ascii_lowercase)

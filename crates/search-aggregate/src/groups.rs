@@ -88,7 +88,8 @@ impl GroupTable {
     ) -> Result<(), AggregateError> {
         // Fast path: most rows have a single scalar key and join an existing group, so the key need not be copied.
         if let [slot] = step.key_slots[..]
-            && let key @ [RowValue::Number(_) | RowValue::Bytes(_)] = &row.values[slot..=slot]
+            && let key @ [RowValue::Number(_) | RowValue::Integer(_) | RowValue::Bytes(_)] =
+                &row.values[slot..=slot]
             && let Some(states) = self.0.get_mut(key)
         {
             budget.spend(values_bytes(key) + size_of_val(states.as_slice()))?;

@@ -32,7 +32,7 @@ mod words;
 // Values and expressions.
 pub use expression::RowExpression;
 pub use row::PipelineRow;
-pub use value::RowValue;
+pub use value::{MIN_LARGE_INTEGER, RowValue};
 
 // Building a pipeline.
 pub use builder::PipelineBuilder;

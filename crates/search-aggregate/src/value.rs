@@ -13,6 +13,9 @@ const SIGNIFICANT_DIGITS: i32 = 12;
 /// Maximum nesting depth of arrays and maps during deserialization. It exceeds the depth of any stored JSON document.
 const MAX_DESERIALIZED_DEPTH: usize = 160;
 
+/// The magnitude from which an `f64` cannot hold every integer.
+pub const MIN_LARGE_INTEGER: u64 = 1 << f64::MANTISSA_DIGITS;
+
 /// The value of a property in a row.
 ///
 /// A NUMERIC field or a JSON number is a `Number`, and a JSON boolean is the number 1 or 0. Other hash fields, JSON
@@ -34,14 +37,60 @@ pub enum RowValue {
     Array(#[serde(deserialize_with = "deserialize_nested")] Vec<RowValue>),
     /// A map reply. In RESP2, it is sent as an array of names and values.
     Map(#[serde(deserialize_with = "deserialize_nested")] Vec<(Vec<u8>, RowValue)>),
+    /// A 64-bit integer, signed or not, that a `Number` might round. It is ordered among the numbers.
+    Integer(i128),
 }
 
 impl RowValue {
+    /// Converts an integer. The result is exact from -2^63 to 2^64 - 1.
+    pub fn from_integer(integer: i128) -> Self {
+        let has_64_bits = (i64::MIN.into()..=u64::MAX.into()).contains(&integer);
+        match has_64_bits && integer.unsigned_abs() >= MIN_LARGE_INTEGER.into() {
+            true => Self::Integer(integer),
+            false => Self::Number(integer as f64),
+        }
+    }
+
+    /// Converts a number that was parsed from `text`. If it is a large integer, takes its digits from `text`.
+    pub fn from_parsed(number: f64, text: &[u8]) -> Self {
+        let text = (number.abs() >= MIN_LARGE_INTEGER as f64).then(|| str::from_utf8(text).ok());
+        let integer = text.flatten().and_then(|text| text.parse().ok());
+        integer.map_or(Self::Number(number), Self::from_integer)
+    }
+
+    /// Works like [`Self::number`], but keeps a large integer exact.
+    pub(crate) fn numeric(&self) -> Option<Self> {
+        match self {
+            Self::Number(_) | Self::Integer(_) => Some(self.clone()),
+            Self::Bytes(bytes) => Some(Self::from_parsed(parse_score_bound(bytes)?, bytes)),
+            Self::Missing | Self::Null | Self::Array(_) | Self::Map(_) => None,
+        }
+    }
+
+    /// Returns the amount by which the value exceeds [`Self::number`]. It is 0 except for a large integer.
+    pub(crate) fn rounding_error(&self) -> f64 {
+        if let Self::Integer(integer) = *self {
+            integer.wrapping_sub(integer as f64 as i128) as f64
+        } else {
+            0.0
+        }
+    }
+
+    /// Returns a number as an integer, if it is one and cannot have been rounded.
+    pub(crate) fn integer(&self) -> Option<i128> {
+        if let Self::Integer(integer) = *self {
+            return Some(integer);
+        }
+        let is_exact = |number: &f64| number.fract() == 0.0 && number.abs() < MIN_LARGE_INTEGER as f64;
+        self.number().filter(is_exact).map(|number| number as i128)
+    }
+
     /// Returns a string as it is, and a number as Redis formats it: a 64-bit integer in full, and any other number like
     /// C's `%.12g`. Returns `None` for other values.
     pub fn text(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Number(number) => Some(Cow::Owned(format_number(*number).into_bytes())),
+            Self::Integer(integer) => Some(Cow::Owned(integer.to_string().into_bytes())),
             Self::Bytes(bytes) => Some(Cow::Borrowed(bytes)),
             Self::Missing | Self::Null | Self::Array(_) | Self::Map(_) => None,
         }
@@ -51,6 +100,7 @@ impl RowValue {
     pub(crate) fn number(&self) -> Option<f64> {
         match self {
             Self::Number(number) => Some(*number),
+            Self::Integer(integer) => Some(*integer as f64),
             Self::Bytes(bytes) => parse_score_bound(bytes),
             Self::Missing | Self::Null | Self::Array(_) | Self::Map(_) => None,
         }
@@ -72,6 +122,7 @@ impl RowValue {
         match self {
             Self::Missing | Self::Null => false,
             Self::Number(number) => *number != 0.0,
+            Self::Integer(integer) => *integer != 0,
             Self::Bytes(bytes) => !bytes.is_empty(),
             Self::Array(elements) => !elements.is_empty(),
             Self::Map(entries) => !entries.is_empty(),
@@ -100,7 +151,7 @@ impl RowValue {
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
-                Self::Missing | Self::Null | Self::Number(_) => 0,
+                Self::Missing | Self::Null | Self::Number(_) | Self::Integer(_) => 0,
                 Self::Bytes(bytes) => bytes.len(),
                 Self::Array(elements) => values_bytes(elements),
                 Self::Map(entries) => entries_bytes(entries),
@@ -111,7 +162,7 @@ impl RowValue {
         match self {
             Self::Missing => 0,
             Self::Null => 1,
-            Self::Number(_) => 2,
+            Self::Number(_) | Self::Integer(_) => 2,
             Self::Bytes(_) => 3,
             Self::Array(_) => 4,
             Self::Map(_) => 5,
@@ -123,6 +174,11 @@ impl Ord for RowValue {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Number(a), Self::Number(b)) => compare_numbers(*a, *b),
+            (Self::Integer(a), Self::Integer(b)) => a.cmp(b),
+            (Self::Integer(a), Self::Number(b)) => {
+                compare_numbers(*a as f64, *b).then(self.rounding_error().total_cmp(&0.0))
+            }
+            (Self::Number(_), Self::Integer(_)) => other.cmp(self).reverse(),
             (Self::Bytes(a), Self::Bytes(b)) => a.cmp(b),
             (Self::Array(a), Self::Array(b)) => a.cmp(b),
             (Self::Map(a), Self::Map(b)) => a.cmp(b),

@@ -58,6 +58,14 @@ pub struct IndexStats {
     pub sortable_bytes: u64,
     /// Bytes used by VECTOR fields.
     pub vector_bytes: u64,
+    /// The number of document IDs that are allocated. The IDs of removed documents are reused.
+    pub document_ids: u64,
+    /// The part of `document_bytes` that maps keys to documents.
+    pub key_bytes: u64,
+    /// The number of word positions in TEXT fields.
+    pub positions: u64,
+    /// The part of `text_bytes` that holds the positions.
+    pub position_bytes: u64,
 }
 
 impl SearchIndex {

@@ -2,9 +2,12 @@
 //!
 //! Must not know: the current catalog, sessions.
 
+use holdfast_engine::session::ServerError;
+use holdfast_resp::ModuleStyle;
 use holdfast_search_query::schema::IndexDefinition;
 
 use crate::entries::CatalogError;
+use crate::style::catalog_error;
 
 /// A parsed command that changes the catalog.
 #[derive(Clone, Debug)]
@@ -80,6 +83,11 @@ impl CatalogChange {
 }
 
 impl CatalogOperation {
+    /// Returns the reply for an error of this operation.
+    pub(crate) fn refusal(&self, error: &CatalogError, style: ModuleStyle) -> ServerError {
+        catalog_error(error, style, self.indexes().0.pop().unwrap_or_default())
+    }
+
     /// Returns the index names and aliases that the command refers to, and whether the command deletes the indexed
     /// keys.
     pub(crate) fn indexes(&self) -> (Vec<&[u8]>, bool) {
@@ -127,6 +135,7 @@ fn parse_operation(name: &str, arguments: &[&[u8]]) -> Result<CatalogOperation, 
             group: group.to_vec(),
             // Synonyms are applied at query time and never need a scan, so SKIPINITIALSCAN is ignored.
             terms: match first.eq_ignore_ascii_case(b"SKIPINITIALSCAN") {
+                true if rest.is_empty() => return Err(CatalogError::Arity(name.to_ascii_uppercase())),
                 true => owned(rest),
                 false => owned(&arguments[2..]),
             },

@@ -51,7 +51,8 @@ pub(crate) fn execute(
             Some(cluster) if cluster.has_definitions() => return request.ok(),
             Some(_) | None => {}
         }
-        let outcome = change.apply(before.entries()).map_err(ServerError::new)?;
+        let refusal = |error| change.operation.refusal(&error, request.w.reply.library_style);
+        let outcome = change.apply(before.entries()).map_err(refusal)?;
         let dropped = dropped_index(&before, &change.operation);
         if commit(service, request, args, (&before, outcome.entries), dropped)? {
             return finish(service, request, (&change.operation, dropped), outcome.count);

@@ -19,11 +19,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use holdfast_commands::args::Args;
+use holdfast_config::ModuleCompatibility;
 use holdfast_engine::client::Client;
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
-use holdfast_resp::Reply;
+use holdfast_resp::{ModuleStyle, Reply};
 
 use crate::draft::ChangeOutcome;
 use crate::entries::CatalogEntries;
@@ -61,6 +62,9 @@ pub trait SearchCluster: Debug + Send + Sync {
     /// Returns `true` if the cluster may have committed definitions that this node has not installed.
     fn may_lack_definitions(&self) -> bool;
 
+    /// Returns the slots that this node's group neither owns nor imports key by key.
+    fn foreign_slots(&self) -> ExcludedSlots;
+
     /// Returns `true` if this node serves all keys of the cluster.
     fn serves_all_keys(&self) -> bool;
 }
@@ -89,7 +93,16 @@ impl SearchService {
         {
             return Ok(flow);
         }
-        handler(self, request, args)
+        // Apply `module-compatibility` here, so that the code that writes a reply needs no configuration.
+        let own_style = request.w.reply.library_style;
+        request.w.reply.library_style = match self.engine.config.module_compatibility() {
+            ModuleCompatibility::Auto => own_style,
+            ModuleCompatibility::Redis => ModuleStyle::Redis,
+            ModuleCompatibility::Valkey => ModuleStyle::Valkey,
+        };
+        let result = handler(self, request, args);
+        request.w.reply.library_style = own_style;
+        result
     }
 
     /// Returns the cluster to fan a query out to, or `None` if the query runs only on this server.
@@ -119,7 +132,9 @@ where
     R: AsRef<[u8]> + Send + 'static,
 {
     let proto = request.session.proto;
-    let work = work(Reply::new(Vec::new(), proto));
+    let mut reply = Reply::new(Vec::new(), proto);
+    reply.library_style = request.w.reply.library_style;
+    let work = work(reply);
     request.reply_later(async move {
         work.await
             .map(Bytes::from_owner)

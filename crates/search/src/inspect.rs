@@ -17,6 +17,7 @@ use crate::live::LiveIndex;
 use crate::report::IndexReport;
 use crate::service::SearchCommand;
 use crate::service::{SearchService, permit, report_earlier_changes};
+use crate::style::{catalog_error, uses_maps};
 
 /// The commands declared in this module.
 pub(crate) const COMMANDS: &[&SearchCommand] = &[&LIST, &INFO, &ALIASLIST, &SYNDUMP, &DICTDUMP];
@@ -38,17 +39,27 @@ const LIST: SearchCommand = SearchCommand {
     run: Action::Server(list),
 };
 
+const SCOPE: Arg = Arg::one_of(
+    "scope",
+    &[
+        Arg::word("local", "LOCAL"),
+        Arg::word("primary", "PRIMARY"),
+        Arg::word("cluster", "CLUSTER"),
+    ],
+)
+.opt();
+
 const INFO: SearchCommand = SearchCommand {
     spec: &Spec {
         name: "ft.info",
-        arity: 2,
+        arity: -2,
         flags: flags!(Flags: READONLY, MODULE),
         acl: flags!(Acl: SEARCH),
         group: CommandGroup::Search,
         since: "1.0.0",
         summary: "Returns the definition, size and build progress of an index.",
         complexity: "O(N), N: fields",
-        args: &[Arg::string("index")],
+        args: &[Arg::string("index"), SCOPE],
         ..Spec::DEFAULT
     },
     cost: Cost::Global,
@@ -116,10 +127,35 @@ fn list(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, _: Ar
 
 fn info(service: &Arc<SearchService>, request: &mut ServerRequest<'_, '_>, args: Args<'_>) -> ServerResult {
     let index = open(service, request, args)?;
-    if let Some(cluster) = service.cluster_to_ask(request)? {
-        return queries::info(cluster, request, index);
+    let mut scope = None;
+    for position in 2..args.len() {
+        let is_option = |name: &&str| args.is(position, name);
+        // The reply is complete and consistent or else an error, which satisfies each of the four guarantees.
+        if !["ALLSHARDS", "SOMESHARDS", "CONSISTENT", "INCONSISTENT"]
+            .iter()
+            .any(is_option)
+        {
+            let named = ["local", "primary", "cluster"].into_iter().find(is_option);
+            scope = Some(named.ok_or_else(|| ServerError::new(CatalogError::UnknownArgument))?);
+        }
     }
-    IndexReport::of(&index).write(&index.definition, &mut request.w.reply);
+    if let (Some(scope @ ("primary" | "cluster")), None) = (scope, service.keeper.cluster()) {
+        let option = scope.to_ascii_uppercase();
+        return Err(ServerError(format!(
+            "ERR {option} option is not valid in this configuration"
+        )));
+    }
+    if scope != Some("local")
+        && let Some(cluster) = service.cluster_to_ask(request)?
+    {
+        return queries::info(cluster, request, index, scope);
+    }
+    IndexReport::write_sum(
+        vec![IndexReport::of(&index)],
+        &index.definition,
+        None,
+        &mut request.w.reply,
+    );
     Ok(Flow::Continue)
 }
 
@@ -180,14 +216,23 @@ fn open(
     args: Args<'_>,
 ) -> Result<Arc<LiveIndex>, ServerError> {
     let index = read_catalog(service, request).index(args.get(1)).cloned();
-    let index = index.ok_or_else(|| ServerError::new(CatalogError::UnknownIndex))?;
+    let index = index.ok_or_else(|| {
+        catalog_error(
+            &CatalogError::UnknownIndex,
+            request.w.reply.library_style,
+            args.get(1),
+        )
+    })?;
     permit(request, (args, 1), &index.definition, KeyFlags::ACCESS)?;
     Ok(index)
 }
 
 fn reply_with_set<'a>(reply: &mut Reply, members: impl Iterator<Item = &'a [u8]>) -> ServerResult {
     let members: Vec<_> = members.collect();
-    reply.set(members.len());
+    match uses_maps(reply) {
+        true => reply.set(members.len()),
+        false => reply.array(members.len()),
+    }
     members.into_iter().for_each(|member| reply.bulk(member));
     Ok(Flow::Continue)
 }

@@ -35,6 +35,7 @@ mod run;
 mod saved;
 mod service;
 mod settings;
+mod style;
 
 pub use catalog::SearchCatalog;
 pub use change::{CatalogChange, CatalogOperation};

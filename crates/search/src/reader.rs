@@ -141,7 +141,10 @@ impl DocumentReader {
             FilterInput::Value(location) => stored.value(location, limits),
             FilterInput::Number(location) => {
                 let value = stored.value(location, limits)?;
-                Ok(number(&value).map_or(value, RowValue::Number))
+                Ok(match (&value, number(&value)) {
+                    (RowValue::Bytes(text), Some(number)) => RowValue::from_parsed(number, text),
+                    _ => value,
+                })
             }
         };
         let values: SmallVec<[_; 4]> = inputs.iter().map(value).collect::<Result<_, _>>()?;
@@ -246,6 +249,7 @@ fn language(value: &RowValue) -> Option<Language> {
 fn number(value: &RowValue) -> Option<f64> {
     match value {
         RowValue::Number(number) => Some(*number),
+        RowValue::Integer(integer) => Some(*integer as f64),
         RowValue::Bytes(text) => parse_f64(text),
         RowValue::Missing | RowValue::Null | RowValue::Array(_) | RowValue::Map(_) => None,
     }

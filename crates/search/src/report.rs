@@ -75,6 +75,10 @@ impl IndexReport {
             (&mut stats.numeric_bytes, more.numeric_bytes),
             (&mut stats.sortable_bytes, more.sortable_bytes),
             (&mut stats.vector_bytes, more.vector_bytes),
+            (&mut stats.document_ids, more.document_ids),
+            (&mut stats.key_bytes, more.key_bytes),
+            (&mut stats.positions, more.positions),
+            (&mut stats.position_bytes, more.position_bytes),
             (&mut self.failures.count, other.failures.count),
             (&mut self.uses, other.uses),
             (&mut self.builds, other.builds),
@@ -88,22 +92,60 @@ impl IndexReport {
         self.eta_s = self.eta_s.max(other.eta_s);
     }
 
-    /// Writes the reply of FT.INFO.
-    pub fn write(&self, definition: &IndexDefinition, reply: &mut Reply) {
-        let mut pairs = definition::describe(definition, reply.proto());
-        pairs.extend(self.sizes());
+    /// Writes the reply of FT.INFO for the sum of `parts`. `mode` is the option PRIMARY or CLUSTER, in lowercase.
+    pub(crate) fn write_sum(
+        parts: Vec<Self>,
+        definition: &IndexDefinition,
+        mode: Option<&'static str>,
+        reply: &mut Reply,
+    ) {
+        let least_unscanned = parts.iter().map(|part| part.unscanned).fold(1.0, f64::min);
+        let mut total = Self::default();
+        parts.into_iter().for_each(|part| total.merge(part));
+        let mut pairs = definition::describe(definition, reply);
+        pairs.extend(total.figures());
+        if let Some(mode) = mode {
+            pairs.extend([
+                ("mode", mode.into()),
+                (
+                    "backfill_complete_percent_min",
+                    InfoNode::Fraction(1.0 - total.unscanned),
+                ),
+                (
+                    "backfill_complete_percent_max",
+                    InfoNode::Fraction(1.0 - least_unscanned),
+                ),
+            ]);
+        }
+        InfoNode::Map(pairs).write(reply);
+    }
+
+    fn figures(&self) -> Vec<(&'static str, InfoNode<'_>)> {
+        let state = match (self.builds, self.paused_builds) {
+            (0, _) => "ready",
+            (_, 0) => "backfill_in_progress",
+            _ => "backfill_paused_by_oom",
+        };
+        let mut pairs: Vec<(_, InfoNode<'_>)> = self.sizes();
         pairs.extend([
             ("hash_indexing_failures", InfoNode::Int(self.failures.count)),
             ("indexing", InfoNode::Int(self.builds.min(1))),
             ("percent_indexed", InfoNode::Double(1.0 - self.unscanned)),
             ("number_of_uses", InfoNode::Int(self.uses)),
             ("Index Errors", self.errors()),
+            // valkey-search's names for the progress of the build.
+            ("state", state.into()),
+            ("backfill_in_progress", InfoNode::flag(self.builds > 0)),
+            (
+                "backfill_complete_percent",
+                InfoNode::Fraction(1.0 - self.unscanned),
+            ),
         ]);
         pairs.extend(
             self.eta_s
                 .map(|seconds| ("indexing_eta_seconds", InfoNode::Int(seconds))),
         );
-        InfoNode::Map(pairs).write(reply);
+        pairs
     }
 
     fn sizes(&self) -> Vec<(&'static str, InfoNode<'static>)> {
@@ -111,7 +153,8 @@ impl IndexReport {
         let inverted_bytes = stats
             .text_bytes
             .saturating_add(stats.tag_bytes)
-            .saturating_add(stats.numeric_bytes);
+            .saturating_add(stats.numeric_bytes)
+            .saturating_sub(stats.position_bytes);
         let megabytes = |bytes: u64| InfoNode::Double(bytes as f64 / BYTES_PER_MB);
         let average = |total: u64, count: u64| InfoNode::Double(total as f64 / count.max(1) as f64);
         vec![
@@ -120,17 +163,22 @@ impl IndexReport {
             ("num_records", InfoNode::Int(stats.postings)),
             ("inverted_sz_mb", megabytes(inverted_bytes)),
             ("vector_index_sz_mb", megabytes(stats.vector_bytes)),
-            ("doc_table_size_mb", megabytes(stats.document_bytes)),
+            (
+                "doc_table_size_mb",
+                megabytes(stats.document_bytes.saturating_sub(stats.key_bytes)),
+            ),
             ("sortable_values_size_mb", megabytes(stats.sortable_bytes)),
             ("total_index_memory_sz_mb", megabytes(total_bytes(stats))),
             ("records_per_doc_avg", average(stats.postings, stats.documents)),
             ("bytes_per_record_avg", average(inverted_bytes, stats.postings)),
-            // Clients expect the remaining fields, but they describe Redis structures that have no equivalent here.
-            ("max_doc_id", InfoNode::Int(stats.documents)),
-            ("offset_vectors_sz_mb", megabytes(0)),
-            ("key_table_size_mb", megabytes(0)),
-            ("offsets_per_term_avg", InfoNode::Double(0.0)),
-            ("offset_bits_per_record_avg", InfoNode::Double(0.0)),
+            ("max_doc_id", InfoNode::Int(stats.document_ids)),
+            ("offset_vectors_sz_mb", megabytes(stats.position_bytes)),
+            ("key_table_size_mb", megabytes(stats.key_bytes)),
+            ("offsets_per_term_avg", average(stats.positions, stats.postings)),
+            (
+                "offset_bits_per_record_avg",
+                average(stats.position_bytes.saturating_mul(8), stats.positions),
+            ),
         ]
     }
 

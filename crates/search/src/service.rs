@@ -15,7 +15,7 @@ use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
 use holdfast_engine::wait::WaitReason;
 use holdfast_engine::worker::Worker;
 use holdfast_engine::{Engine, acl};
-use holdfast_resp::OwnedFrame;
+use holdfast_resp::{ModuleStyle, OwnedFrame};
 use holdfast_search_query::schema::IndexDefinition;
 
 use crate::backfill;
@@ -23,11 +23,12 @@ use crate::catalog::SearchCatalog;
 use crate::change::CatalogChange;
 use crate::deletion::{DeletionInterrupted, DeletionJob, KeyDeletion};
 use crate::distributed::changes;
-use crate::entries::CatalogEntries;
+use crate::entries::{CatalogEntries, CatalogError};
 use crate::keeper::CatalogKeeper;
 use crate::live::{INDEXED_DB, LiveIndex};
 use crate::progress::BuildReason;
 use crate::run::{CursorTable, meter};
+use crate::style::catalog_error;
 
 /// The shard that is locked while a catalog change is made and logged, to exclude snapshots, flushes and role changes.
 /// Any shard would do, because those operations lock all shards.
@@ -94,8 +95,10 @@ impl SearchService {
         report_earlier_changes(request);
         let name = args.get(name_at);
         let index = self.catalog().index(name).cloned();
-        let index =
-            index.ok_or_else(|| ServerError(format!("{}: no such index", String::from_utf8_lossy(name))))?;
+        let index = index.ok_or_else(|| match request.w.reply.library_style {
+            ModuleStyle::Redis => ServerError(format!("{}: no such index", String::from_utf8_lossy(name))),
+            ModuleStyle::Valkey => catalog_error(&CatalogError::UnknownIndex, ModuleStyle::Valkey, name),
+        })?;
         permit(request, (args, name_at), &index.definition, KeyFlags::ACCESS)?;
         index.contents.uses.fetch_add(1, Relaxed);
         index.reset_idle_time();

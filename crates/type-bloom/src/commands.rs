@@ -5,7 +5,9 @@ mod read;
 
 use holdfast_commands::ctx::{Command, Ctx};
 use holdfast_commands::flags;
+use holdfast_commands::limits::Limits;
 use holdfast_commands::spec::{Acl, Arg, CommandGroup, KeySpec, Spec};
+use holdfast_resp::{ModuleStyle, Reply};
 
 /// All Bloom filter commands.
 pub const COMMANDS: &[&Command] = &[
@@ -56,5 +58,13 @@ fn max_bytes(ctx: &Ctx<'_, '_>) -> usize {
             .max_string
             .min(ctx.memory_limit())
             .min(FIXED_LIMIT_BYTES)
+    }
+}
+
+/// Writes whether an item was added or found. valkey-bloom sends an integer also in RESP3.
+fn write_flag(reply: &mut Reply, limits: &Limits, flag: bool) {
+    match limits.module_style(reply) {
+        ModuleStyle::Redis => reply.bool(flag),
+        ModuleStyle::Valkey => reply.int(flag.into()),
     }
 }

@@ -1,6 +1,10 @@
 //! A scalable Bloom filter: a list of fixed-size layers. New items go into the last layer. When it is full, a new layer
 //! with a lower error rate is added.
 //!
+//! The layers grow exactly as in valkey-bloom, so that both servers set the same bits when one replicates the other.
+//! There the rates of the layers add up to more than the first layer's rate. A filter that must keep a total rate
+//! therefore starts with a lower one, and records the total in its seed (ADR 0068).
+//!
 //! Source: Almeida et al., "Scalable Bloom Filters" (2007).
 //!
 //! Must not know: commands, encodings.
@@ -25,6 +29,9 @@ const MAX_HASH_FUNCTIONS: u32 = 1100;
 
 /// The seed of the hash functions. It is random by default, so that clients cannot choose items that collide.
 pub(crate) type BloomSeed = [u8; 32];
+
+/// The position in a generated seed of the requested error rate, a little-endian `f64`. The rest is random.
+const RATE_IN_SEED: usize = 24;
 
 /// A scalable Bloom filter. A stored filter has at least one layer.
 #[derive(Clone, Debug, Default)]
@@ -115,6 +122,25 @@ impl BloomFilter {
         self.layers.iter().map(|layer| layer.capacity).sum()
     }
 
+    /// Returns the error rate that the filter's creator asked for.
+    pub(crate) fn requested_rate(&self) -> f64 {
+        let first = &self.layers[0];
+        let recorded = first.bits.seed()[RATE_IN_SEED..]
+            .try_into()
+            .map(f64::from_le_bytes);
+        let explains_first_layer = |&error_rate: &f64| {
+            let requested = BloomGrowth {
+                error_rate,
+                ..self.growth
+            };
+            requested.within_total_rate(first.capacity) == self.growth
+        };
+        recorded
+            .ok()
+            .filter(explains_first_layer)
+            .unwrap_or(self.growth.error_rate)
+    }
+
     /// Returns the number of items that were added.
     pub(crate) fn items(&self) -> u64 {
         self.layers.iter().map(|layer| layer.items).sum()
@@ -137,6 +163,27 @@ impl BloomFilter {
 }
 
 impl BloomGrowth {
+    /// Returns the growth with which all layers together stay within `self.error_rate`. `capacity` is that of the first
+    /// layer.
+    pub(crate) fn within_total_rate(self, capacity: u64) -> Self {
+        if self.expansion == 0 {
+            return self;
+        }
+        // Small layers exceed their nominal rates, because the bit positions of an item are not independent. The margin
+        // comes from a simulation.
+        let margin = (0.9 / (1.0 + 1.0 / (self.error_rate * capacity as f64))).max(0.25);
+        Self {
+            error_rate: self.error_rate * (1.0 - self.tightening) * margin,
+            ..self
+        }
+    }
+
+    /// Returns `random` with the error rate in it, for [`BloomFilter::requested_rate`].
+    pub(crate) fn recorded_in(&self, mut random: BloomSeed) -> BloomSeed {
+        random[RATE_IN_SEED..].copy_from_slice(&self.error_rate.to_le_bytes());
+        random
+    }
+
     /// Returns the number of items that a filter can hold after it has grown as far as possible, and the reason why it
     /// cannot grow further.
     pub(crate) fn max_capacity(&self, first_capacity: u64, max_bytes: usize) -> (u64, GrowthError) {
@@ -299,18 +346,37 @@ mod tests {
     const SEED: BloomSeed = *b"0123456789abcdefghijklmnopqrstuv";
 
     #[test]
-    fn a_growing_filter_keeps_every_item_and_its_error_rate() {
-        let mut filter = BloomFilter::new(BloomGrowth::default(), 100, &SEED, usize::MAX).unwrap();
-        for n in 0..5_000u32 {
-            filter.add(&n.to_le_bytes(), usize::MAX).unwrap();
+    fn a_growing_filter_keeps_every_item_and_the_requested_error_rate() {
+        for (error_rate, capacity, expansion, tightening) in [
+            (0.01, 100, 2, 0.5),
+            (0.01, 200, 1, 0.9),
+            (0.1, 10, 4, 0.5),
+            (0.05, 400, 2, 0.5),
+        ] {
+            let requested = BloomGrowth {
+                error_rate,
+                tightening,
+                expansion,
+            };
+            let (growth, seed) = (requested.within_total_rate(capacity), requested.recorded_in(SEED));
+            let mut filter = BloomFilter::new(growth, capacity, &seed, usize::MAX).unwrap();
+            for n in 0..3_000u32 {
+                filter.add(&n.to_le_bytes(), usize::MAX).unwrap();
+            }
+            let found = |numbers: std::ops::Range<u32>| {
+                numbers.filter(|n| filter.may_contain(&n.to_le_bytes())).count()
+            };
+            assert!(filter.layers.len() >= 4);
+            assert_eq!((found(0..3_000), filter.requested_rate()), (3_000, error_rate));
+            let rate = found(3_000..13_000) as f64 / 10_000.0;
+            assert!(rate <= error_rate, "{requested:?}: {rate}");
         }
-        let found =
-            |numbers: std::ops::Range<u32>| numbers.filter(|n| filter.may_contain(&n.to_le_bytes())).count();
-        assert_eq!((filter.layers.len(), filter.capacity()), (6, 6_300));
-        assert_eq!(found(0..5_000), 5_000);
-        // The error rates of all layers add up to less than twice the rate of the first layer.
-        let false_positives = found(5_000..15_000);
-        assert!(false_positives < 250, "{false_positives}");
+    }
+
+    #[test]
+    fn a_filter_of_valkey_reports_the_rate_of_its_first_layer() {
+        let filter = BloomFilter::new(BloomGrowth::default(), 100, &SEED, usize::MAX).unwrap();
+        assert_eq!(filter.requested_rate(), 0.01);
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub const COMMANDS: &[&Command] = &[
     &array::JSON_ARRPOP,
     &array::JSON_ARRTRIM,
     &debug::JSON_DEBUG,
+    &debug::JSON_DEBUG_FIELDS,
     &debug::JSON_DEBUG_HELP,
     &debug::JSON_DEBUG_MEMORY,
     &delete::JSON_CLEAR,

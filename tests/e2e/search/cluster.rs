@@ -146,6 +146,31 @@ fn a_half_moved_slot_is_counted_once_and_a_dead_primary_is_an_error() -> Result<
 }
 
 /// Returns a setup with a long failover time, so that leases do not expire on a busy machine.
+#[test]
+#[ignore = "needs redis-cli"]
+fn local_answers_add_up_to_those_of_the_cluster() -> Result<()> {
+    let cluster = Cluster::start(without_failovers())?;
+    Shop::open(&cluster)?;
+    let documents = |node, scope: &str| -> Result<Option<i64>> {
+        let info = ask(&cluster, node, &format!("FT.INFO products {scope}"))?;
+        let mut elements = info.elements().context("FT.INFO failed")?.into_iter();
+        elements.find(|name| name.text() == Some("num_docs"));
+        Ok(elements.next().and_then(Reply::integer))
+    };
+    let mut sum = 0;
+    for node in cluster.primaries() {
+        // This query waits until every primary has built the index.
+        ask(&cluster, node, "FT.SEARCH products * LIMIT 0 0")?;
+        assert_eq!(documents(node, "PRIMARY")?, Some(PRODUCTS));
+        let own = documents(node, "LOCAL")?.context("num_docs is missing")?;
+        let found = ask(&cluster, node, "FT.SEARCH products * LIMIT 0 0 LOCALONLY")?;
+        assert_eq!(found, Reply::Array(vec![Reply::Integer(own)]));
+        sum += own;
+    }
+    assert_eq!(sum, PRODUCTS);
+    Ok(())
+}
+
 fn without_failovers() -> Setup {
     Setup::new(Role::Subject).directive("cluster-failover-time", "5000")
 }

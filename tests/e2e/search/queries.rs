@@ -1,6 +1,7 @@
 //! Tests the query commands on one server. `tests/transcripts/search_queries.txt` checks their exact replies.
 
 mod aggregate;
+mod compatibility;
 mod consistency;
 mod hybrid;
 mod languages;

@@ -5,7 +5,8 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_commands::limits::Limits;
-use holdfast_config::MaxmemoryPolicy;
+use holdfast_config::{MaxmemoryPolicy, ModuleCompatibility};
+use holdfast_resp::ModuleStyle;
 use holdfast_storage::access::AccessPolicy;
 use holdfast_storage::evict::EvictionPolicy;
 use holdfast_storage::types::hash::HashLimits;
@@ -61,6 +62,11 @@ impl Engine {
             rdb_dialect: config.rdb_dialect().into(),
             skip_checksum: self.debug.skip_checksum.load(Ordering::Relaxed),
             cluster: config.cluster_enabled(),
+            forced_style: match config.module_compatibility() {
+                ModuleCompatibility::Auto => None,
+                ModuleCompatibility::Redis => Some(ModuleStyle::Redis),
+                ModuleCompatibility::Valkey => Some(ModuleStyle::Valkey),
+            },
         }
     }
 

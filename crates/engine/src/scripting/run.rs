@@ -148,6 +148,7 @@ pub fn run(
             logged_bytes: 0,
         };
         reply.set_limit(limit);
+        reply.library_style = host.w.reply.library_style;
         std::mem::swap(&mut host.w.reply, reply);
         let result = arguments.and_then(|arguments| invoke(vm, arguments, &mut host, limit));
         std::mem::swap(&mut host.w.reply, reply);

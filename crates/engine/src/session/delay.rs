@@ -48,6 +48,7 @@ impl Session {
             self.client.set_flag(flag::BLOCKED, false);
         }
         w.reply.set_proto(self.proto);
+        w.reply.library_style = self.library_style;
         let owned = self.delayed.as_ref().and_then(|delayed| delayed.frame.clone());
         let flow = match owned.as_ref().and_then(|owned| owned.frame()) {
             Some(frame) => self.execute(frame, w),

@@ -30,6 +30,7 @@ impl Session {
     /// `Flow::Continue`, or if the reply buffer grows beyond `reply_budget` bytes.
     pub fn process(&mut self, input: &mut &[u8], w: &mut Worker, reply_budget: usize) -> Flow {
         w.reply.set_proto(self.proto);
+        w.reply.library_style = self.library_style;
         w.reply.set_limit(self.engine.reply_limit(&self.client));
         w.serve(&self.client);
         let mut decoder = std::mem::take(&mut self.decoder);

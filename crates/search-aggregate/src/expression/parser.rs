@@ -152,8 +152,9 @@ impl<'a> ApplyParser<'a> {
             .ok()
             .and_then(|text| text.parse().ok());
         let number = number.ok_or_else(|| self.syntax_error())?;
+        let value = RowValue::from_parsed(number, &rest[..length]);
         self.position += length;
-        Ok(ExpressionTree::Constant(RowValue::Number(number)))
+        Ok(ExpressionTree::Constant(value))
     }
 
     fn string(&mut self, delimiter: u8) -> ParsedTree {

@@ -85,8 +85,10 @@ impl InfixOperator {
         let is_equal = || compare(left, right) == Ok(Some(Ordering::Equal));
         let ordered =
             |test: fn(Ordering) -> bool| Ok(RowValue::from_bool(compare(left, right)?.is_some_and(test)));
-        let arithmetic =
-            |operation: fn(f64, f64) -> f64| Ok(RowValue::Number(operation(operand(left)?, operand(right)?)));
+        let arithmetic = |operation: fn(f64, f64) -> f64| match self.apply_exactly(left, right) {
+            Some(integer) => Ok(RowValue::from_integer(integer)),
+            None => Ok(RowValue::Number(operation(operand(left)?, operand(right)?))),
+        };
         match self {
             Self::Or => Ok(RowValue::from_bool(left.is_true() || right.is_true())),
             Self::And => Ok(RowValue::from_bool(left.is_true() && right.is_true())),
@@ -105,13 +107,41 @@ impl InfixOperator {
             Self::Power => arithmetic(f64::powf),
         }
     }
+
+    /// Calculates with a large integer and another integer. Returns `None` if the result is to be a float.
+    fn apply_exactly(self, left: &RowValue, right: &RowValue) -> Option<i128> {
+        let is_large = |value: &RowValue| matches!(value, RowValue::Integer(_));
+        if !is_large(left) && !is_large(right) {
+            return None;
+        }
+        let (left, right) = (left.numeric()?.integer()?, right.numeric()?.integer()?);
+        match self {
+            Self::Add => left.checked_add(right),
+            Self::Subtract => left.checked_sub(right),
+            // A sign is a multiplication. Other products are rounded, as redis-py's tests expect.
+            Self::Multiply if right.unsigned_abs() == 1 => left.checked_mul(right),
+            Self::Remainder => left.checked_rem(right),
+            Self::Multiply
+            | Self::Divide
+            | Self::Power
+            | Self::Or
+            | Self::And
+            | Self::Equal
+            | Self::NotEqual
+            | Self::Less
+            | Self::LessOrEqual
+            | Self::Greater
+            | Self::GreaterOrEqual => None,
+        }
+    }
 }
 
 /// Compares as numbers if one side is a number. Null is less than every other value. Returns `None` for NaN.
 fn compare(left: &RowValue, right: &RowValue) -> Result<Option<Ordering>, AggregateError> {
-    let has_number = matches!(left, RowValue::Number(_)) || matches!(right, RowValue::Number(_));
-    if has_number && left.exists() && right.exists() {
-        return Ok(operand(left)?.partial_cmp(&operand(right)?));
+    let is_number = |value: &RowValue| matches!(value, RowValue::Number(_) | RowValue::Integer(_));
+    if (is_number(left) || is_number(right)) && left.exists() && right.exists() {
+        let order = operand(left)?.partial_cmp(&operand(right)?);
+        return Ok(order.map(|order| order.then_with(|| left.numeric().cmp(&right.numeric()))));
     }
     Ok(Some(left.cmp(right)))
 }

@@ -50,7 +50,7 @@ impl ReducerState {
             Self::Count(count) => *count = count.saturating_add(1),
             Self::CountDistinct(values) => insert_all(values, [value], budget)?,
             Self::List(values) => insert_all(values, value.elements(), budget)?,
-            Self::Statistic(_, summary) => numbers.for_each(|number| summary.add(number)),
+            Self::Statistic(_, summary) => value.elements().iter().for_each(|element| summary.add(element)),
             Self::Quantile(_, all) => append_numbers(all, numbers, budget)?,
             Self::First(first) => first.offer(key(), || value.or_null(), budget)?,
             Self::Collect { entries, .. } => entries.offer(key(), || value.clone(), budget)?,
@@ -105,7 +105,7 @@ impl ReducerState {
                 RowValue::Number(hll::count(&sketch).map_err(|_| AggregateError::InvalidPartial)? as f64)
             }
             Self::List(values) => RowValue::Array(values.into_iter().collect()),
-            Self::Statistic(statistic, summary) => RowValue::Number(summary.get(statistic)),
+            Self::Statistic(statistic, summary) => summary.get(statistic),
             Self::Quantile(fraction, numbers) => RowValue::Number(nearest_rank(numbers, fraction)),
             Self::First(first) => first.into_sorted(budget)?.pop().unwrap_or(RowValue::Null),
             Self::Sample(sample) => RowValue::Array(sample.into_sorted(budget)?),
@@ -217,6 +217,12 @@ fn push_identity(out: &mut Vec<u8>, value: &RowValue) {
         RowValue::Number(number) if number.is_nan() => header(1, 0),
         // Adding zero turns -0 into 0.
         RowValue::Number(number) => header(2, (number + 0.0).to_bits()),
+        RowValue::Integer(integer) => {
+            header(2, (*integer as f64).to_bits());
+            if value.rounding_error() != 0.0 {
+                header(6, value.rounding_error().to_bits());
+            }
+        }
         RowValue::Bytes(bytes) => {
             header(3, bytes.len() as u64);
             out.extend_from_slice(bytes);

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::value::RowValue;
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum NumberStatistic {
     Sum,
@@ -18,8 +20,10 @@ pub(crate) struct NumberSummary {
     sum: f64,
     /// The accumulated rounding error of `sum` (Neumaier summation). It makes the sum nearly independent of row order.
     sum_error: f64,
-    minimum: f64,
-    maximum: f64,
+    /// The lowest number, and its rounding error if it is a large integer.
+    minimum: (f64, f64),
+    maximum: (f64, f64),
+    has_large_integer: bool,
     mean: f64,
     /// The sum of the squared differences from `mean`.
     squares: f64,
@@ -30,18 +34,24 @@ impl NumberSummary {
         count: 0.0,
         sum: 0.0,
         sum_error: 0.0,
-        minimum: f64::INFINITY,
-        maximum: f64::NEG_INFINITY,
+        minimum: (f64::INFINITY, 0.0),
+        maximum: (f64::NEG_INFINITY, 0.0),
+        has_large_integer: false,
         mean: 0.0,
         squares: 0.0,
     };
 
-    pub fn add(&mut self, number: f64) {
+    /// Adds a number, or a string that holds one. Ignores other values.
+    pub fn add(&mut self, value: &RowValue) {
+        let Some(value) = value.numeric() else { return };
+        let (number, error) = (value.number().unwrap_or_default(), value.rounding_error());
         self.merge(&Self {
             count: 1.0,
             sum: number,
-            minimum: number,
-            maximum: number,
+            sum_error: error,
+            minimum: (number, error),
+            maximum: (number, error),
+            has_large_integer: matches!(value, RowValue::Integer(_)),
             mean: number,
             ..Self::EMPTY
         });
@@ -63,8 +73,13 @@ impl NumberSummary {
             self.sum_error += (large - sum) + small + other.sum_error;
         }
         self.sum = sum;
-        self.minimum = self.minimum.min(other.minimum);
-        self.maximum = self.maximum.max(other.maximum);
+        if other.minimum < self.minimum {
+            self.minimum = other.minimum;
+        }
+        if other.maximum > self.maximum {
+            self.maximum = other.maximum;
+        }
+        self.has_large_integer |= other.has_large_integer;
         let share = other.count / (self.count + other.count);
         let shift = other.mean - self.mean;
         self.squares += other.squares + self.count * share * shift * shift;
@@ -72,14 +87,25 @@ impl NumberSummary {
         self.count += other.count;
     }
 
-    pub fn get(&self, statistic: NumberStatistic) -> f64 {
+    pub fn get(&self, statistic: NumberStatistic) -> RowValue {
         match statistic {
-            NumberStatistic::Sum => self.sum + self.sum_error,
-            NumberStatistic::Average => (self.sum + self.sum_error) / self.count,
-            NumberStatistic::Minimum => self.minimum,
-            NumberStatistic::Maximum => self.maximum,
-            NumberStatistic::StandardDeviation if self.count < 2.0 => 0.0,
-            NumberStatistic::StandardDeviation => (self.squares / (self.count - 1.0)).sqrt(),
+            NumberStatistic::Sum => self.corrected((self.sum, self.sum_error)),
+            NumberStatistic::Average => RowValue::Number((self.sum + self.sum_error) / self.count),
+            NumberStatistic::Minimum => self.corrected(self.minimum),
+            NumberStatistic::Maximum => self.corrected(self.maximum),
+            NumberStatistic::StandardDeviation if self.count < 2.0 => RowValue::Number(0.0),
+            NumberStatistic::StandardDeviation => {
+                RowValue::Number((self.squares / (self.count - 1.0)).sqrt())
+            }
+        }
+    }
+
+    /// Adds a number and its rounding error, without rounding again if the result can be a large integer.
+    fn corrected(&self, (number, error): (f64, f64)) -> RowValue {
+        let is_integer = |part: f64| part.fract() == 0.0 && part.abs() < 1e30;
+        match self.has_large_integer && is_integer(number) && is_integer(error) {
+            true => RowValue::from_integer(number as i128 + error as i128),
+            false => RowValue::Number(number + error),
         }
     }
 }
@@ -90,8 +116,10 @@ mod tests {
 
     fn statistic(numbers: &[f64], statistic: NumberStatistic) -> f64 {
         let mut summary = NumberSummary::EMPTY;
-        numbers.iter().for_each(|&number| summary.add(number));
-        summary.get(statistic)
+        numbers
+            .iter()
+            .for_each(|&number| summary.add(&RowValue::Number(number)));
+        summary.get(statistic).number().unwrap()
     }
 
     #[test]

@@ -102,7 +102,7 @@ fn show(value: &RowValue) -> String {
     match value {
         RowValue::Missing => "missing".into(),
         RowValue::Null => "null".into(),
-        RowValue::Number(_) | RowValue::Bytes(_) => {
+        RowValue::Number(_) | RowValue::Integer(_) | RowValue::Bytes(_) => {
             value.text().expect("a scalar").escape_ascii().to_string()
         }
         RowValue::Array(elements) => format!("[{}]", elements.iter().map(show).collect::<Vec<_>>().join(" ")),

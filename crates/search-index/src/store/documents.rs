@@ -153,15 +153,18 @@ impl DocumentTable {
         self.total_length
     }
 
+    pub(super) fn key_table_bytes(&self) -> usize {
+        self.ids.bytes() + self.key_bytes
+    }
+
     pub(super) fn bytes(&self) -> usize {
-        self.ids.bytes()
+        self.key_table_bytes()
             + self.id_limit() / 8
             + vec_bytes(&self.free_ids)
             + vec_bytes(&self.rankings)
             + vec_bytes(&self.details)
             + tree_bytes(&self.by_expiry)
             + map_bytes(&self.count_per_slot)
-            + self.key_bytes
     }
 
     fn add(&mut self, hash: u32, document: &PreparedDocument) -> DocumentId {

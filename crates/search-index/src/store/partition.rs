@@ -211,6 +211,8 @@ impl PartitionContent {
     pub(crate) fn add_to_stats(&self, stats: &mut IndexStats) {
         stats.documents += self.documents.len() as u64;
         stats.document_bytes += self.documents.bytes() as u64;
+        stats.document_ids += self.documents.id_limit() as u64;
+        stats.key_bytes += self.documents.key_table_bytes() as u64;
         for (field, schema) in self.fields.iter().zip(&self.definition.fields) {
             stats.document_bytes += field.missing.as_ref().map_or(0, bitmap_bytes) as u64;
             stats.tag_bytes += field.differing.as_ref().map_or(0, bitmap_bytes) as u64;
@@ -220,6 +222,8 @@ impl PartitionContent {
                     stats.terms += terms.dictionary().len() as u64;
                     stats.postings += terms.dictionary().posting_count() as u64;
                     stats.text_bytes += terms.bytes() as u64;
+                    stats.positions += terms.position_count() as u64;
+                    stats.position_bytes += terms.position_bytes() as u64;
                 }
                 FieldValues::Terms(tags) => {
                     stats.postings += tags.dictionary().posting_count() as u64;

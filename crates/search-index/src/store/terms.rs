@@ -31,6 +31,7 @@ pub(crate) struct TermField {
     min_stem_characters: usize,
     sequences: Vec<TermSequence>,
     sequence_bytes: usize,
+    position_count: usize,
 }
 
 /// The terms of one document. Both variants fit into 16 bytes.
@@ -49,6 +50,7 @@ impl TermField {
             min_stem_characters,
             sequences: Vec::new(),
             sequence_bytes: 0,
+            position_count: 0,
         }
     }
 
@@ -93,7 +95,15 @@ impl TermField {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.dictionary.bytes() + vec_bytes(&self.sequences) + self.sequence_bytes
+        self.dictionary.bytes() + self.position_bytes()
+    }
+
+    pub(super) fn position_bytes(&self) -> usize {
+        vec_bytes(&self.sequences) + self.sequence_bytes
+    }
+
+    pub(super) fn position_count(&self) -> usize {
+        self.position_count
     }
 
     fn has_terms(&self, document: DocumentId, terms: &[PreparedTerm], language: Option<Language>) -> bool {
@@ -115,8 +125,10 @@ impl TermField {
             (self.sequences).resize_with(document as usize + 1, || TermSequence::new(&[]));
         }
         self.sequence_bytes += sequence.heap_bytes();
+        self.position_count += sequence.ids().len();
         let previous = std::mem::replace(&mut self.sequences[document as usize], sequence);
         self.sequence_bytes -= previous.heap_bytes();
+        self.position_count -= previous.ids().len();
         previous
     }
 }

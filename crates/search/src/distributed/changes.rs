@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::session::{ServerError, ServerRequest, ServerResult};
+use holdfast_resp::ModuleStyle;
 
 use super::tasks::{NodeWork, decode_all};
 use super::{SearchCluster, cannot_wait, reply_later};
@@ -31,7 +32,7 @@ pub(crate) fn define(
     let must_not_change = deletes_keys || !request.session.is_unrestricted();
     let indexes = names.into_iter().filter(|_| must_not_change).map(known).collect();
     reply_later(request, |mut reply| async move {
-        match commit(cluster, change, indexes).await?.count {
+        match commit(cluster, change, indexes, reply.library_style).await?.count {
             Some(count) => reply.int(count as i64),
             None => reply.ok(),
         }
@@ -76,7 +77,13 @@ async fn drop_if_idle(
             operation,
             is_conditional: false,
         };
-        commit(cluster, change, vec![(name, Some(Arc::clone(index)))]).await?;
+        commit(
+            cluster,
+            change,
+            vec![(name, Some(Arc::clone(index)))],
+            ModuleStyle::Redis,
+        )
+        .await?;
         tracing::info!("Temporary search index {} has expired", index.definition.name);
     }
     Ok(())
@@ -90,13 +97,16 @@ async fn commit(
     cluster: Arc<dyn SearchCluster>,
     change: CatalogChange,
     indexes: Vec<(Vec<u8>, Option<Arc<LiveIndex>>)>,
+    style: ModuleStyle,
 ) -> Result<ChangeOutcome, ServerError> {
     let (_, deletes_keys) = change.operation.indexes();
     if let (true, [(_, Some(index))]) = (deletes_keys, &indexes[..]) {
         NodeWork::DeleteKeys.ask(&cluster, index, None, None).await?;
     }
     let edit = move |entries: &CatalogEntries| {
-        let outcome = change.apply(entries).map_err(ServerError::new)?;
+        let outcome = change
+            .apply(entries)
+            .map_err(|error| change.operation.refusal(&error, style))?;
         let is_replaced = |(name, known): &(Vec<u8>, Option<Arc<LiveIndex>>)| {
             index_id(entries, name).is_some_and(|id| known.as_ref().is_none_or(|known| known.id != id))
         };

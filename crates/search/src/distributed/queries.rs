@@ -94,14 +94,13 @@ pub(crate) fn info(
     cluster: Arc<dyn SearchCluster>,
     request: &ServerRequest<'_, '_>,
     index: Arc<LiveIndex>,
+    mode: Option<&'static str>,
 ) -> ServerResult {
     let timeout_ms = QuerySettings::read(&request.session.engine.config).timeout_ms;
     let deadline = QueryDeadline::after((timeout_ms > 0).then(|| Duration::from_millis(timeout_ms))).end();
     reply_later(request, |mut reply| async move {
         let parts = NodeWork::Report.ask(&cluster, &index, deadline, None).await?;
-        let mut total = IndexReport::default();
-        decode_all(parts)?.into_iter().for_each(|part| total.merge(part));
-        total.write(&index.definition, &mut reply);
+        IndexReport::write_sum(decode_all(parts)?, &index.definition, mode, &mut reply);
         Ok(reply.into_inner())
     })
 }

@@ -30,7 +30,7 @@ const TRANSFER_TIME: Duration = Duration::from_millis(250);
 
 /// The hash slots that a primary must leave out of its results. Cloning is cheap.
 #[derive(Clone, Debug)]
-pub struct ExcludedSlots(Arc<RoaringBitmap>);
+pub struct ExcludedSlots(pub(crate) Arc<RoaringBitmap>);
 
 /// The limits of a task on one primary: the slots to leave out, and the deadline.
 #[derive(Debug)]

@@ -33,7 +33,9 @@ pub(super) fn first_value(
     Ok(match first.map_err(too_complex)? {
         None | Some(JsonNode::Null) => RowValue::Missing,
         Some(JsonNode::Bool(flag)) => RowValue::Number(u8::from(flag).into()),
-        Some(JsonNode::Number(number)) => RowValue::Number(number.to_f64()),
+        Some(JsonNode::Number(number)) => number
+            .to_i128()
+            .map_or(RowValue::Number(number.to_f64()), RowValue::from_integer),
         Some(JsonNode::String(text)) => RowValue::Bytes(text.into()),
         Some(node @ (JsonNode::Array(_) | JsonNode::Object(_))) => RowValue::Bytes(node.to_json()),
     })

@@ -2,14 +2,18 @@
 //!
 //! Must not know: documents.
 
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::{ModuleStyle, Reply};
 use holdfast_search_query::schema::{IndexDefinition, SchemaField, SchemaFieldKind, VectorOptions};
+
+use crate::style::{begin_pairs, uses_maps};
 
 /// A part of the reply.
 pub(super) enum InfoNode<'a> {
     Text(&'a [u8]),
     Int(u64),
     Double(f64),
+    /// A number from 0 to 1, sent as a string with six decimals.
+    Fraction(f64),
     Array(Vec<Self>),
     Map(InfoPairs<'a>),
 }
@@ -23,17 +27,23 @@ impl<'a> From<&'a str> for InfoNode<'a> {
 }
 
 impl InfoNode<'_> {
+    /// Returns valkey-search's form of a Boolean.
+    pub(super) fn flag(is_set: bool) -> Self {
+        if is_set { "1" } else { "0" }.into()
+    }
+
     pub(super) fn write(&self, reply: &mut Reply) {
         match self {
             Self::Text(text) => reply.bulk(text),
             Self::Int(number) => reply.int(i64::try_from(*number).unwrap_or(i64::MAX)),
             Self::Double(number) => reply.double(*number),
+            Self::Fraction(number) => reply.bulk(format!("{number:.6}").as_bytes()),
             Self::Array(items) => {
                 reply.array(items.len());
                 items.iter().for_each(|item| item.write(reply));
             }
             Self::Map(pairs) => {
-                reply.map(pairs.len());
+                begin_pairs(reply, pairs.len());
                 for (name, value) in pairs {
                     reply.simple(name);
                     value.write(reply);
@@ -43,7 +53,7 @@ impl InfoNode<'_> {
     }
 }
 
-pub(super) fn describe(definition: &IndexDefinition, proto: Proto) -> InfoPairs<'_> {
+pub(super) fn describe<'a>(definition: &'a IndexDefinition, reply: &Reply) -> InfoPairs<'a> {
     let flags = definition.flags;
     let options = names_of_set([
         ("NOFREQS", flags.no_frequencies),
@@ -52,7 +62,7 @@ pub(super) fn describe(definition: &IndexDefinition, proto: Proto) -> InfoPairs<
         ("NOHL", flags.no_highlight),
         ("MAXTEXTFIELDS", flags.max_text_fields),
     ]);
-    let fields = definition.fields.iter().map(|field| attribute(field, proto));
+    let fields = definition.fields.iter().map(|field| attribute(field, reply));
     let mut pairs = vec![
         ("index_name", definition.name.as_str().into()),
         ("index_options", InfoNode::Array(options)),
@@ -102,7 +112,7 @@ fn covered_keys(definition: &IndexDefinition) -> InfoPairs<'_> {
 }
 
 /// Describes a field. RESP3 has a map with a list of flags. In RESP2, the flags follow the pairs in one array.
-fn attribute(field: &SchemaField, proto: Proto) -> InfoNode<'_> {
+fn attribute<'a>(field: &'a SchemaField, reply: &Reply) -> InfoNode<'a> {
     let mut pairs = vec![
         ("identifier", field.identifier.as_str().into()),
         ("attribute", field.name.as_str().into()),
@@ -114,12 +124,48 @@ fn attribute(field: &SchemaField, proto: Proto) -> InfoNode<'_> {
         SchemaFieldKind::Vector(vector) => pairs.extend(vector_options(vector)),
         SchemaFieldKind::Numeric | SchemaFieldKind::Geo => {}
     }
-    if proto == Proto::Resp3 {
+    if reply.library_style == ModuleStyle::Valkey {
+        pairs.extend(valkey_options(field));
+        return InfoNode::Map(pairs);
+    }
+    if uses_maps(reply) {
         pairs.push(("flags", InfoNode::Array(field_flags(field))));
         return InfoNode::Map(pairs);
     }
     let words = pairs.into_iter().flat_map(|(name, value)| [name.into(), value]);
     InfoNode::Array(words.chain(field_flags(field)).collect())
+}
+
+/// Returns the options of a field under valkey-search's names. There, each flag has a value.
+fn valkey_options(field: &SchemaField) -> InfoPairs<'static> {
+    let mut pairs = match &field.kind {
+        SchemaFieldKind::Text(text) => vec![
+            ("WITH_SUFFIX_TRIE", InfoNode::flag(text.suffix_trie)),
+            ("NO_STEM", InfoNode::flag(text.no_stem)),
+        ],
+        SchemaFieldKind::Tag(tag) => vec![("CASESENSITIVE", InfoNode::flag(tag.case_sensitive))],
+        SchemaFieldKind::Numeric | SchemaFieldKind::Geo => Vec::new(),
+        SchemaFieldKind::Vector(vector) => {
+            let mut algorithm = vec![("name", vector.hnsw.map_or("FLAT", |_| "HNSW").into())];
+            if let Some(hnsw) = vector.hnsw {
+                let numbers = [
+                    ("m", hnsw.m),
+                    ("ef_construction", hnsw.ef_construction),
+                    ("ef_runtime", hnsw.ef_runtime),
+                ];
+                algorithm.extend(numbers.map(|(name, number)| (name, InfoNode::Int(number as u64))));
+            }
+            let index = vec![
+                ("dimensions", InfoNode::Int(vector.dimensions as u64)),
+                ("distance_metric", vector.metric.name().into()),
+                ("data_type", vector.component.name().into()),
+                ("algorithm", InfoNode::Map(algorithm)),
+            ];
+            return vec![("index", InfoNode::Map(index))];
+        }
+    };
+    pairs.push(("SORTABLE", InfoNode::flag(field.sortable)));
+    pairs
 }
 
 fn vector_options(vector: &VectorOptions) -> InfoPairs<'static> {

@@ -4,7 +4,7 @@
 
 use std::time::Instant;
 
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::Reply;
 use holdfast_search_aggregate::{
     AggregateLimits, AggregateRows, PartialAggregate, PipelineRow, PipelineRun, RowValue,
 };
@@ -21,6 +21,7 @@ use super::profile::QueryStage;
 use super::reply::{ReplyAllowance, ResultEnvelope, write_properties};
 use super::rows::{DocumentRow, DocumentRows, RowOrder};
 use super::steps::{LoadedPipeline, StepArguments};
+use crate::style::uses_maps;
 
 /// A parsed FT.AGGREGATE.
 #[derive(Debug)]
@@ -111,6 +112,11 @@ impl Aggregation {
                 .map(AggregationPart::Rows);
         }
         let mut found = run.search(&mut plan)?;
+        // The index rounds large integers, so the pipeline also needs the hits that tie with the last wanted one.
+        while self.may_cut_rounded_ties(&found.hits, plan.limit) {
+            plan.limit = plan.limit.saturating_mul(2);
+            found = run.search(&mut plan)?;
+        }
         let mut pipeline = self.steps.pipeline.start(AggregateLimits {
             memory_bytes: run.allowance.bytes_left.get(),
             deadline: run.scope.deadline.end(),
@@ -123,6 +129,17 @@ impl Aggregation {
         }
         let total = found.total.saturating_sub(run.stale_hits);
         Ok(AggregationPart::Reduced(total, pipeline.into_partial()))
+    }
+
+    /// Returns `true` if `hits` end at `limit` with the same rounded sort value as the last row of a leading SORTBY.
+    fn may_cut_rounded_ties(&self, hits: &[SearchHit], limit: usize) -> bool {
+        let Some(sort) = self.steps.pipeline.leading_sort().filter(|_| hits.len() == limit) else {
+            return false;
+        };
+        let source = &self.steps.layout.sources[sort.input];
+        let wanted = sort.rows.checked_sub(1).and_then(|last| hits.get(last));
+        matches!((source, wanted, hits.last()), (PropertySource::Number(position, _), Some(wanted), Some(last))
+            if source.reads_key(wanted) && wanted.values[*position] == last.values[*position])
     }
 
     /// Loads `hits` and pushes their rows into `pipeline`. Returns `false` if it needs no more rows, or on a timeout.
@@ -200,7 +217,7 @@ pub(super) fn write_rows(
     let count = rows.as_ref().map_or(0, |rows| rows.len().min(count));
     envelope.begin(reply, count, 1);
     for row in rows.into_iter().flatten().take(count) {
-        if reply.proto() == Proto::Resp2 {
+        if !uses_maps(reply) {
             write_properties(reply, &row);
         } else {
             reply.map(2);

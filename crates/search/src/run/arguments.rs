@@ -37,6 +37,10 @@ pub(super) struct SharedArguments<'a> {
     pub options: QueryOptions<'a>,
     /// TIMEOUT in ms, or else the configured limit. 0 means no limit.
     pub timeout_ms: u64,
+    /// LOCALONLY: a cluster node searches only its own keys.
+    pub is_local: bool,
+    /// `search-on-timeout`, unless SOMESHARDS or ALLSHARDS overrides it.
+    pub returns_on_timeout: bool,
     /// `None` for HAMMING, which is computed outside the index because the index does not store payloads.
     scorer: Option<Scorer>,
     tanh_factor: u32,
@@ -56,6 +60,8 @@ impl<'a> SharedArguments<'a> {
                 ..QueryOptions::default()
             },
             timeout_ms: settings.timeout_ms,
+            is_local: false,
+            returns_on_timeout: settings.returns_on_timeout,
             scorer: Some(Scorer::default()),
             tanh_factor: DEFAULT_TANH_FACTOR,
             expands_only_synonyms: false,
@@ -88,6 +94,11 @@ impl<'a> SharedArguments<'a> {
             b"EXPANDER" => return Err(reader.bad("Only DEFAULT and SYNONYM are supported")),
             b"FORMAT" if reader.accept("STRING") => {}
             b"FORMAT" => return Err(reader.bad("Only STRING is supported")),
+            b"LOCALONLY" => self.is_local = true,
+            b"ALLSHARDS" => self.returns_on_timeout = false,
+            b"SOMESHARDS" => self.returns_on_timeout = true,
+            // Every reply is consistent.
+            b"CONSISTENT" | b"INCONSISTENT" => {}
             // Every reply has the exact count.
             b"WITHCOUNT" | b"WITHOUTCOUNT" => {}
             _ => return Err(reader.unknown()),

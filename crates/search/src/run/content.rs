@@ -84,13 +84,26 @@ impl RowBuilder<'_> {
             PropertySource::Tag { name, .. } if source.reads_key(hit) => document
                 .and_then(|document| Hash::of(document.value))
                 .and_then(|hash| self.hash_field(hash, name, false)),
-            PropertySource::Stored(position) | PropertySource::Tag { position, .. } => {
-                match &hit.values[*position] {
-                    StoredValue::Missing | StoredValue::Unknown => None,
-                    StoredValue::Number(number) => Some(RowValue::Number(*number)),
-                    StoredValue::Text(text) => Some(RowValue::Bytes(text.to_vec())),
+            PropertySource::Number(position, original) if source.reads_key(hit) => {
+                match self.read(original, hit, document)? {
+                    exact @ RowValue::Integer(_) => return Ok(exact),
+                    RowValue::Missing
+                    | RowValue::Null
+                    | RowValue::Number(_)
+                    | RowValue::Bytes(_)
+                    | RowValue::Array(_)
+                    | RowValue::Map(_) => {
+                        return self.read(&PropertySource::Stored(*position), hit, document);
+                    }
                 }
             }
+            PropertySource::Stored(position)
+            | PropertySource::Number(position, _)
+            | PropertySource::Tag { position, .. } => match &hit.values[*position] {
+                StoredValue::Missing | StoredValue::Unknown => None,
+                StoredValue::Number(number) => Some(RowValue::Number(*number)),
+                StoredValue::Text(text) => Some(RowValue::Bytes(text.to_vec())),
+            },
             PropertySource::HashField { name, is_number } => document
                 .and_then(|document| Hash::of(document.value))
                 .and_then(|hash| self.hash_field(hash, name, *is_number)),
@@ -118,7 +131,10 @@ impl RowBuilder<'_> {
         }
         Some(hash.get(name)?.with_bytes(|bytes| {
             let number = is_number.then(|| parse_f64(bytes)).flatten();
-            number.map_or_else(|| RowValue::Bytes(bytes.to_vec()), RowValue::Number)
+            number.map_or_else(
+                || RowValue::Bytes(bytes.to_vec()),
+                |number| RowValue::from_parsed(number, bytes),
+            )
         }))
     }
 
@@ -224,7 +240,9 @@ fn json_value(node: JsonNode<'_>, form: ValueForm) -> RowValue {
     match node {
         JsonNode::Null => RowValue::Null,
         JsonNode::Bool(value) => RowValue::Number(u8::from(value).into()),
-        JsonNode::Number(number) if form == ValueForm::Typed => RowValue::Number(number.to_f64()),
+        JsonNode::Number(number) if form == ValueForm::Typed => number
+            .to_i128()
+            .map_or(RowValue::Number(number.to_f64()), RowValue::from_integer),
         JsonNode::Number(JsonNumber::Float(number)) => {
             let mut text = Vec::new();
             holdfast_resp::format_double(number, &mut text);

@@ -7,7 +7,7 @@ use holdfast_search_index::QueryTimeout;
 use holdfast_search_query::analysis::LanguageError;
 use holdfast_search_query::options::{OptionError, OptionReader};
 use holdfast_search_query::parser::QueryParseError;
-use holdfast_type_json::PathTooComplex;
+use holdfast_type_json::{PathSyntaxError, PathTooComplex};
 
 /// A cursor over the arguments of a query command.
 pub(super) type QueryReader<'a> = OptionReader<'a, QueryError>;
@@ -94,6 +94,9 @@ pub enum QueryError {
     /// A JSON path needs too much work.
     #[error("Cannot load a property: {0}")]
     Path(#[from] PathTooComplex),
+    /// A name in RETURN or LOAD is an invalid JSON path.
+    #[error(transparent)]
+    PathSyntax(#[from] PathSyntaxError),
     /// A step failed.
     #[error(transparent)]
     Step(AggregateError),

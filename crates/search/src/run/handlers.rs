@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_commands::args::Args;
 use holdfast_engine::session::{Flow, ServerError, ServerRequest, ServerResult};
+use holdfast_resp::ModuleStyle;
 use holdfast_search_query::explain::explain;
 
 use super::arguments::{QueryEnvironment, SharedArguments};
@@ -32,10 +33,12 @@ pub(super) fn query(
     args: Args<'_>,
 ) -> ServerResult {
     let index = service.open_index(request, args, 1)?;
-    let settings = QuerySettings::read(&service.engine.config);
+    let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
     let query = QueryRequest::parse(index, settings, request.entry.spec.name, &arguments)?;
-    if let Some(cluster) = service.cluster_to_ask(request)? {
+    if !query.is_local()
+        && let Some(cluster) = service.cluster_to_ask(request)?
+    {
         return queries::query(service, cluster, request, args, query);
     }
     if let Some(flow) = service.wait_for_rebuild(request, query.index(), query.time_limit())? {
@@ -51,7 +54,8 @@ pub(super) fn query(
                 locked: request.locked.as_deref(),
                 now_ms: request.w.now_ms,
                 deadline: &query.deadline(),
-                excluded_slots: None,
+                excluded_slots: (service.keeper.cluster().filter(|_| query.is_local()))
+                    .map(|cluster| cluster.foreign_slots().0),
                 statistics: None,
                 is_only_node: true,
             });
@@ -120,13 +124,22 @@ pub(super) fn delete_cursor(
     request.ok()
 }
 
+fn settings_for(service: &SearchService, request: &ServerRequest<'_, '_>) -> QuerySettings {
+    let mut settings = QuerySettings::read(&service.engine.config);
+    // valkey-search has no dialect 1, so its clients send no DIALECT.
+    if request.w.reply.library_style == ModuleStyle::Valkey {
+        settings.dialect = settings.dialect.max(2);
+    }
+    settings
+}
+
 fn explanation(
     service: &SearchService,
     request: &mut ServerRequest<'_, '_>,
     args: Args<'_>,
 ) -> Result<String, ServerError> {
     let index = service.open_index(request, args, 1)?;
-    let settings = QuerySettings::read(&service.engine.config);
+    let settings = settings_for(service, request);
     let arguments: Vec<_> = args.from(2).collect();
     let mut shared = SharedArguments::new(QueryEnvironment::of(&index, &settings));
     let search = search::parse(QueryReader::new(args.get(0), &arguments), &mut shared)?;

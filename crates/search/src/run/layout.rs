@@ -2,6 +2,7 @@
 //!
 //! Must not know: locks, replies.
 
+use holdfast_search_aggregate::MIN_LARGE_INTEGER;
 use holdfast_search_index::{HitOrder, SearchHit, SearchPlan, StoredValue};
 use holdfast_search_query::schema::{FieldId, IndexedType, SchemaFieldKind};
 use holdfast_type_json::JsonPath;
@@ -45,6 +46,9 @@ pub(super) enum PropertySource {
     Distance(usize),
     /// A value stored in the index, at this position in the hit's `values`.
     Stored(usize),
+    /// A NUMERIC value at this position in the hit's `values`. If the index may have rounded it, it comes from the
+    /// second source.
+    Number(usize, Box<Self>),
     /// A TAG value. It comes from `position` in the hit's `values` if the index knows it, or else from hash field
     /// `name`.
     Tag { position: usize, name: Box<[u8]> },
@@ -95,6 +99,9 @@ impl PropertySource {
             | Self::BranchScore(_)
             | Self::Distance(_)
             | Self::Stored(_) => false,
+            Self::Number(position, _) => {
+                matches!(hit.values[*position], StoredValue::Number(number) if number.abs() >= MIN_LARGE_INTEGER as f64)
+            }
             Self::Tag { position, .. } => matches!(hit.values[*position], StoredValue::Unknown),
             Self::HashField { .. } | Self::Json(..) | Self::MatchedTerms => true,
         }
@@ -105,7 +112,7 @@ impl PropertySource {
         match *self {
             Self::Score if descending => HitOrder::Score,
             Self::Distance(position) => HitOrder::Distance { position, descending },
-            Self::Stored(position) => HitOrder::Field {
+            Self::Stored(position) | Self::Number(position, _) => HitOrder::Field {
                 field: plan.values[position],
                 descending,
             },
@@ -145,6 +152,15 @@ impl<'a> SourceResolver<'a> {
         self.distance_names.iter().position(|other| other == name)
     }
 
+    /// Fails if a name in RETURN or LOAD is an invalid JSON path.
+    pub fn check_path(&self, name: &[u8]) -> Result<(), QueryError> {
+        let is_json = self.environment.definition.key_type == IndexedType::Json;
+        if is_json && name.starts_with(b"$") && self.environment.field(name).is_none() {
+            JsonPath::parse(name)?;
+        }
+        Ok(())
+    }
+
     /// Resolves a name in RETURN or LOAD. A field yields its original value, not the normalized value used for sorting.
     pub fn original(&mut self, name: &[u8], form: ValueForm) -> PropertySource {
         if name == KEY_PROPERTY {
@@ -154,14 +170,32 @@ impl<'a> SourceResolver<'a> {
             return PropertySource::Distance(position);
         }
         let Some((id, field)) = self.environment.field(name) else {
-            return self.identifier(name, form, false);
+            let is_json = self.environment.definition.key_type == IndexedType::Json;
+            return match is_json && !name.starts_with(b"$") {
+                true => PropertySource::Absent,
+                false => self.identifier(name, form, false),
+            };
         };
         let is_number = field.kind == SchemaFieldKind::Numeric && form != ValueForm::Exact;
         let is_hash = self.environment.definition.key_type == IndexedType::Hash;
-        if is_hash && is_number && self.environment.index.stores(id) {
-            return PropertySource::Stored(self.position_of(id));
+        let source = self.identifier(field.identifier.as_bytes(), form, is_number);
+        match is_hash && is_number {
+            true => PropertySource::Number(self.position_of(id), source.into()),
+            false => source,
         }
-        self.identifier(field.identifier.as_bytes(), form, is_number)
+    }
+
+    /// Works like [`Self::sortable`], but keeps large integers exact.
+    pub fn step_input(&mut self, name: &[u8]) -> PropertySource {
+        match (self.sortable(name), self.environment.field(name)) {
+            (PropertySource::Stored(position), Some((_, field)))
+                if field.kind == SchemaFieldKind::Numeric =>
+            {
+                let original = self.identifier(field.identifier.as_bytes(), ValueForm::Typed, true);
+                PropertySource::Number(position, original.into())
+            }
+            (source, _) => source,
+        }
     }
 
     /// Resolves a name that SORTBY or a step uses without LOAD. A SORTABLE field yields its normalized value.
@@ -195,17 +229,15 @@ impl<'a> SourceResolver<'a> {
         }
     }
 
-    /// Resolves a raw hash field name or JSON path. As in Redis, an invalid path yields a missing value, not an error.
+    /// Resolves a raw hash field name or JSON path. The caller has checked the path.
     fn identifier(&self, identifier: &[u8], form: ValueForm, is_number: bool) -> PropertySource {
         match self.environment.definition.key_type {
             IndexedType::Hash => PropertySource::HashField {
                 name: identifier.into(),
                 is_number,
             },
-            IndexedType::Json => match JsonPath::parse(identifier) {
-                Ok(path) if identifier.starts_with(b"$") => PropertySource::Json(path, form),
-                Ok(_) | Err(_) => PropertySource::Absent,
-            },
+            IndexedType::Json => JsonPath::parse(identifier)
+                .map_or(PropertySource::Absent, |path| PropertySource::Json(path, form)),
         }
     }
 

@@ -22,6 +22,8 @@ pub struct QueryCommand {
     pub(super) profile: Option<ProfileDetail>,
     /// TIMEOUT, or else `search-timeout`. `None` means no limit.
     pub(super) time_limit: Option<Duration>,
+    pub(super) is_local: bool,
+    pub(super) returns_on_timeout: bool,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,8 @@ impl QueryCommand {
         Ok(Self {
             kind,
             profile,
+            is_local: shared.is_local,
+            returns_on_timeout: shared.returns_on_timeout,
             time_limit: (shared.timeout_ms > 0).then(|| Duration::from_millis(shared.timeout_ms)),
         })
     }

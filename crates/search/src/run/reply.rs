@@ -2,7 +2,7 @@
 //!
 //! Must not know: the keyspace, how rows are found.
 
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::Reply;
 use holdfast_search_aggregate::RowValue;
 use holdfast_search_index::QueryTimeout;
 use serde::{Deserialize, Serialize};
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::error::QueryError;
 use super::meter;
 use super::settings::QuerySettings;
+use crate::style::{begin_pairs, uses_maps};
 
 /// The reasons why a result may be incomplete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +86,7 @@ pub(super) struct ResultEnvelope {
 impl ResultEnvelope {
     /// Writes what precedes the rows. In RESP2, each row consists of `elements_per_row` elements.
     pub fn begin(&self, reply: &mut Reply, rows: usize, elements_per_row: usize) {
-        if reply.proto() == Proto::Resp2 {
+        if !uses_maps(reply) {
             reply.array(1 + rows * elements_per_row);
             return write_count(reply, self.total);
         }
@@ -100,7 +101,7 @@ impl ResultEnvelope {
 
     /// Writes what follows the rows. RESP2 has no place for warnings.
     pub fn end(&self, reply: &mut Reply) {
-        if reply.proto() == Proto::Resp3 {
+        if uses_maps(reply) {
             reply.simple("total_results");
             write_count(reply, self.total);
             reply.simple("warning");
@@ -116,7 +117,7 @@ pub(super) fn write_count(reply: &mut Reply, count: u64) {
 
 /// Writes names and values as a map.
 pub(super) fn write_properties(reply: &mut Reply, properties: &[(Vec<u8>, RowValue)]) {
-    reply.map(properties.len());
+    begin_pairs(reply, properties.len());
     for (name, value) in properties {
         reply.bulk(name);
         write_value(reply, value);
@@ -127,7 +128,9 @@ pub(super) fn write_properties(reply: &mut Reply, properties: &[(Vec<u8>, RowVal
 pub(super) fn write_value(reply: &mut Reply, value: &RowValue) {
     match value {
         RowValue::Missing | RowValue::Null => reply.null(),
-        RowValue::Number(_) | RowValue::Bytes(_) => reply.bulk(&value.text().unwrap_or_default()),
+        RowValue::Number(_) | RowValue::Integer(_) | RowValue::Bytes(_) => {
+            reply.bulk(&value.text().unwrap_or_default())
+        }
         RowValue::Array(elements) => {
             reply.array(elements.len());
             elements.iter().for_each(|element| write_value(reply, element));

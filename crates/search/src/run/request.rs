@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use holdfast_engine::client::Client;
 use holdfast_engine::memory;
 use holdfast_engine::session::ServerError;
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::{ModuleStyle, Proto, Reply};
 use holdfast_search_aggregate::{AggregateLimits, AggregateRows};
 use holdfast_search_index::{QueryDeadline, QueryTimeout, SearchStatistics};
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,10 @@ impl QueryRequest {
         let command = QueryCommand::parse(name, arguments, QueryEnvironment::of(&index, &settings))?;
         Ok(Self {
             index,
-            settings,
+            settings: QuerySettings {
+                returns_on_timeout: command.returns_on_timeout,
+                ..settings
+            },
             command,
             started,
             parsing: started.elapsed(),
@@ -101,6 +104,11 @@ impl QueryRequest {
     /// Returns the index.
     pub fn index(&self) -> &Arc<LiveIndex> {
         &self.index
+    }
+
+    /// Returns `true` if the command has LOCALONLY.
+    pub(crate) fn is_local(&self) -> bool {
+        self.command.is_local
     }
 
     /// Returns the settings that were in effect when the command was parsed.
@@ -246,7 +254,11 @@ impl QueryRequest {
             QueryKind::Hybrid(hybrid) => {
                 let parts = expect_all!(findings, Hybrid);
                 let timeouts = HybridSearch::timeout_warnings(&parts);
-                let (envelope, rows) = self.check_rows(hybrid.merge(parts, self.merge_limits()), warnings)?;
+                let (envelope, mut rows) =
+                    self.check_rows(hybrid.merge(parts, self.merge_limits()), warnings)?;
+                if reply.library_style == ModuleStyle::Valkey {
+                    return write_rows(reply, envelope, rows.as_mut(), usize::MAX, allowance);
+                }
                 hybrid::write_reply(
                     reply,
                     envelope,

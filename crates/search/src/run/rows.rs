@@ -133,13 +133,11 @@ impl RowOrder {
 
 fn compare_values(a: &RowValue, b: &RowValue, descending: bool) -> Ordering {
     let class = |value: &RowValue| match value {
-        RowValue::Number(_) => 0,
+        RowValue::Number(_) | RowValue::Integer(_) => 0,
         RowValue::Bytes(_) => 1,
         RowValue::Missing | RowValue::Null | RowValue::Array(_) | RowValue::Map(_) => 2,
     };
-    let order = if let (RowValue::Number(a), RowValue::Number(b)) = (a, b) {
-        compare_numbers(*a, *b)
-    } else if let (RowValue::Bytes(a), RowValue::Bytes(b)) = (a, b) {
+    let order = if class(a) == class(b) && class(a) < 2 {
         a.cmp(b)
     } else {
         return class(a).cmp(&class(b));

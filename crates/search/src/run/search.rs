@@ -27,6 +27,8 @@ pub(super) struct DocumentSearch {
     layout: LoadLayout,
     /// The names of the row's values in the reply.
     names: Vec<Vec<u8>>,
+    /// The position in `names` and the original name of each distance that RETURN renames.
+    renamed_distances: Vec<(usize, Vec<u8>)>,
     order: RowOrder,
     offset: usize,
     count: usize,

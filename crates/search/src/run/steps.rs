@@ -99,6 +99,7 @@ impl<'a> StepArguments<'a> {
     ) -> Result<LoadedPipeline, QueryError> {
         let mut originals = HashMap::new();
         for (name, alias) in leading.iter().map(|&name| (name, name)).chain(self.loaded) {
+            resolver.check_path(name)?;
             self.builder.load(alias);
             originals.entry(alias).or_insert(name);
         }
@@ -121,7 +122,7 @@ impl<'a> StepArguments<'a> {
                 if self.loads_all {
                     resolver.original(name, ValueForm::Typed)
                 } else {
-                    resolver.sortable(name)
+                    resolver.step_input(name)
                 }
             }),
             PipelineInput::MatchedTerms => PropertySource::MatchedTerms,

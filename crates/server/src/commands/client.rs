@@ -365,6 +365,10 @@ fn setinfo(call: &mut Call<'_, '_>, args: Args<'_>) -> ServerResult {
             "ERR {what} cannot contain spaces, newlines or special characters."
         ))
     })?;
+    if is_name {
+        call.session.library_style = holdfast_resp::ModuleStyle::of_library(&text);
+        call.w.reply.library_style = call.session.library_style;
+    }
     let mut names = call.session.client.names.lock();
     *if is_name {
         &mut names.lib_name

@@ -8,7 +8,7 @@ use holdfast_commands::spec::{Arg, Spec};
 use holdfast_storage::effects::{Class, Event};
 use rand::RngExt;
 
-use super::{ITEM, KEY, NOT_FOUND, WRITE, max_bytes};
+use super::{ITEM, KEY, NOT_FOUND, WRITE, max_bytes, write_flag};
 use crate::codec;
 use crate::filter::{BloomFilter, BloomGrowth, BloomSeed, GrowthError, is_ratio};
 
@@ -29,7 +29,7 @@ pub(super) const ADD: Command = Command {
     cost: Cost::Constant,
     run: |ctx, args| {
         let was_added = add_items(ctx, args, 2, &BloomOptions::default())?.remove(0)?;
-        ctx.reply.bool(was_added);
+        write_flag(ctx.reply, ctx.limits, was_added);
         Ok(Outcome::Done)
     },
 };
@@ -165,7 +165,7 @@ fn add_items_as_array(
     ctx.reply.array(results.len());
     for result in results {
         match result {
-            Ok(was_added) => ctx.reply.bool(was_added),
+            Ok(was_added) => write_flag(ctx.reply, ctx.limits, was_added),
             Err(error) => ctx.reply.error(&error.to_string()),
         }
     }
@@ -186,12 +186,16 @@ fn add_items(
         true => CmdError::MemoryLimit,
         false => CmdError::msg(error.to_string()),
     };
-    let seed = options.seed.unwrap_or_else(|| ctx.data.rng.random());
+    let seed = options
+        .seed
+        .unwrap_or_else(|| options.growth.recorded_in(ctx.data.rng.random()));
     let mut filter = ctx.data.edit_or_create::<BloomFilter>(key)?;
     let is_new = filter.is_new();
     if is_new {
         let created = match options.may_create {
-            true => BloomFilter::new(options.growth, options.capacity, &seed, max_bytes).map_err(refusal),
+            true => {
+                BloomFilter::new(options.layer_growth(), options.capacity, &seed, max_bytes).map_err(refusal)
+            }
             false => Err(CmdError::msg(NOT_FOUND)),
         };
         match created {
@@ -249,9 +253,18 @@ impl BloomOptions {
         Ok(())
     }
 
+    /// Returns the growth of the new filter. With SEED, which replication sends, the error rate is that of the first
+    /// layer, as in valkey-bloom. Otherwise it is the rate of the whole filter.
+    fn layer_growth(&self) -> BloomGrowth {
+        match self.seed {
+            Some(_) => self.growth,
+            None => self.growth.within_total_rate(self.capacity),
+        }
+    }
+
     /// Fails if the filter could never hold `wanted` items.
     fn check_growth(&self, wanted: u64, max_bytes: usize) -> Result<(), CmdError> {
-        let (reachable, reason) = self.growth.max_capacity(self.capacity, max_bytes);
+        let (reachable, reason) = self.layer_growth().max_capacity(self.capacity, max_bytes);
         if reachable >= wanted && reason != GrowthError::Full {
             return Ok(());
         }
@@ -272,7 +285,7 @@ impl BloomOptions {
             error_rate,
             tightening,
             expansion,
-        } = self.growth;
+        } = self.layer_growth();
         let scaling = match expansion {
             0 => "NONSCALING".to_owned(),
             factor => format!("EXPANSION {factor}"),

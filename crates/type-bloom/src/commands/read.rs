@@ -8,7 +8,7 @@ use holdfast_commands::spec::{Arg, Spec};
 use holdfast_resp::Reply;
 use holdfast_storage::types::extension::ExtensionValue;
 
-use super::{ITEM, KEY, NOT_FOUND, READ, max_bytes};
+use super::{ITEM, KEY, NOT_FOUND, READ, max_bytes, write_flag};
 use crate::filter::BloomFilter;
 
 pub(super) const CARD: Command = Command {
@@ -84,8 +84,11 @@ pub(super) const INFO: Command = Command {
 fn exists(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let filter = ctx.data.read::<BloomFilter>(args.get(1))?;
     for item in args.from(2) {
-        ctx.reply
-            .bool(filter.is_some_and(|filter| filter.may_contain(item)));
+        write_flag(
+            ctx.reply,
+            ctx.limits,
+            filter.is_some_and(|filter| filter.may_contain(item)),
+        );
     }
     Ok(Outcome::Done)
 }
@@ -94,7 +97,7 @@ fn info(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     if args.len() > 3 {
         return Err(CmdError::Arity("bf.info"));
     }
-    let (max_bytes, is_resp3) = (max_bytes(ctx), ctx.resp3());
+    let (max_bytes, is_resp3, is_valkey) = (max_bytes(ctx), ctx.resp3(), ctx.expects_valkey_modules());
     let filter: &BloomFilter = ctx.data.read(args.get(1))?.ok_or(CmdError::msg(NOT_FOUND))?;
     let (growth, reply) = (filter.growth, &mut *ctx.reply);
     let is_scaling = growth.expansion > 0;
@@ -110,21 +113,25 @@ fn info(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
         ),
     ];
     if args.len() == 2 {
-        reply.map(properties.len());
+        match is_valkey {
+            true => reply.array(2 * properties.len()),
+            false => reply.map(properties.len()),
+        }
         for (_, label, value) in properties {
             reply.simple(label);
             write_number(reply, value);
         }
     } else if let Some((_, label, value)) = properties.into_iter().find(|(name, ..)| args.is(2, name)) {
-        if is_resp3 {
+        // Redis Stack wraps the value, and valkey-bloom does not.
+        if is_resp3 && !is_valkey {
             reply.map(1);
             reply.simple(label);
-        } else {
+        } else if !is_valkey {
             reply.array(1);
         }
         write_number(reply, value);
     } else if args.is(2, "ERROR") {
-        reply.double(growth.error_rate);
+        reply.double(filter.requested_rate());
     } else if is_scaling && args.is(2, "TIGHTENING") {
         reply.double(growth.tightening);
     } else if is_scaling && args.is(2, "MAXSCALEDCAPACITY") {

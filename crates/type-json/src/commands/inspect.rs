@@ -70,7 +70,7 @@ pub(super) const JSON_OBJKEYS: Command = Command {
 fn node_type(ctx: &mut Ctx<'_, '_>, args: Args<'_>) -> CmdResult {
     let target = JsonTarget::parse(args, "json.type", 3)?;
     // In RESP3, Redis wraps the reply in another array.
-    if ctx.resp3() {
+    if ctx.resp3() && !ctx.expects_valkey_modules() {
         ctx.reply.array(1);
     }
     let write = |reply: &mut JsonReply<'_>, node: &JsonNode<'_>| {

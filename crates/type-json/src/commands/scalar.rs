@@ -4,7 +4,6 @@ use holdfast_commands::args::Args;
 use holdfast_commands::ctx::{CmdResult, Command, Ctx};
 use holdfast_commands::error::CmdError;
 use holdfast_commands::spec::{Arg, Spec};
-use holdfast_resp::Proto;
 
 use super::access::{JsonReply, JsonTarget, NodeUpdate};
 use super::error::wrong_node_type;
@@ -116,18 +115,20 @@ fn calculate(
             result,
         }))
     };
+    let is_array = ctx.resp3() && !ctx.expects_valkey_modules();
     target.update(ctx, name, plan, |reply, results| {
-        write_numbers(reply, &target, results)
+        write_numbers(reply, &target, results, is_array)
     })
 }
 
-/// Writes the results of an arithmetic command: JSON text in RESP2, or an array in RESP3, even for a legacy path.
+/// Writes the results of an arithmetic command: as JSON text, or as an array even for a legacy path.
 fn write_numbers(
     reply: &mut JsonReply<'_>,
     target: &JsonTarget<'_>,
     results: Vec<Option<JsonNumber>>,
+    is_array: bool,
 ) -> Result<(), CmdError> {
-    if reply.out.proto() == Proto::Resp3 {
+    if is_array {
         return reply.list(results.into_iter(), |reply, number| {
             write_resp(reply.out, JsonNode::Number(number));
             Ok(())

@@ -24,7 +24,7 @@ impl JsonNumber {
     }
 
     /// Returns `None` for a float.
-    pub(crate) fn to_i128(self) -> Option<i128> {
+    pub fn to_i128(self) -> Option<i128> {
         match self {
             Self::Integer(value) => Some(value.into()),
             Self::Unsigned(value) => Some(value.into()),

@@ -104,7 +104,7 @@ fn json_paths_return_the_first_match_or_all_matches() -> Result<()> {
         FT.SEARCH j ann -> [1 k [$ {"name":"Ann","sizes":[1.0,0.1234567890123456],"ok":true,"none":null}]]
         FT.SEARCH j ann DIALECT 3 -> [1 k [$ [{"name":"Ann",...
         FT.SEARCH j ann RETURN 5 name size $.ok $.none $.missing -> [1 k [name Ann size 1 $.ok 1 $.none (nil)]]
-        FT.SEARCH j ann RETURN 5 $.sizes[1] AS s ok $[ -> [1 k [s 0.1234567890123456]]
+        FT.SEARCH j ann RETURN 4 $.sizes[1] AS s ok -> [1 k [s 0.1234567890123456]]
         FT.SEARCH j ann RETURN 3 name size $.missing DIALECT 3 -> [1 k [name ["Ann"] size [1.0,0.1234567890123456]]]
         FT.SEARCH j ann RETURN 1 name HIGHLIGHT -> [1 k [name <b>Ann</b>]]
         FT.AGGREGATE j * LOAD 4 $.sizes[1] AS s @name APPLY @s*2 AS t -> [1 [s 0.123456789012 name Ann t 0.246913578025]]

@@ -131,6 +131,9 @@ impl<'a> SearchArguments<'a> {
         };
         let columns = self.columns(&resolver);
         check_property_count(columns.len().max(resolver.distance_names.len()))?;
+        columns
+            .iter()
+            .try_for_each(|(name, _)| resolver.check_path(name))?;
         let mut layout = LoadLayout {
             sources: columns
                 .iter()
@@ -152,11 +155,17 @@ impl<'a> SearchArguments<'a> {
             layout.hamming = payload.map(|payload| (payload.to_vec(), resolver.payload()));
         }
         plan.keys = self.keys.map(|keys| keys.iter().map(|&key| key.into()).collect());
+        let is_shown = |name: &[u8]| columns.iter().any(|(_, shown)| shown == name);
+        let renamed_distances = (columns.iter().enumerate())
+            .filter(|(_, (name, _))| resolver.distance(name).is_some() && !is_shown(name))
+            .map(|(position, (name, _))| (position, name.clone()))
+            .collect();
         plan.values = resolver.stored_fields;
         plan.order = index_order(&plan, &layout, order);
         Ok(DocumentSearch {
             plan,
             layout,
+            renamed_distances,
             order,
             offset,
             count,

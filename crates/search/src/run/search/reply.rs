@@ -2,7 +2,7 @@
 //!
 //! Must not know: the keyspace, how rows are found.
 
-use holdfast_resp::{Proto, Reply};
+use holdfast_resp::{ModuleStyle, Reply};
 use holdfast_search_aggregate::RowValue;
 use holdfast_storage::numeric::push_f64_17g;
 
@@ -11,6 +11,7 @@ use crate::run::error::QueryError;
 use crate::run::outline::Subtree;
 use crate::run::reply::{QueryWarnings, ReplyAllowance, ResultEnvelope, write_value};
 use crate::run::rows::{DocumentRow, DocumentRows};
+use crate::style::{begin_pairs, uses_maps};
 
 impl DocumentSearch {
     /// Merges the rows of all nodes, and writes the reply.
@@ -42,7 +43,7 @@ impl DocumentSearch {
 
     /// Writes one document: as a map in RESP3, or as just the values of that map in RESP2.
     fn write_row(&self, reply: &mut Reply, row: &DocumentRow, elements: usize) {
-        let is_map = reply.proto() == Proto::Resp3;
+        let is_map = uses_maps(reply);
         let label = |reply: &mut Reply, name| {
             if is_map {
                 reply.simple(name);
@@ -88,11 +89,15 @@ impl DocumentSearch {
     }
 
     fn write_content(&self, reply: &mut Reply, row: &DocumentRow) {
-        let columns = self.names.iter().zip(&row.values);
+        // valkey-search ignores AS for a distance, so its clients read the original name.
+        let is_valkey = reply.library_style == ModuleStyle::Valkey;
+        let originals = self.renamed_distances.iter().filter(|_| is_valkey);
+        let originals = originals.map(|(position, name)| (name, &row.values[*position]));
+        let columns = self.names.iter().zip(&row.values).chain(originals);
         let columns = columns.filter(|(_, value)| !matches!(value, RowValue::Missing));
         let content = row.content.iter().map(|(name, value)| (name, value));
         let properties = columns.chain(content.filter(|(name, _)| !self.names.contains(name)));
-        reply.map(properties.clone().count());
+        begin_pairs(reply, properties.clone().count());
         for (name, value) in properties {
             reply.bulk(name);
             write_value(reply, value);
@@ -108,6 +113,7 @@ fn write_sort_key(reply: &mut Reply, value: &RowValue) {
             push_f64_17g(&mut text, *number);
             reply.bulk(&text);
         }
+        RowValue::Integer(integer) => reply.bulk(format!("#{integer}").as_bytes()),
         RowValue::Bytes(text) => reply.bulk(&[b"$", &text[..]].concat()),
         RowValue::Missing | RowValue::Null | RowValue::Array(_) | RowValue::Map(_) => reply.null(),
     }
