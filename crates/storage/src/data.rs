@@ -432,18 +432,20 @@ impl Db {
 }
 
 /// Called before an entry is changed or removed. If a snapshot is in progress and has not reached the entry yet, saves
-/// the current value for that snapshot.
+/// the current value for that snapshot. Also shows it to the shard's observer.
 #[inline(always)]
 fn save_pre_image(shard: &mut Shard, db: u32, pos: Pos) {
-    if shard.snapshot.is_some() {
-        save_for_snapshot(shard, db, pos);
+    if shard.saves_pre_images {
+        save_for_readers(shard, db, pos);
     }
 }
 
 #[cold]
-fn save_for_snapshot(shard: &mut Shard, db: u32, pos: Pos) {
+fn save_for_readers(shard: &mut Shard, db: u32, pos: Pos) {
     let Db { table, cut_db, .. } = &mut shard.dbs[db as usize];
     let entry = table.get_mut(pos);
+    (shard.observer).take_if(|observer| !observer.before_change(db, entry));
+    shard.saves_pre_images = shard.observer.is_some() || shard.snapshot.is_some();
     if let Some(cut) = &shard.snapshot
         && entry.epoch() != shard.epoch
     {

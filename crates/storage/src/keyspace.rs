@@ -31,7 +31,7 @@ use holdfast_base_notify::Notifier;
 use locks::Remainder;
 pub use locks::{Extender, Locked, ShardSet};
 use parking_lot::Mutex;
-pub use shard::{Db, Shard, WatchFlag};
+pub use shard::{Db, PreImageObserver, Shard, WatchFlag};
 pub use waiting::{WaitQueue, WaitTicket, Waiting};
 
 use crate::encoding::prefetch::{PrefetchStage, prefetch};

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::db_list::DbList;
 use super::waiting::{WaitQueue, WaitTicket, Waiting};
+use crate::encoding::entry::Entry;
 use crate::encoding::table::KeyTable;
 use crate::features::{DataFeatures, FeatureCounts};
 use crate::field_expiry::FieldIndex;
@@ -32,6 +33,12 @@ pub struct Db {
     /// The position in this table where the running snapshot continues its scan. `None` once the table is fully
     /// scanned.
     pub(crate) unwalked: Option<u64>,
+}
+
+/// Sees the keys of a shard before they are changed or removed. It does not see flushes and swaps of databases.
+pub trait PreImageObserver: std::fmt::Debug + Send + Sync {
+    /// Called with the shard locked, possibly several times for one change. Returns `false` to stop observing the shard.
+    fn before_change(&self, db: u32, entry: &Entry) -> bool;
 }
 
 /// A client's WATCH flag. It is set when a watched key changes.
@@ -75,8 +82,8 @@ type Queues = HashMap<Box<[u8]>, WaitQueue, foldhash::fast::RandomState>;
 pub struct Shard {
     /// Log offset just past this shard's most recent change, or 0 if no change has been logged.
     pub(super) logged_to: u64,
-    /// The running snapshot, if it has not yet finished scanning this shard.
-    pub(crate) snapshot: Option<Arc<SnapshotCut>>,
+    /// True if `snapshot` or `observer` may be set, so that a write needs only one test for both.
+    pub(crate) saves_pre_images: bool,
     /// Keys that are being watched for changes.
     watched: KeyMap<KeyWatchers>,
     /// This shard's part of each database.
@@ -91,6 +98,9 @@ pub struct Shard {
     /// The keys that a slow command is using. [`Shard::split_off`] has temporarily moved them out of this shard. Empty
     /// at all other times.
     pub(super) reserved: BTreeSet<Box<[u8]>>,
+    /// The running snapshot, if it has not yet finished scanning this shard.
+    pub(crate) snapshot: Option<Arc<SnapshotCut>>,
+    pub(crate) observer: Option<Arc<dyn PreImageObserver>>,
 }
 
 impl Shard {
@@ -113,7 +123,9 @@ impl Shard {
         let mut part = Self {
             dbs: self.dbs.map(empty),
             logged_to: self.logged_to,
+            saves_pre_images: self.saves_pre_images,
             snapshot: self.snapshot.clone(),
+            observer: self.observer.clone(),
             epoch: self.epoch,
             ..Self::default()
         };
@@ -159,6 +171,11 @@ impl Shard {
             }
             !queues.is_empty()
         });
+    }
+
+    /// Sets the shard's only observer.
+    pub fn observe(&mut self, observer: Arc<dyn PreImageObserver>) {
+        (self.observer, self.saves_pre_images) = (Some(observer), true);
     }
 
     /// Registers `flag` to be set when the key changes.

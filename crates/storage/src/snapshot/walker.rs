@@ -302,7 +302,7 @@ impl Shard {
         }
         self.unfinished += 1;
         self.epoch = self.epoch.wrapping_add(1);
-        self.snapshot = Some(Arc::clone(cut));
+        (self.snapshot, self.saves_pre_images) = (Some(Arc::clone(cut)), true);
         for (number, db) in self.dbs.iter_mut().enumerate() {
             db.cut_db = number as u32;
             db.unwalked = Some(0);
