@@ -18,14 +18,20 @@ const MAX_KEY_LISTENERS: usize = 4;
 
 /// Receives changes after they are logged, while their shards are still locked.
 ///
-/// A listener must not lock shards or wait. A transaction or script reports its changes when it ends. If the client has
-/// tracking enabled, pending changes are also reported before each read in the transaction or script. Keys that are
+/// A listener must not lock shards or wait. A transaction or script reports its changes when it ends. It reports
+/// them earlier before a tracked read, and before a command that reads a listener's state. Keys that are
 /// loaded at startup or in a full synchronization are not reported individually.
 pub trait ChangeListener: Debug + Send + Sync {
     /// Called for keys that were written, deleted, expired or evicted. Each key is a (database, name) pair. The engine
     /// collects these keys only while a [`KeyInterest`] is registered, and reports them only to the listeners from
     /// [`Listeners::add_for_keys`].
     fn changed(&self, _context: &ChangeContext<'_, '_>, _keys: &[(u32, Box<[u8]>)]) {}
+
+    /// Returns `true` if [`Self::changed`] must be called before each tracked read inside a transaction or script.
+    /// Otherwise the listener gets those keys later.
+    fn tracks_reads(&self) -> bool {
+        false
+    }
 
     /// Called when whole databases were emptied, swapped or replaced. All shards are locked.
     fn flushed(&self, _context: &ChangeContext<'_, '_>, _changes: &[DatabaseChange]) {}
@@ -44,7 +50,24 @@ pub struct ChangeContext<'a, 'k> {
     pub row: usize,
     /// The effective value of `command-memory-limit`, in bytes.
     pub memory_limit_bytes: usize,
+    /// True if more changes can follow before the shards are unlocked. Except in a tracked read, all shards are then
+    /// locked.
+    pub is_partial: bool,
 }
+
+/// The occasion for reporting changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReportPoint {
+    /// The change has ended.
+    End,
+    /// A command is about to read the state of a listener.
+    StateRead,
+    /// A client with tracking has read keys.
+    TrackedRead,
+}
+
+/// For each listener, the number of the running transaction's changed keys that it has already received.
+pub(crate) type ReportedKeys = [usize; MAX_KEY_LISTENERS];
 
 /// A reference count of the components that need [`ChangeListener::changed`]. Changed keys are collected only while the
 /// count is above zero, because collecting them costs an allocation per write.
@@ -104,9 +127,20 @@ impl Listeners {
         self.key_interest.0.load(Ordering::Relaxed) > 0
     }
 
-    pub(crate) fn report_keys(&self, context: &ChangeContext<'_, '_>, keys: &[(u32, Box<[u8]>)]) {
-        for listener in self.for_keys.iter().map_while(OnceLock::get) {
-            listener.changed(context, keys);
+    /// Passes each listener the `keys` that it has not received yet.
+    #[inline]
+    pub(crate) fn report_keys(
+        &self,
+        context: &ChangeContext<'_, '_>,
+        point: ReportPoint,
+        keys: &[(u32, Box<[u8]>)],
+        reported: &mut ReportedKeys,
+    ) {
+        for (listener, reported) in self.for_keys.iter().map_while(OnceLock::get).zip(reported) {
+            if *reported < keys.len() && (point != ReportPoint::TrackedRead || listener.tracks_reads()) {
+                listener.changed(context, &keys[*reported..]);
+                *reported = keys.len();
+            }
         }
     }
 

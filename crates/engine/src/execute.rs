@@ -25,6 +25,7 @@ use smallvec::SmallVec;
 use self::record::{CommandEnd, CommandStart};
 use crate::admission::{Denial, Moment, Requester, admit};
 use crate::blocking;
+use crate::changes::ReportPoint;
 use crate::crash::{self, PanicPhase};
 use crate::observe::latency::LatencyEvent;
 use crate::registry::{CommandEntry, KeyPlan};
@@ -163,7 +164,7 @@ fn block_or_fail(
 fn track_read(w: &mut Worker, entry: &CommandEntry, frame: &Frame<'_>, locked: &Locked<'_>) {
     // Send pending invalidations first, and only then track the keys that this command read. Otherwise an older change
     // would invalidate the up-to-date value that the client has just read.
-    report_changes_now(w, locked);
+    change::notify_listeners(w, locked, w.command.issuer.client_id, ReportPoint::TrackedRead);
     let mut keys = KeyRefs::new();
     // Ignore malformed arguments, because the client has already been given an error reply. Track the keys that were
     // found, as Redis does.

@@ -80,6 +80,10 @@ impl ChangeListener for Tracking {
         }
     }
 
+    fn tracks_reads(&self) -> bool {
+        true
+    }
+
     fn flushed(&self, context: &ChangeContext<'_, '_>, _: &[DatabaseChange]) {
         if self.is_used() {
             self.forget_all(context.clients);

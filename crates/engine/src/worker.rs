@@ -141,6 +141,8 @@ pub struct RunningCommand {
     pub(crate) imports_slots: bool,
     /// True inside a group of changes. See [`crate::execute::ChangeKind::Group`].
     pub(crate) in_group: bool,
+    /// How many of `effects.touched` each listener has received.
+    pub(crate) reported_keys: crate::changes::ReportedKeys,
 }
 
 impl RunningCommand {

@@ -17,7 +17,7 @@ use holdfast_commands::args::Args;
 use holdfast_storage::keyspace::Locked;
 
 use super::{log_transaction, propagate, react};
-use crate::changes::ChangeContext;
+use crate::changes::{ChangeContext, ReportPoint};
 use crate::crash::{self, PanicPhase};
 use crate::worker::{Transaction, Worker};
 
@@ -119,9 +119,9 @@ impl Change {
         let effects = &w.command.effects;
         if !effects.touched.is_empty() || !effects.database_changes.is_empty() {
             if matches!(kind, ChangeKind::Cleanup) {
-                notify_listeners(w, locked, 0);
+                notify_listeners(w, locked, 0, ReportPoint::End);
             } else if !w.command.in_group {
-                report_changes_now(w, locked);
+                notify_listeners(w, locked, w.command.issuer.client_id, ReportPoint::End);
             }
         }
     }
@@ -137,22 +137,30 @@ impl Drop for Change {
 /// Reports the changes so far to the listeners, even inside a group. A command that reads a listener's state calls this
 /// first, so that it sees the transaction's earlier writes.
 pub fn report_changes_now(w: &mut Worker, locked: &Locked<'_>) {
-    notify_listeners(w, locked, w.command.issuer.client_id);
+    let point = match w.command.in_group {
+        true => ReportPoint::StateRead,
+        false => ReportPoint::End,
+    };
+    notify_listeners(w, locked, w.command.issuer.client_id, point);
 }
 
 #[cold]
-fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64) {
+pub(super) fn notify_listeners(w: &mut Worker, locked: &Locked<'_>, client_id: u64, point: ReportPoint) {
     let context = ChangeContext {
         locked,
         clients: &w.engine.clients,
         client_id,
         row: w.id,
         memory_limit_bytes: w.engine.command_memory_limit(),
+        is_partial: point != ReportPoint::End || !w.command.effects.database_changes.is_empty(),
     };
     let (listeners, effects) = (&w.engine.listeners, &mut w.command.effects);
     if !effects.touched.is_empty() {
-        listeners.report_keys(&context, &effects.touched);
-        effects.touched.clear();
+        listeners.report_keys(&context, point, &effects.touched, &mut w.command.reported_keys);
+        if point != ReportPoint::TrackedRead {
+            effects.touched.clear();
+            w.command.reported_keys = Default::default();
+        }
     }
     if !effects.database_changes.is_empty() {
         listeners.report_databases(&context, &effects.database_changes);
